@@ -22,7 +22,7 @@ from_conda() {
 install_peers() {
     local pair missing=() release program
     for pair in redis-server:redis-server redis-cli:redis-tools nutcracker:nutcracker haproxy:haproxy \
-        ip:iproute2 chromium:chromium strace:strace openssl:openssl; do
+        ip:iproute2 nft:nftables chromium:chromium strace:strace openssl:openssl; do
         command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
     done
     python3 -c 'import yaml' || missing+=(python3-yaml)
@@ -42,6 +42,7 @@ install_peers() {
     if [[ -z ${HOLDFAST_WEED_BIN:-} ]] && from_conda seaweedfs seaweedfs=4.18 weed; then
         export HOLDFAST_WEED_BIN=$program
     fi
+    scripts/applications prepare --outages || skip "the libraries of the torture" "pip cannot install them here"
     if ! have_nextest && from_conda nextest 'cargo-nextest>=0.9.132' cargo-nextest; then
         PATH=$PATH:${program%/*}
     fi

@@ -9,7 +9,9 @@ seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
 soak_mutants() { scripts/mutants; }
 
 soak_torture() {
-    scripts/torture --minutes "$minutes" --seed "$seed" --runs 4 --nodes 3,5 &&
+    scripts/torture --minutes "$minutes" --seed "$seed" --runs 2 &&
+        scripts/torture --minutes "$minutes" --seed $((seed + 2)) --libraries &&
+        scripts/torture --minutes "$minutes" --seed "$seed" --runs 4 --nodes 3,5 &&
         scripts/torture --minutes "$minutes" --seed "$seed" --runs 4 --nodes 4,5 --groups 8
 }
 

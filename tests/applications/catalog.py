@@ -1,6 +1,6 @@
-"""The applications and their commands. Only in outages do they get settings other than the server's address."""
+"""The applications and their commands. They get no setting but the server's address."""
 import sys
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 QUEUES = Path(__file__).resolve().parent / "queues"
@@ -17,11 +17,6 @@ class Recipe:
     worker: tuple = ()
     # The kinds that take longer than a round, and must be done once.
     slow_kinds: tuple = ()
-    # Whether the job on its way to the worker stays undone if the worker's node dies, as docs/queues.md says.
-    loses_job_in_flight: bool = False
-
-    def behind(self, prefix: tuple[str, ...]) -> "Recipe":
-        return replace(self, driver=(*prefix, *self.driver), worker=self.worker and (*prefix, *self.worker))
 
 
 def recipes(peers):
@@ -44,16 +39,6 @@ def recipes(peers):
         "redisson": java("redisson", "RedissonLocks", ("fair-a", "fair-b", "read", "write"), ("watchdog",)),
         "shedlock": java("shedlock", "ScheduledLocks", ("lock-a", "lock-b")),
         "spring": java("spring", "RegistryLocks", ("lock-a", "lock-b")),
-    }
-
-
-def recipes_for_outages(peers: Path) -> dict[str, Recipe]:
-    python, plain = sys.executable, recipes(peers)
-    return {
-        "bullmq": plain["bullmq"],
-        "celery": Recipe("python", ("task",), (python, "celery_tasks.py"),
-                         (python, "-m", "celery", "-A", "celery_tasks", "worker"), loses_job_in_flight=True),
-        "rq": replace(plain["rq"], worker=(python, "rq_worker.py"), loses_job_in_flight=True),
     }
 
 

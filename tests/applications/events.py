@@ -4,7 +4,7 @@ Each process gets HOST, PORT, REDIS_URL, EVENTS and STOP in its environment, and
 
     acknowledged KIND ID    the library has accepted this job
     done KIND ID            the job has run, or a contender has held its lock and released it
-    dropped KIND ID         the server has delivered the job, and the library has lost it
+    dropped KIND ID         the server has delivered the job, and the library has given it up
     error TEXT              a call has failed, which is allowed
     fault TEXT              a guarantee is broken
 

@@ -1,5 +1,6 @@
 """Runs the applications through rounds of disturbances. scripts/applications starts it and has the usage."""
 import argparse
+import os
 import shutil
 import signal
 import sys
@@ -11,11 +12,10 @@ from pathlib import Path
 
 from redis import RedisError
 
-from catalog import environment, recipes, recipes_for_outages
+from catalog import environment, recipes
 from cluster import DISTURBANCES, Disturber
 from judge import Application
 from nodes import deployments, network, processes
-from outages import OUTAGES, Outages
 
 # BullMQ takes up to 60 s to recover a stalled job, and an abandoned lock of Spring expires after 60 s.
 TIMEOUT_S = 90
@@ -67,16 +67,11 @@ def disturb(cluster, applications, options, counts):
     while True:
         for kind in options.disturb:
             started, clock = time.monotonic(), time.strftime("%X")
-            with ExitStack() as windows:
-                for application in applications if kind == "power" else ():
-                    windows.enter_context(application.losing_power())
-                what = getattr(cluster, kind)()
+            what = getattr(cluster, kind)()
             print(f"{clock} {what} ({time.monotonic() - started:.1f} s)")
             time.sleep(PAUSE_S)
             cluster.settle()
             counts[kind] += 1
-            if options.outages:
-                wait_for_progress(applications, f"after '{kind}'")
         wait_for_progress(applications, f"after {sum(counts.values())} disturbances")
         working = [one for one in applications if one.is_working()]
         is_slow_done = all(one.progress()[kind] for one in working for kind in one.recipe.slow_kinds)
@@ -86,13 +81,11 @@ def disturb(cluster, applications, options, counts):
 
 def run(chosen, peers, options, directory, cleanup):
     """Returns what has failed."""
-    cluster = None if options.single else (Outages if options.outages else Disturber)(options.binary, directory, cleanup)
+    cluster = None if options.single else Disturber(options.binary, directory, cleanup)
     site = deployments.Site(cleanup, directory, network.Network())
     gateway = cluster.gateway if cluster else deployments.one_server(site, [options.binary]).leader()
-    host, clients = (gateway.host, gateway.clients) if options.outages else (network.Host(), network.Host())
-    variables = environment(peers, host.address, gateway.port)
-    applications = [Application(name, recipe.behind(clients.prefix), directory, variables, cleanup)
-                    for name, recipe in chosen.items()]
+    variables = environment(peers, network.Host().address, gateway.port)
+    applications = [Application(name, recipe, directory, variables, cleanup) for name, recipe in chosen.items()]
     print(f"{', '.join(chosen)} connect to port {gateway.port}")
     wait_for_progress(applications, "at the start")
     failed, counts = [], Counter()
@@ -110,12 +103,21 @@ def run(chosen, peers, options, directory, cleanup):
     return failed + (cluster.exits() if cluster else []) + [one.name for one in applications if one.faults()]
 
 
+def run_torture(options):
+    """Does not return. The torture's faults include all kinds of outage, whichever were chosen."""
+    os.environ["HOLDFAST_SERVER_BIN"] = os.path.abspath(shutil.which(options.binary))
+    torture = processes.ROOT / "scripts/torture"
+    os.execl(torture, torture, f"--minutes={options.seconds / 60}", f"--libraries={','.join(options.only)}")
+
+
 def main(peers, words):
     sys.stdout.reconfigure(line_buffering=True)
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    known, kinds = (recipes_for_outages(peers), OUTAGES) if "--outages" in words else (recipes(peers), DISTURBANCES)
-    options = parse(list(known), kinds, words)
+    if "--outages" in words:
+        run_torture(parse(["bullmq", "celery", "rq"], ("restart", "power", "majority"), words))
+    known = recipes(peers)
+    options = parse(list(known), DISTURBANCES, words)
     skipped = [name for name in options.only if not (peers / known[name].needs / "installed").exists()]
     for name in skipped:
         print(f"!!! SKIPPED: {name}: it cannot be installed here ({peers / known[name].needs}.log)", file=sys.stderr)

@@ -25,9 +25,17 @@ async function parent(job) {
   if (results.join() !== childrenOf(job.name).join()) report('fault', `parent ${job.name} got [${results}]`);
 }
 
+// BullMQ gives up a job that has stalled twice, and its parent then waits forever.
+function reportFailure(job, error) {
+  reportError(error);
+  if (!job || !error.message.includes('stalled')) return;
+  report('dropped', job.queueName, job.name);
+  report('dropped', 'parent', job.name.split('.')[0]);
+}
+
 function work() {
   for (const [queue, run] of Object.entries({ child, parent })) {
-    new Worker(queue, run, { connection, removeOnComplete }).on('error', reportError).on('failed', (_, error) => reportError(error));
+    new Worker(queue, run, { connection, removeOnComplete }).on('error', reportError).on('failed', reportFailure);
   }
 }
 

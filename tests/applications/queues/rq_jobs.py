@@ -14,3 +14,7 @@ def submit(number):
 
 # The worker forks and connects anew for each job.
 produce(submit, interval_s=1.5)
+# A job whose worker lost its connection at the wrong moment stays in one of these, and RQ does not run it.
+for place in (queue.intermediate_queue, queue.started_job_registry, queue.failed_job_registry):
+    for job in filter(None, map(queue.fetch_job, place.get_job_ids())):
+        report("dropped", *job.args[1:])

@@ -1,14 +1,19 @@
 'use strict';
 // Producers, workers, publishers and subscribers on ioredis, behind the proxy and at each node.
 
+const fs = require('node:fs');
 const { Client, TIMEOUT_MS, choose, isStopped, pause } = require('./client');
 
 const ROUTES = ['proxy', 1, 2, 3];
-const BACKLOG = 30;
+const BACKLOG = 20;
 // The verdict knows the longest of these.
 const BLOCK_S = [2, 10];
 const DOCUMENT_BYTES = [3000, 3000, 3000, 3000, 40000];
 const PUSH = "return redis.call('RPUSH', KEYS[1], ARGV[1])";
+// Like a job with an id in BullMQ. Its resending cannot make up for a first copy that has vanished.
+const PUSH_ONCE = `
+  if redis.call('SADD', KEYS[2], ARGV[1]) == 1 then redis.call('RPUSH', KEYS[1], ARGV[1]) end
+  return redis.call('LLEN', KEYS[1])`;
 // A job is lost if this ends halfway.
 const PROMOTE = `
   local jobs = redis.call('ZRANGE', KEYS[1], 0, -1)
@@ -17,11 +22,25 @@ const PROMOTE = `
 
 let lastId = 0;
 let backlog = 0;
+let isRush = false;
+const resting = new Set();
+
+// Clients save processor time, except while the file RUSH exists: a fault should meet calls in flight.
+setInterval(() => {
+  isRush = fs.existsSync(process.env.RUSH);
+  if (isRush) resting.forEach((wake) => wake());
+}, 40);
+
+const rest = (averageMs) => new Promise((wake) => {
+  resting.add(wake);
+  pause(isRush ? 2 : averageMs).then(() => wake(resting.delete(wake)));
+});
 
 // The ways in which an application writes.
 const shapes = {
   plain: ({ redis }, list, id) => redis.rpush(list, id),
   script: ({ redis }, list, id) => redis.eval(PUSH, 1, list, id),
+  once: ({ redis }, list, id) => redis.eval(PUSH_ONCE, 2, list, 'known', id),
   delayed: ({ redis }, _, id) => redis.zadd('delayed', 0, id),
   async transaction({ redis }, list, id) {
     const [, [error, length]] = await redis.multi().incr('transactions').rpush(list, id).exec();
@@ -47,14 +66,14 @@ const shapes = {
   },
 };
 
-async function produce(client, lists, pauseMs) {
+async function produce(client, lists, choices) {
   while (!isStopped()) {
     const list = choose(lists);
     const id = `j${++lastId}`;
-    const shape = choose(['plain', 'script', 'transaction', 'pipeline', 'shared', list === 'reliable' ? 'delayed' : 'shared']);
+    const shape = choose(list === 'reliable' ? [...choices, 'delayed'] : choices);
     const length = await client.call(`write ${list} ${id} ${shape}`, () => shapes[shape](client, list, id));
     if (list === 'backlog') backlog = length ?? backlog;
-    await pause(pauseMs);
+    await rest(900);
   }
 }
 
@@ -68,11 +87,11 @@ async function promote({ redis }) {
 async function pop(route, list, blockS) {
   const client = new Client(`${list}-worker-${blockS}`, route, { socketTimeout: TIMEOUT_MS + blockS * 1000 });
   while (!isStopped()) {
-    if (list !== 'backlog' || backlog > BACKLOG) {
+    if (list !== 'backlog' || backlog > BACKLOG || Math.random() < 0.04) {
       if (list === 'backlog') backlog--;
       await client.call(`pop ${list}`, async (redis) => (await redis.blpop(list, blockS))?.[1]);
     }
-    await pause(200);
+    await rest(200);
   }
 }
 
@@ -89,7 +108,7 @@ async function publish(client) {
   while (!isStopped()) {
     const id = `m${++lastId}`;
     await client.call(`publish ${id}`, (redis) => redis.publish('news', id));
-    await pause(600);
+    await rest(1500);
   }
 }
 
@@ -110,10 +129,12 @@ async function main() {
   const scheduler = new Client('scheduler', 'proxy');
   const documents = DOCUMENT_BYTES.flatMap((bytes) => [`document:${bytes}`, 'x'.repeat(bytes)]);
   while (!(await scheduler.redis.mset(documents).catch(() => null))) await pause(200);
-  const once = { autoResendUnfulfilledCommands: false, autoResubscribe: false };
+  const once = { maxRetriesPerRequest: 0, autoResubscribe: false };
   await Promise.all([promote(scheduler), ...ROUTES.flatMap((route) => [
-    produce(new Client('producer', route), ['urgent', 'urgent', 'backlog', 'reliable'], 300),
-    produce(new Client('writer', route), ['ledger'], 150),
+    produce(new Client('producer', route), ['urgent', 'backlog', 'reliable'], ['plain', 'once', 'transaction', 'shared']),
+    produce(new Client('careful-producer', route), ['urgent'], ['once']),
+    produce(new Client('writer', route), ['ledger'], ['plain', 'script', 'transaction', 'pipeline']),
+    produce(new Client('tasks', route), ['ledger'], ['shared']),
     ...BLOCK_S.map((blockS) => pop(route, 'urgent', blockS)),
     pop(route, 'backlog', BLOCK_S[0]),
     move(new Client('reliable-worker', route)),

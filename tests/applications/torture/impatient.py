@@ -12,7 +12,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 TIMEOUT_S = 1
-PAUSE_S = 0.4
+PAUSE_S = 0.6
 EVENTS = os.open(os.environ["EVENTS"], os.O_WRONLY | os.O_APPEND)
 numbers = itertools.count()
 

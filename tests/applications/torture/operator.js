@@ -1,5 +1,5 @@
 'use strict';
-// Runs where no fault of a link reaches it. Usage: operator.js full|nearly-full|audit.
+// Runs where no fault of a link reaches it. Usage: operator.js full|half-full|audit.
 //
 // It probes whether each node serves, fills and frees memory, asks for snapshots and moves the leadership.
 // With `audit` it only prints the lists.
@@ -8,35 +8,50 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const { Client, choose, connect, isStopped, pause } = require('./client');
 
 const NODES = [1, 2, 3];
-const LISTS = ['ledger', 'urgent', 'backlog', 'reliable', 'running'];
+const KEYS = ['ledger', 'urgent', 'backlog', 'reliable', 'running', 'delayed'];
+// Unlike a transaction, it also runs while memory is full.
+const AUDIT = `
+  local all = {}
+  for nth, key in ipairs(KEYS) do all[nth] = redis.call(key == 'delayed' and 'ZRANGE' or 'LRANGE', key, 0, -1) end
+  return all`;
 // The verdict counts time in probes, and knows this interval.
 const PROBE_INTERVAL_MS = 250;
 const PROBE = "#!lua flags=allow-oom\nreturn redis.call('RPUSH', KEYS[1], ARGV[1])";
-const BALLAST_BYTES = 250000;
-const ROOM_BYTES = 3000000;
-const once = { autoResendUnfulfilledCommands: false };
+const BALLAST_BYTES = 260000;
+const ROOM_BYTES = 5000000;
+// A snapshot leaves the last 1,000 entries in the log.
+const OUTRUN_ENTRIES = 1100;
+const once = { maxRetriesPerRequest: 0 };
 
 let lastId = 0;
+let ballast = 0;
+const servedAt = NODES.map(() => Infinity);
 
-async function probe(client) {
+async function probe(node) {
+  const client = new Client('probe', node, once);
   for (;;) {
     const id = `p${++lastId}`;
     const written = await client.call(`write ledger ${id} probe`, (redis) => redis.eval(PROBE, 1, 'ledger', id));
     const read = written && await client.redis.llen('ledger').catch(() => undefined);
     if (read < written) client.report('fault', `read a length of ${read} after writing entry ${written}`);
-    if (read) client.report('served');
+    if (read) {
+      client.report('served');
+      servedAt[node - 1] = performance.now();
+    }
     await sleep(PROBE_INTERVAL_MS);
   }
 }
 
 // Adds or removes ballast, so that about this much memory is free.
-async function leaveRoom(redis, bytes) {
+async function leaveRoom(redis, bytes, level) {
   const info = await redis.info('memory');
   const field = (name) => Number(info.match(new RegExp(`^${name}:(\\d+)`, 'm'))[1]);
   const free = field('maxmemory') - field('used_memory') + field('mem_not_counted_for_evict');
   const count = Math.trunc((free - bytes) / BALLAST_BYTES);
-  if (count < 0) await redis.ltrim('ballast', -count, -1);
-  for (let added = 0; added < count; added++) await redis.rpush('ballast', Buffer.alloc(BALLAST_BYTES));
+  const most = field('maxmemory') / BALLAST_BYTES / (level === 'full' ? 1 : 2.5);
+  const wanted = Math.max(0, Math.min(ballast + count, Math.floor(most)));
+  for (; ballast > wanted; ballast--) await redis.del(`ballast:${ballast}`);
+  for (; ballast < wanted; ballast++) await redis.set(`ballast:${ballast + 1}`, Buffer.alloc(BALLAST_BYTES));
 }
 
 async function fill(nodes, level) {
@@ -46,10 +61,29 @@ async function fill(nodes, level) {
     // Only the leader's figure is current.
     for (const redis of nodes.filter(({ status }) => status === 'ready')) {
       await redis.info('raft')
-        .then((info) => /raft_role:leader/.test(info) && leaveRoom(redis, isFull ? -BALLAST_BYTES : ROOM_BYTES))
+        .then((info) => /raft_role:leader/.test(info) && leaveRoom(redis, isFull ? -BALLAST_BYTES : ROOM_BYTES, level))
         .catch(() => {});
     }
   }
+}
+
+// While one node is away, writes so many entries that it will need a snapshot.
+async function outrun(nodes) {
+  const isAway = (at) => performance.now() - servedAt[at] > 1500;
+  const isOneAway = () => nodes.filter((_, at) => isAway(at)).length === 1;
+  const attempt = async () => {
+    const infos = await Promise.all(nodes.map((redis, at) => (isAway(at) ? '' : redis.info('raft'))));
+    const leader = nodes[infos.findIndex((info) => /raft_role:leader/.test(info))];
+    if (!leader) return;
+    const index = async () => Number((await leader.info('raft')).match(/raft_last_index:(\d+)/)[1]);
+    for (const end = await index() + OUTRUN_ENTRIES; await index() < end;) {
+      if (!isOneAway()) return;
+      for (let sent = 0; sent < 100; sent++, await sleep(2)) leader.incr('visits').catch(() => {});
+    }
+    await leader.bgrewriteaof();
+    await pause(30000);
+  };
+  for (; !isStopped(); await pause(500)) if (isOneAway()) await attempt().catch(() => {});
 }
 
 async function repeat(nodes, command, pauseMs) {
@@ -63,20 +97,16 @@ async function repeat(nodes, command, pauseMs) {
 
 function operate(level) {
   const connections = () => NODES.map((node) => connect(node, once));
-  for (const node of NODES) probe(new Client('probe', node, once));
+  NODES.forEach(probe);
+  outrun(connections());
   fill(connections(), level);
-  repeat(connections(), 'BGREWRITEAOF', 3000);
+  repeat(connections(), 'BGREWRITEAOF', 6000);
   repeat(connections(), 'RAFT.TRANSFER_LEADER', 20000);
 }
 
 async function audit() {
   const redis = connect(choose(NODES));
-  const reads = [...LISTS.map((list) => ['lrange', list, 0, -1]), ['zrange', 'delayed', 0, -1]];
-  await redis.del('ballast');
-  for (const [nth, [error, ids]] of (await redis.multi(reads).exec()).entries()) {
-    if (error) throw error;
-    console.log(reads[nth][1], ids.join(' '));
-  }
+  for (const [nth, ids] of (await redis.eval_ro(AUDIT, KEYS.length, KEYS)).entries()) console.log(KEYS[nth], ids.join(' '));
   process.exit(0);
 }
 

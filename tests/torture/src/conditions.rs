@@ -58,6 +58,7 @@ impl NodeFaults {
     fn describe(self) -> String {
         let parts = [
             (self.life != Life::Running, format!("{:?}", self.life).to_lowercase()),
+            (self.is_powerless, "forgets its connections".to_owned()),
             (self.sync_ms != 0, format!("syncs take {} ms", self.sync_ms)),
             (self.is_stalled, "disk stalls".to_owned()),
             (self.look_up_ms != 0, format!("look-ups take {} ms", self.look_up_ms)),

@@ -10,6 +10,8 @@ use holdfast_tests::skip;
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// Once this file exists, clients finish their calls and exit.
 const STOP: &str = "stop";
+/// While this file exists, clients do not pause.
+const RUSH: &str = "rush";
 
 /// A path below the directory into which `scripts/applications` installs libraries.
 fn installed(path: &str) -> PathBuf {
@@ -78,6 +80,7 @@ impl Clients {
             .envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))))
             .current_dir(Path::new(ROOT).join("tests/applications"))
             .env("STOP", self.file(STOP))
+            .env("RUSH", self.file(RUSH))
             .env("NODE_PATH", installed("node/node_modules"))
             .env("PYTHONPATH", ".:queues")
             .env("PYTHONDONTWRITEBYTECODE", "1")
@@ -94,6 +97,14 @@ impl Clients {
 
     pub(super) fn log(&self, name: &str) -> String {
         fs::read_to_string(self.file(&format!("{name}.log"))).unwrap_or_default()
+    }
+
+    pub(super) fn rush(&self) {
+        fs::write(self.file(RUSH), "").expect("telling the clients to rush");
+    }
+
+    pub(super) fn end_rush(&self) {
+        let _ = fs::remove_file(self.file(RUSH));
     }
 
     pub(super) fn stop(&self) {

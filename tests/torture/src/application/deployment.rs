@@ -26,7 +26,7 @@ const NAMES: [&str; NODES] = ["a", "b", "c"];
 const PROXY: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const ADMIN_PORT: u16 = 9121;
 /// Small, so that filling it and loading a snapshot cost little.
-const MAXMEMORY: &str = "32mb";
+const MAXMEMORY: &str = "20mb";
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Reports it if this machine lacks something.

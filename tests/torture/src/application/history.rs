@@ -19,7 +19,7 @@ use super::incidents::Span;
 use super::verdict::Service;
 
 /// The errors that say that a command did not run.
-const REFUSALS: [&str; 5] = ["OOM", "EXECABORT", "LOADING", "TRYAGAIN", "CLUSTERDOWN"];
+const REFUSALS: [&str; 6] = ["OOM", "BUSY", "EXECABORT", "LOADING", "TRYAGAIN", "CLUSTERDOWN"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verb {

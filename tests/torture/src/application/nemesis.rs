@@ -20,7 +20,7 @@ const FAULT_MS_MIN: u64 = 200;
 const SHORT_FAULT_MS_MAX: u64 = 4_000;
 const FAULT_MS_MAX: u64 = 20_000;
 /// The longest time from the start of one fault to that of the next.
-const INTERVAL_MS_MAX: u64 = 9_000;
+const INTERVAL_MS_MAX: u64 = 11_000;
 /// Between zones, without any fault.
 const ROUND_TRIP_MS: u16 = 4;
 /// The hosts in the timeline. The last is the application's.
@@ -99,6 +99,7 @@ impl Nemesis<'_, '_> {
         // The fault is between the nodes only, or the application shares the zone of another node.
         let hits_application = target.random.below(2) == 0 || conditions.nodes[node].is_powerless;
         conditions.add_host(hits_application.then(|| target.other()));
+        self.stage.rush();
         let details = conditions.describe(&HOSTS);
         self.stage.timeline().note(&format!("{}: [{details}] for {time_ms} ms", kind.name));
         self.counts.add(&format!("fault: {}", kind.name), 1);
@@ -134,12 +135,13 @@ impl Nemesis<'_, '_> {
         if hubs.is_empty() {
             return;
         }
-        // A node may first have to load, and its probe to time out.
+        self.stage.wait_started(&hubs);
+        // A node may first have to catch up, and its probe to time out.
         let grace = conditions.grace(3 * self.plan.grace);
         let has_served =
             |stage: &Stage<'_>| hubs.iter().any(|hub| stage.has_served_since(*hub, changed));
         let faults = conditions.describe(&HOSTS);
-        if !self.stage.watch_until(changed + grace, has_served) {
+        if !self.stage.watch_until(timeline.elapsed() + grace, has_served) {
             return timeline.fail(&format!("no progress for {grace:.1?} under [{faults}]"));
         }
         let wait = timeline.elapsed() - changed;

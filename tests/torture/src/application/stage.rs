@@ -25,6 +25,7 @@ use crate::timeline::Timeline;
 const EVENTS: &str = "application.events";
 const LOCK: &str = "lock";
 const WATCH_INTERVAL: Duration = Duration::from_millis(50);
+const RUSH_TIME: Duration = Duration::from_millis(150);
 /// How long anything may take while there is no fault.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
 /// Celery looks for unacknowledged tasks every 100 s.
@@ -82,6 +83,14 @@ impl<'a> Stage<'a> {
         self.history.service.has_served_since(node, since)
     }
 
+    /// Waits until these nodes have read their files, which takes long on an overloaded machine.
+    pub(super) fn wait_started(&mut self, nodes: &[usize]) {
+        self.watch_until(self.timeline.elapsed() + RECOVERY_LIMIT, |stage| {
+            let all = &stage.deployment.machines.cluster.nodes;
+            nodes.iter().all(|at| all[*at].log().contains("Ready to accept"))
+        });
+    }
+
     /// Starts the clients once the cluster has formed, and waits until they work.
     pub(super) fn start(&mut self, libraries: &[Library]) {
         self.require("forming the cluster", |stage| {
@@ -89,7 +98,7 @@ impl<'a> Stage<'a> {
             unready.map(|node| format!("node {}", node + 1)).collect()
         });
         // The workers of the libraries do not survive OOM, with Redis neither.
-        self.operate(if libraries.is_empty() { "full" } else { "nearly-full" }, Ends::WithTheRun);
+        self.operate(if libraries.is_empty() { "full" } else { "half-full" }, Ends::WithTheRun);
         for (name, script) in
             [("ioredis", "torture/application.js"), ("redis-py", "torture/impatient.py")]
         {
@@ -121,6 +130,12 @@ impl<'a> Stage<'a> {
         self.clients.start(name, &command, Ends::WithTheRun);
     }
 
+    /// Brings the clients up to full speed until the next change, so that it meets calls in flight.
+    pub(super) fn rush(&mut self) {
+        self.clients.rush();
+        self.watch_until(self.timeline.elapsed() + RUSH_TIME, |_| false);
+    }
+
     /// Changes the conditions. An incident includes the time that it takes to begin and to end.
     pub(super) fn impose(&mut self, conditions: Conditions, random: &mut Random) {
         let machines = &mut self.deployment.machines;
@@ -128,6 +143,7 @@ impl<'a> Stage<'a> {
         let was_alive: Vec<bool> =
             machines.cluster.nodes.iter_mut().map(|node| node.is_alive()).collect();
         machines.impose(conditions.clone(), random);
+        self.clients.end_rush();
         for (node, was_alive) in was_alive.into_iter().enumerate() {
             let life = conditions.nodes[node].life;
             let is_lossy =
@@ -218,7 +234,6 @@ impl<'a> Stage<'a> {
             missing
         };
         self.timeline.catch(|| self.require("serving all clients", missing));
-        self.timeline.note("all clients have had their turn");
     }
 
     /// Lets the clients recover and finish, and judges the run.

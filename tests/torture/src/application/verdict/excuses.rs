@@ -65,11 +65,13 @@ impl<'a> Excuses<'a> {
     /// Why the client had to send its call again, although this attempt may have run.
     pub(super) fn for_repeat(&self, call: &Call, attempt: &Attempt) -> Option<Excuse> {
         let Attempt { node, span, outcome } = *attempt;
+        let has_lasted =
+            |outage: Span| Span { from: outage.from + MARGIN, ..outage }.overlaps(span);
         let reasons = [
             (Excuse::Died, self.incidents.during(node, Trouble::Dying, span).is_some()),
             (Excuse::TimedOut, outcome == Outcome::TimedOut),
             (Excuse::Dropped, self.was_dropped(call, attempt)),
-            (Excuse::Outage, self.service.outages(node).any(|outage| outage.overlaps(span))),
+            (Excuse::Outage, self.service.outages(node).any(has_lasted)),
             (Excuse::Severed, self.incidents.during(node, Trouble::Severed, span).is_some()),
         ];
         reasons.into_iter().find_map(|(excuse, holds)| holds.then_some(excuse))

@@ -11,8 +11,8 @@ use crate::application::incidents::{NEVER, Span};
 
 /// Two seconds of service: `operator.js` pauses 250 ms between probes.
 const SETTLING_PROBES: usize = 8;
-/// A node gives up a command after `raft-wait-timeout`, 5 s. The probe may have been served a little longer.
-const OUTAGE_MIN: Duration = Duration::from_secs(4);
+/// A node gives up its clients once it has reached no majority for this long. An ordinary election is shorter.
+const OUTAGE_MIN: Duration = Duration::from_millis(1500);
 
 #[derive(Debug, Default)]
 pub(crate) struct Service {
