@@ -4,7 +4,7 @@ from rq import Queue
 
 from events import URL, produce, report
 
-queue = Queue(connection=Redis.from_url(URL))
+queue = Queue(connection=Redis.from_url(URL, socket_timeout=10))
 
 
 def submit(number):
@@ -12,4 +12,9 @@ def submit(number):
     report("acknowledged", "job", number)
 
 
-produce(submit)
+# The worker forks and connects anew for each job.
+produce(submit, interval_s=1.5)
+# A job whose worker lost its connection at the wrong moment stays in one of these, and RQ does not run it.
+for place in (queue.intermediate_queue, queue.started_job_registry, queue.failed_job_registry):
+    for job in filter(None, map(queue.fetch_job, place.get_job_ids())):
+        report("dropped", *job.args[1:])
