@@ -1,6 +1,7 @@
 //! How a load balancer finds the leader: `/health/leader`, and a real HAProxy with the packaged configuration.
 #![allow(clippy::unwrap_used)]
 
+mod hosts_file;
 mod name_server;
 
 use std::io::{Read, Write};
@@ -100,8 +101,7 @@ impl Balancer {
         // The name servers of this machine are never asked.
         let text = text
             .replace("bind :6379", &format!("bind {addr}"))
-            .replace("parse-resolv-conf", &format!("nameserver own {}", names.addr))
-            .replace("init-addr libc,", "init-addr ");
+            .replace("parse-resolv-conf", &format!("nameserver own {}", names.addr));
         let mut process = Process::new("haproxy");
         let file = process.dir().join("haproxy.cfg");
         std::fs::write(&file, text).unwrap();
@@ -280,6 +280,8 @@ fn haproxy_starts_without_names_and_follows_a_replaced_machine() {
     let names = NameServer::start();
     let [port, admin_port] = [free_port(), free_port()].map(|port| port.to_string());
     let text = CONFIGURATION.replace(":6379 port 9121", &format!(":{port} port {admin_port}"));
+    // The C library would ask the name servers of this machine.
+    let text = text.replace("init-addr libc,", "init-addr ");
     let balancer = Balancer::run(&mut Command::new(program), &text, &names);
     for host in ["127.0.0.2", "127.0.0.3"] {
         let mut machine = Process::new(host);
