@@ -97,6 +97,7 @@ class Pod:
         service = stateful_set["serviceName"]
         assert site.resources["Service", service]["spec"]["publishNotReadyAddresses"]
         self.spec = stateful_set["template"]["spec"]
+        self.metadata = stateful_set["template"]["metadata"]
         self.container = self.spec["containers"][0]
         self.user = self.spec["securityContext"]["runAsUser"]
         self.name = f"{set_name}-{number}"
@@ -181,6 +182,9 @@ class Pod:
             return self._claim(volume["persistentVolumeClaim"]["claimName"])
         if "secret" in volume:
             files = self.site.secret(volume["secret"]["secretName"])
+        elif "downwardAPI" in volume:
+            fields = {f"metadata.annotations['{name}']": text for name, text in self.metadata["annotations"].items()}
+            files = {it["path"]: fields[it["fieldRef"]["fieldPath"]] for it in volume["downwardAPI"]["items"]}
         else:
             files = self.site.resources["ConfigMap", volume["configMap"]["name"]]["data"]
         path = self.site.dir / f"{self.netns}-{volume['name']}"

@@ -10,7 +10,8 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: holdfast
+  # Each release has its own, so that an old pod that restarts during an update can still read its file.
+  name: holdfast-0.4.0
   labels: {app.kubernetes.io/name: holdfast}
 data:
   holdfast.conf: |
@@ -219,7 +220,7 @@ spec:
       volumes:
         - name: config
           configMap:
-            name: holdfast
+            name: holdfast-0.4.0
   volumeClaimTemplates:
     - metadata:
         name: data

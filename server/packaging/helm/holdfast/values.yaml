@@ -15,7 +15,7 @@ image:
   pullSecrets: []
 
 # Directives of the server, such as raft-groups or raft-split-size. They override those that the chart
-# sets. A list gives one line for each item. They are stored in a ConfigMap, so put no secret here.
+# sets. A list gives one line for each item. They show in the pods' annotations, so put no secret here.
 config:
   # Below the container's limit, which must also cover snapshots and buffers.
   maxmemory: 1536mb

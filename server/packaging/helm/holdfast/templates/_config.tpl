@@ -20,8 +20,12 @@ raft-expect 1
 {{- end }}
 raft-port 16379
 raft-client-mode standalone
+{{- if or .forOldestImage (regexMatch "^v?0[.][12]([.]|$)" (toString .Values.image.tag)) }}
+admin-bind 0.0.0.0
+{{- else }}
 raft-outage disconnect
 admin-bind * -::*
+{{- end }}
 admin-port 9121
 activedefrag yes
 active-defrag-cycle-max 90
@@ -68,7 +72,7 @@ backup-url {{ quote . }}
 {{- end }}
 {{- range list "requirepass" "raft-secret" "raft-secret-alternate" "admin-token" "metrics-token" }}
 {{- if hasKey $.Values.config . }}
-{{- fail (printf "config.%s would be readable in a ConfigMap: use auth.existingSecret" .) }}
+{{- fail (printf "config.%s would be readable in the pods' annotations: use auth.existingSecret" .) }}
 {{- end }}
 {{- end }}
 {{- if and .Values.restore.url (eq (trimSuffix "/" .Values.restore.url) (trimSuffix "/" .Values.backup.url)) }}

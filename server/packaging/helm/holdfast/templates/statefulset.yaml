@@ -23,7 +23,9 @@ spec:
         {{- include "holdfast.selector" . | nindent 8 }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
-        checksum/config: {{ include "holdfast.config" . | sha256sum | quote }}
+        # The file is a part of the pod, so that an old pod that restarts during an update keeps its own.
+        holdfast/config: |
+          {{- include "holdfast.config" . | nindent 10 }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       # Time to transfer leadership and to let clients go.
@@ -129,7 +131,10 @@ spec:
               exec: {command: [sleep, "5"]}
       volumes:
         - name: config
-          configMap: {name: {{ $name }}}
+          downwardAPI:
+            items:
+              - path: holdfast.conf
+                fieldRef: {fieldPath: "metadata.annotations['holdfast/config']"}
         {{- if .Values.tls.enabled }}
         - name: tls
           secret: {secretName: {{ include "holdfast.tlsSecret" . }}}
