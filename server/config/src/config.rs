@@ -28,6 +28,8 @@ pub struct Config {
     /// Held during a whole CONFIG SET or REWRITE, so that two never interleave.
     pub(super) changing: Mutex<()>,
     path: Option<PathBuf>,
+    /// For each directive, whether a line or an option has set it.
+    given: Vec<bool>,
     renamed: Vec<Renaming>,
     users: Vec<Vec<Vec<u8>>>,
     warnings: Vec<String>,
@@ -64,6 +66,7 @@ impl Config {
             hooks: RwLock::default(),
             changing: Mutex::new(()),
             path,
+            given: draft.lines.iter().map(Option::is_some).collect(),
             renamed: draft.renamed,
             users: draft.users.into_iter().map(|(_, words)| words).collect(),
             warnings,
@@ -89,6 +92,12 @@ impl Config {
     /// If the directory is gone.
     pub fn enter_dir(&self) -> std::io::Result<()> {
         std::env::set_current_dir(self.settings.dir())
+    }
+
+    /// Whether a file or the command line has set this directive, even if to its default.
+    #[must_use]
+    pub fn is_given(&self, name: &str) -> bool {
+        find(name.as_bytes()).is_some_and(|index| self.given[index])
     }
 
     /// The `rename-command` lines, in order.

@@ -16,19 +16,19 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     && strip -o /out/holdfast-lock target/dist/holdfast-lock
 
 FROM alpine:3.22
-RUN apk add --no-cache ca-certificates valkey-cli \
+# Services that were written for Redis's or Valkey's image use bash, and their names for programs and users.
+# Whichever user a service names can write to a new volume. The server's own files are private.
+RUN apk add --no-cache bash ca-certificates setpriv valkey-cli \
     && ln -s valkey-cli /usr/bin/redis-cli \
     && ln -s /usr/bin/redis-cli /usr/bin/valkey-cli /usr/local/bin/ \
     && for name in holdfast-server redis-server valkey-server docker-entrypoint.sh; do \
         ln -s /usr/bin/entrypoint "/usr/local/bin/$name"; done \
-    && addgroup -S -g 6379 holdfast \
-    && adduser -S -D -H -u 6379 -G holdfast -h /data holdfast \
-    && install -d -o holdfast -g holdfast -m 750 /data
+    && printf '%s::/data:/sbin/nologin\n' holdfast:x:6379:6379 redis:x:999:1000 valkey:x:999:1000 >>/etc/passwd \
+    && printf '%s:\n' holdfast:x:6379 redis:x:1000 valkey:x:1000 >>/etc/group \
+    && install -d -o 6379 -g 6379 -m 1777 /data
 COPY --from=build /out/ /usr/bin/
 COPY --chmod=755 server/packaging/docker/entrypoint server/packaging/docker/holdfast-member /usr/bin/
 COPY LICENSE-APACHE LICENSE-MIT /usr/share/doc/holdfast/
-# A number, because Kubernetes cannot check by name that the user is not root.
-USER 6379:6379
 # The default of 'dir' is the working directory.
 WORKDIR /data
 VOLUME /data
@@ -37,4 +37,5 @@ EXPOSE 6379 9121 16379
 # A server that loads its data answers too, with an error.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=10s \
     CMD ["holdfast-member", "answers"]
+# It takes the volume over, and then drops root.
 ENTRYPOINT ["entrypoint"]

@@ -26,6 +26,7 @@ x-member: &member
     timeout: 3s
   restart: unless-stopped
   stop_grace_period: 2m
+  user: "6379:6379"
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -8,7 +8,8 @@ services:
       context: ../../..
       dockerfile: server/packaging/docker/Dockerfile
     image: holdfast
-    command: [--appendonly, "yes", --appendfsync, always, --activedefrag, "yes", --active-defrag-cycle-max, "90"]
+    command: [--appendonly, "yes", --appendfsync, always, --save, "",
+              --activedefrag, "yes", --active-defrag-cycle-max, "90"]
     environment:
       HOLDFAST_PASSWORD: ${HOLDFAST_PASSWORD:?set a password for the clients}
       # For redis-cli in the container.
@@ -20,6 +21,7 @@ services:
     restart: unless-stopped
     # Time to save the data.
     stop_grace_period: 5m
+    user: "6379:6379"
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]

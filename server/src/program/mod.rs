@@ -3,6 +3,7 @@
 //! It is in the library, because a binary compiles every `async fn` that it awaits once more.
 
 mod directories;
+mod image;
 mod new_cluster;
 mod serve;
 mod status;

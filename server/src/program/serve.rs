@@ -9,6 +9,7 @@ use holdfast_config::settings::ShutdownFlags;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::directories::claim_dirs;
+use super::image;
 use crate::lifecycle::{self, descriptors, locks, raft, saves, tls, warnings};
 use crate::net::bind::Listeners;
 use crate::net::workers::Workers;
@@ -26,6 +27,8 @@ const FILE_SIZE_EXCEEDED: SignalKind = SignalKind::from_raw(25);
 pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode {
     let _listened_to = signal(FILE_SIZE_EXCEEDED);
     task::spawn(log_hangups());
+    image::save_by_default(&config);
+    image::check_default_saving(&config);
     // Comes before anything is read from these directories.
     let claims = match claim_dirs(config.settings()) {
         Ok(claims) => claims,
@@ -48,6 +51,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
         tracing::error!("{error}");
         return ExitCode::FAILURE;
     }
+    image::warn_if_protected(&node);
     if let Err(error) = tls::begin(&node) {
         tracing::error!("Failed to configure TLS: {error}");
         return ExitCode::FAILURE;

@@ -12,6 +12,7 @@ mod expiry_storm;
 mod fairness;
 mod feeds;
 mod hostile;
+mod image;
 mod info;
 mod isolation;
 mod limits;

@@ -84,6 +84,8 @@ fn compose_files_fit_server_and_image() {
         for (service, about) in files[0]["services"].as_object().unwrap() {
             let place = format!("{name}, {service}");
             let config = accepted(&place, &strings(&about["command"]));
+            // Without capabilities, root could not open the volume.
+            assert_eq!(about["user"], "6379:6379", "{place}");
             let port = value(&config, "port");
             for published in strings(&about["ports"]) {
                 assert!(published.ends_with(&format!(":{port}")), "{place}: {published}");
@@ -115,6 +117,11 @@ fn kubernetes_manifests_fit_server_and_image() {
     let set = &of_kind("StatefulSet").next().unwrap()["spec"];
     let labels = &set["template"]["metadata"]["labels"];
     let container = &set["template"]["spec"]["containers"][0];
+
+    // A pod of the previous release must keep its own file during an update.
+    let map = &of_kind("ConfigMap").next().unwrap()["metadata"]["name"];
+    assert_eq!(*map, container["image"].as_str().unwrap().replace(':', "-"));
+    assert_eq!(*map, set["template"]["spec"]["volumes"][0]["configMap"]["name"]);
 
     // The server's configuration: a file that is mounted, and arguments.
     let dir = std::env::temp_dir().join(format!("holdfast-packages-{}", std::process::id()));

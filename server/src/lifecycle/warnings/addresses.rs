@@ -7,7 +7,7 @@ use holdfast_config::Settings;
 use holdfast_config::settings::TlsMode;
 
 /// Whether other machines can reach one of the addresses of `bind` or `admin-bind`.
-pub(super) fn is_exposed(addresses: &[String]) -> bool {
+pub(crate) fn is_exposed(addresses: &[String]) -> bool {
     addresses.iter().any(|address| !is_loopback_host(address.trim_start_matches('-')))
 }
 
@@ -84,6 +84,18 @@ pub(super) fn of_listeners(settings: &Settings) -> Vec<String> {
     found
 }
 
+/// Notices a file that was copied from another machine.
+pub(super) fn foreign_announce(settings: &Settings) -> Option<String> {
+    let host = String::from_utf8_lossy(&settings.raft_announce()).into_owned();
+    let ips = if host.is_empty() { Vec::new() } else { resolve(&host) };
+    (!ips.is_empty() && !is_here(&ips)).then(|| {
+        format!(
+            "'raft-announce' is {host}, which is no address of this machine. Unless address translation leads \
+             from there to here, give it this machine's name"
+        )
+    })
+}
+
 /// An entry of `raft-peers`.
 struct Peer {
     entry: String,
@@ -116,6 +128,11 @@ impl Peers {
         self.0.iter().filter(|peer| peer.ips.is_empty()).map(|peer| {
             format!("'raft-peers' has {}, whose name does not resolve on this machine", peer.entry)
         })
+    }
+
+    /// Whether no entry is this machine's: it is behind address translation, or a pod whose name has not followed it yet.
+    pub(super) fn are_all_elsewhere(&self) -> bool {
+        !self.0.is_empty() && !self.0.iter().any(|peer| is_here(&peer.ips))
     }
 
     /// Why other nodes would not reach this one.

@@ -14,6 +14,7 @@ use holdfast_config::Config;
 use crate::acl::Users;
 use crate::node::Node;
 use addresses::Peers;
+pub(crate) use addresses::is_exposed;
 use machine::Machine;
 
 /// Logs the warnings. Call it once, after the data is loaded.
@@ -26,7 +27,13 @@ pub fn log_all(node: &Node) {
     if node.settings.raft() {
         let settings = Arc::clone(&node.settings);
         // The start must not wait for a name server.
-        std::thread::spawn(move || log(Peers::resolve(&settings).contradictions(&settings)));
+        std::thread::spawn(move || {
+            let peers = Peers::resolve(&settings);
+            log(peers.contradictions(&settings));
+            if !peers.are_all_elsewhere() {
+                log(addresses::foreign_announce(&settings));
+            }
+        });
     }
 }
 
@@ -38,6 +45,7 @@ pub fn of_check(config: &Config, users: &Users) -> Vec<String> {
     if settings.raft() {
         let peers = Peers::resolve(settings);
         found.extend(peers.contradictions(settings));
+        found.extend(addresses::foreign_announce(settings));
         found.extend(peers.unresolved());
     }
     found.extend(of_settings(config, users));
