@@ -15,6 +15,10 @@ const OF_EACH_NODE: [&str; 5] = [
     "sentinel-master-name",
 ];
 
+/// Behind a load balancer, these would make a client's experience depend on its node. Members tell them even at
+/// their defaults, because silence means a release that does not compare them.
+pub const ALWAYS_TOLD: [&str; 2] = ["raft-client-mode", "raft-outage"];
+
 impl Directive {
     /// Whether members compare it. `requirepass` is compared as a part of the users, and the floor of tokens
     /// counts only when it is raised.
@@ -22,6 +26,13 @@ impl Directive {
     pub fn must_agree(&self) -> bool {
         self.shared && !self.hidden && !["requirepass", "lock-token-floor"].contains(&self.name)
             || OF_EACH_NODE.contains(&self.name)
+            || ALWAYS_TOLD.contains(&self.name)
+    }
+
+    /// Whether a cluster takes it from the configuration of its founder, and later only from CONFIG SET.
+    #[must_use]
+    pub fn is_set_at_founding(&self) -> bool {
+        self.is_reset_on_members && !self.hidden
     }
 
     /// A printed value in the form that is compared: the order of a list does not count.

@@ -50,9 +50,14 @@ pub const FLAGS: &[Flag] = &[
         "Write the folders of further machines. It needs --out, and takes --zones.",
     ),
     Flag::new(
+        "renew-certificates",
+        "",
+        "Replace the certificate and key in each machine's folder. It needs --out, and takes --client-names.",
+    ),
+    Flag::new(
         "out",
         "DIR",
-        "Name the directory of the machines' folders. Nothing in it is overwritten.",
+        "Name the directory of the machines' folders. Only a renewal overwrites files in it.",
     ),
     Flag::new("zones", "ZONE...", "Give each machine its zone, in the same order."),
     Flag::new(

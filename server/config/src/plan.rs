@@ -1,4 +1,4 @@
-//! The options of `--new-cluster` and `--add-machine`. All of them are checked before a file is written.
+//! The options of `--new-cluster`, `--add-machine` and `--renew-certificates`. All are checked before a file is written.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,6 +15,7 @@ pub const MACHINES_MIN: usize = 3;
 const MAXMEMORY_MIN: u64 = 16 << 20;
 const NEW_CLUSTER: &str = "--new-cluster";
 const ADD_MACHINE: &str = "--add-machine";
+const RENEW: &str = "--renew-certificates";
 
 /// A machine that gets a folder.
 #[derive(Debug)]
@@ -49,6 +50,15 @@ pub struct ClusterPlan {
     pub backup_region: String,
 }
 
+/// New certificates for all folders.
+#[derive(Debug)]
+pub struct Renewal {
+    /// `--out`
+    pub out: PathBuf,
+    /// `--client-names`, which add to those of earlier commands.
+    pub client_names: Vec<String>,
+}
+
 /// What the command line asks for.
 #[derive(Debug)]
 pub enum Plan {
@@ -56,16 +66,26 @@ pub enum Plan {
     NewCluster(Folders, ClusterPlan),
     /// `--add-machine`
     AddMachines(Folders),
+    /// `--renew-certificates`
+    RenewCertificates(Renewal),
 }
 
 /// Whether an option asks for folders.
 pub(super) fn is_asked_by(name: &[u8]) -> bool {
-    [NEW_CLUSTER, ADD_MACHINE].iter().any(|option| &option.as_bytes()[2..] == name)
+    [NEW_CLUSTER, ADD_MACHINE, RENEW].iter().any(|option| &option.as_bytes()[2..] == name)
 }
 
 /// Reads the whole command line.
 pub(super) fn read(args: &[Vec<u8>]) -> Result<Plan, String> {
     let mut options = Options::parse(args)?;
+    if let Some(values) = options.0.remove(RENEW) {
+        if !values.is_empty() {
+            return Err(format!("{RENEW} takes no value: it renews all folders in --out DIR"));
+        }
+        options.allow_only(RENEW, &["--out", "--client-names"])?;
+        let client_names = options.hosts("--client-names")?;
+        return Ok(Plan::RenewCertificates(Renewal { out: options.out()?, client_names }));
+    }
     if !options.0.contains_key(NEW_CLUSTER) {
         options.allow_only(ADD_MACHINE, &["--out", "--zones"])?;
         return options.folders(ADD_MACHINE).map(Plan::AddMachines);
@@ -137,7 +157,7 @@ impl Options {
                 ));
             }
             // An unset variable of the shell must not make a cluster without a backup.
-            if values.is_empty() || values.iter().any(String::is_empty) {
+            if items(&values.concat()).next().is_none() || values.iter().any(String::is_empty) {
                 return Err(format!("{name} needs a value; see --help"));
             }
         }
@@ -151,10 +171,9 @@ impl Options {
         }
     }
 
-    /// Commas may separate the values too, as in `raft-peers`.
     fn list(&mut self, name: &str) -> Vec<String> {
         let values = self.0.remove(name).unwrap_or_default();
-        values.iter().flat_map(|value| value.split(',')).map(str::to_owned).collect()
+        values.iter().flat_map(|value| items(value)).map(str::to_owned).collect()
     }
 
     fn hosts(&mut self, name: &str) -> Result<Vec<String>, String> {
@@ -172,11 +191,16 @@ impl Options {
         Ok(hosts)
     }
 
+    fn out(&mut self) -> Result<PathBuf, String> {
+        Ok(self
+            .one("--out")?
+            .ok_or("name the directory of the machines' folders with --out DIR")?
+            .into())
+    }
+
     fn folders(&mut self, command: &str) -> Result<Folders, String> {
         let hosts = self.hosts(command)?;
-        let out = self
-            .one("--out")?
-            .ok_or("name the directory of the machines' folders with --out DIR")?;
+        let out = self.out()?;
         let mut zones = self.list("--zones");
         if let Some(zone) = zones.iter().find(|zone| !is_word(zone, b"-_.")) {
             return Err(format!("'{}' is no zone, such as eu-west-1a", zone.escape_default()));
@@ -190,8 +214,26 @@ impl Options {
         }
         zones.resize(hosts.len(), String::new());
         let machines = hosts.into_iter().zip(zones).map(|(host, zone)| Machine { host, zone });
-        Ok(Folders { out: out.into(), machines: machines.collect() })
+        Ok(Folders { out, machines: machines.collect() })
     }
+}
+
+/// Commas and spaces separate the items of a list, as in `raft-peers`.
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(|c: char| c == ',' || c.is_whitespace()).filter(|item| !item.is_empty())
+}
+
+/// Reads host names and addresses from the text of a file, in which `#` begins a comment.
+///
+/// # Errors
+/// Names the first item that is neither.
+pub fn parse_hosts(text: &str) -> Result<Vec<String>, String> {
+    let lines = text.lines().filter_map(|line| line.split('#').next());
+    let parse = |item: &str| match item.strip_prefix("*.") {
+        Some(domain) => parse_host(domain).map(|domain| format!("*.{domain}")),
+        None => parse_host(item),
+    };
+    lines.flat_map(items).map(parse).collect()
 }
 
 /// Whether it is at most as long as a label in DNS, and has only letters, digits and `others`.
@@ -202,6 +244,8 @@ fn is_word(text: &str, others: &[u8]) -> bool {
 }
 
 fn parse_host(word: &str) -> Result<String, String> {
+    // DNS tools print a full name with a trailing dot, which a certificate must not have.
+    let word = word.strip_suffix('.').unwrap_or(word);
     let local = || {
         format!(
             "other machines cannot reach {word}. For a trial on one machine, run scripts/cluster"

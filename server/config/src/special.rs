@@ -1,5 +1,6 @@
 //! Values with their own syntax: save points, buffer limits, event classes, addresses and the like.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::directive::BIND_MAX;
@@ -107,6 +108,7 @@ pub(super) fn peers(words: &[&[u8]], before: &Value, lines: Lines) -> Result<Val
     let words = words
         .iter()
         .flat_map(|word| word.split(|byte| *byte == b',' || byte.is_ascii_whitespace()));
+    let mut in_line = BTreeSet::new();
     for peer in words.filter(|word| !word.is_empty()).map(String::from_utf8_lossy) {
         let (host, port) = peer.rsplit_once(':').unwrap_or_default();
         let is_name = (1..=255).contains(&host.len())
@@ -120,11 +122,15 @@ pub(super) fn peers(words: &[&[u8]], before: &Value, lines: Lines) -> Result<Val
             )
             .into());
         }
-        if list.len() == PEERS_MAX || list.iter().any(|known| known.eq_ignore_ascii_case(&peer)) {
-            return Err(format!(
-                "'{peer}' is listed twice, or there are more than {PEERS_MAX} peers"
-            )
-            .into());
+        // Within one line a repetition is a typing error, but a later line may repeat the list to extend it.
+        if !in_line.insert(peer.to_ascii_lowercase()) {
+            return Err(format!("'{peer}' is listed twice").into());
+        }
+        if list.iter().any(|known| known.eq_ignore_ascii_case(&peer)) {
+            continue;
+        }
+        if list.len() == PEERS_MAX {
+            return Err(format!("there may be at most {PEERS_MAX} peers").into());
         }
         list.push(peer.into_owned());
     }

@@ -3,6 +3,7 @@
 
 complete --command holdfast-server --long-option new-cluster --require-parameter --description 'Write a folder for each machine of a production cluster'
 complete --command holdfast-server --long-option add-machine --require-parameter --description 'Write the folders of further machines'
+complete --command holdfast-server --long-option renew-certificates --description 'Replace the certificate and key in each machine'\''s folder'
 complete --command holdfast-server --long-option out --require-parameter --description 'Name the directory of the machines'\'' folders'
 complete --command holdfast-server --long-option zones --require-parameter --description 'Give each machine its zone, in the same order'
 complete --command holdfast-server --long-option client-names --require-parameter --description 'Put further names into the certificates, such as a load balancer'\''s'

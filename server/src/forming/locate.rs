@@ -1,7 +1,7 @@
 //! How a joining node finds the leader: it asks any member at its port for clients.
 //!
 //! It proves that it knows `raft-secret`, and needs no ACL user. The proof can be replayed, so it
-//! opens nothing but addresses. The handshake with the leader admits the node.
+//! opens nothing but addresses and [`Terms`]. The handshake with the leader admits the node.
 
 use std::io;
 use std::sync::Arc;
@@ -17,6 +17,8 @@ use holdfast_raft::transport::handshake::Secret;
 use holdfast_raft::transport::socket::{Encryption, Mode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::admission::{self, Contact};
+use super::terms::Terms;
 use crate::node::Node;
 use crate::outbound::{self, Client, put_command};
 
@@ -30,7 +32,8 @@ pub(crate) fn proof_of(secret: &Secret) -> u64 {
     secret.derive(b"locate the leader")
 }
 
-/// Asks the node whose clients connect to `addr` where the leader listens for members.
+/// Asks the node whose clients connect to `addr` where the leader listens for members, and checks that
+/// this node may join there.
 pub(crate) async fn ask_for_leader(
     node: &Node,
     raft: &LocalGroup,
@@ -46,6 +49,8 @@ pub(crate) async fn ask_for_leader(
     if field(&answer, "run_id") == Some(node.run_id.as_str()) {
         return Err("ERR a node cannot join itself: RAFT.CLUSTER INIT makes it a cluster".into());
     }
+    admission::check(node, &[contact(addr, &answer)])
+        .map_err(|faults| format!("ERR this node would harm the cluster: {faults}"))?;
     match (field(&answer, "raft_role"), field(&answer, "raft_leader_raft")) {
         (Some("none"), _) => Err(format!("ERR the node at {addr} belongs to no cluster itself")),
         (Some(_), Some(leader)) if is_remote && is_loopback(leader) => beside(addr, leader).await,
@@ -85,6 +90,14 @@ fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
 }
 
+fn contact(addr: &str, info: &str) -> Contact {
+    Contact {
+        addr: addr.to_owned(),
+        run_id: field(info, "run_id").unwrap_or_default().to_owned(),
+        terms: field(info, "raft_terms").and_then(Terms::decode),
+    }
+}
+
 /// Returns the other node's replies, with the fields of [`locate`] if it tells them.
 async fn ask(node: &Node, secret: &Secret, addr: &str) -> io::Result<Told> {
     let proofs: Vec<String> = secret.each().map(|one| format!("{:016x}", proof_of(one))).collect();
@@ -115,7 +128,7 @@ async fn ask(node: &Node, secret: &Secret, addr: &str) -> io::Result<Told> {
 }
 
 /// Asks the node whose clients connect to `addr` for its card.
-pub(super) async fn ask_for_card(node: &Node, addr: &str) -> Result<Card, String> {
+pub(super) async fn ask_for_card(node: &Node, addr: &str) -> Result<(Card, Contact), String> {
     let secret = Secret::new(&node.settings.raft_secret())
         .with_alternate(&node.settings.raft_secret_alternate());
     let told = tokio::time::timeout(ASK_TIMEOUT, ask(node, &secret, addr)).await;
@@ -127,7 +140,7 @@ pub(super) async fn ask_for_card(node: &Node, addr: &str) -> Result<Card, String
     })?;
     let card = field(&told.text, "raft_card")
         .and_then(|text| Card::from_bytes(&BASE64_STANDARD.decode(text).ok()?));
-    card.ok_or_else(|| match told.error.as_str() {
+    card.map(|card| (card, contact(addr, &told.text))).ok_or_else(|| match told.error.as_str() {
         error if error.contains(WRONG_SECRET) => "it has another raft-secret".to_owned(),
         error if error.starts_with("-DENIED") => {
             "it is in protected mode: set requirepass on all nodes".to_owned()

@@ -1,10 +1,12 @@
 //! The server's side of founding and joining a cluster: on command, and by `raft-peers`.
 
+mod admission;
 mod found;
 mod join;
 pub(crate) mod locate;
 mod peers;
 mod predecessor;
+pub(crate) mod terms;
 
 pub(crate) use found::{found, wait_for_founding};
 pub(crate) use join::join;

@@ -6,13 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use holdfast_cluster::autopilot::{Former, Peer, Presence, Restart, Site, wait_until_dispensable};
+use holdfast_cluster::autopilot::{
+    Contents, Former, Peer, Presence, Restart, Site, wait_until_dispensable,
+};
 use holdfast_cluster::membership::addresses::is_loopback;
 use holdfast_cluster::state::marks;
 use holdfast_cluster::{LocalGroup, OperationError};
 use holdfast_config::Settings;
 use holdfast_config::settings::TlsMode;
+use parking_lot::Mutex;
 
+use super::admission::{self, Contact};
 use super::found::found;
 use super::join::join_any;
 use super::locate::ask_for_card;
@@ -56,11 +60,13 @@ pub fn check(settings: &Settings) -> Result<(), String> {
 struct Peers<'a> {
     node: &'a Node,
     predecessor: Lookup,
+    /// The nodes that have answered the last survey.
+    contacts: Mutex<Vec<Contact>>,
 }
 
 impl<'a> Peers<'a> {
     fn of(node: &'a Node) -> Self {
-        Self { node, predecessor: Lookup::default() }
+        Self { node, predecessor: Lookup::default(), contacts: Mutex::default() }
     }
 
     fn raft(&self) -> &Arc<LocalGroup> {
@@ -72,8 +78,13 @@ impl<'a> Peers<'a> {
 
     /// Asks the nodes that an entry of the list stands for.
     async fn ask(&self, entry: &str) -> Vec<Peer> {
-        let ask =
-            |addr: String| async { Peer { card: ask_for_card(self.node, &addr).await, addr } };
+        let ask = |addr: String| async {
+            let card = ask_for_card(self.node, &addr).await.map(|(card, contact)| {
+                self.contacts.lock().push(contact);
+                card
+            });
+            Peer { addr, card }
+        };
         if self.node.settings.raft_expect() == self.node.settings.raft_peers().len() {
             return vec![ask(entry.to_owned()).await];
         }
@@ -99,14 +110,22 @@ impl Site for Peers<'_> {
 
     fn survey(&self) -> BoxFuture<'_, Vec<Peer>> {
         Box::pin(async {
+            self.contacts.lock().clear();
             join_all(self.node.settings.raft_peers().iter().map(|entry| self.ask(entry)))
                 .await
                 .concat()
         })
     }
 
-    fn may_begin_empty(&self) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(self.predecessor.check_absent(&self.node.settings))
+    fn may_enter(&self, contents: Contents) -> BoxFuture<'_, Result<(), String>> {
+        let admitted = admission::check(self.node, &self.contacts.lock());
+        Box::pin(async move {
+            admitted.map_err(|faults| format!("a corrected configuration: {faults}"))?;
+            match contents {
+                Contents::Empty => self.predecessor.check_absent(&self.node.settings).await,
+                Contents::Data => Ok(()),
+            }
+        })
     }
 
     fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), OperationError>> {
@@ -116,6 +135,9 @@ impl Site for Peers<'_> {
                     "locks from before the restart may still be held (lock-quarantine)".into(),
                 ));
             }
+            let run_ids =
+                self.contacts.lock().iter().map(|contact| contact.run_id.clone()).collect();
+            self.node.agreement.note_founders(run_ids);
             found(self.node, self.raft(), own_addr, self.node.settings.raft_groups())
                 .await
                 .map(drop)
@@ -142,6 +164,9 @@ pub fn start(node: &Arc<Node>) {
         task::spawn(join_any(Arc::clone(node)));
         return;
     };
+    if cluster.home().has_joined() && node.tls.current().is_some() {
+        task::spawn(compare_certificates(Arc::clone(node)));
+    }
     let (node, cluster) = (Arc::clone(node), Arc::clone(cluster));
     task::spawn(async move {
         let (why, files) = match (Former { gossip: &cluster.gossip, site: &Peers::of(&node) })
@@ -155,6 +180,15 @@ pub fn start(node: &Arc<Node>) {
         tokio::time::sleep(RESTART_DELAY).await;
         restart(files)
     });
+}
+
+/// A member that restarts with a new certificate has no previous one to compare it with, so it asks the others.
+async fn compare_certificates(node: Arc<Node>) {
+    let peers = Peers::of(&node);
+    peers.survey().await;
+    if let Some(text) = admission::missing_names(&node, &peers.contacts.into_inner()) {
+        tracing::warn!("WARNING TLS: {text}. Clients that connect by such a name refuse this node");
+    }
 }
 
 /// If the previous start has given up its Raft directory: waits until the others can do without it, sets it aside and

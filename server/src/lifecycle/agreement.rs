@@ -51,13 +51,22 @@ pub(super) async fn catch_up(cluster: &Cluster) {
 pub(super) async fn check_start(home: Arc<Node>, cluster: Arc<Cluster>) {
     catch_up(&cluster).await;
     memory::warn_if_data_does_not_fit(&home);
+    // A founder holds this lock until the log has its settings.
+    drop(home.replica.early_settings.lock().await);
     log_overridden(&home);
 }
 
 /// Names the directives for which the log has another value than this node's configuration.
 fn log_overridden(node: &Node) {
-    for row in rows().iter().filter(|row| row.must_agree() && node.agreement.is_logged(row.name)) {
+    for row in rows().iter().filter(|row| row.must_agree()) {
         let name = row.name;
+        let source = if row.is_set_at_founding() {
+            "in the cluster"
+        } else if node.agreement.is_logged(name) {
+            "by an earlier CONFIG SET"
+        } else {
+            continue;
+        };
         let configured = node.agreement.configured(name);
         let own = row.comparable(configured);
         let in_force = row.comparable(node.config.get(name).as_deref());
@@ -70,7 +79,7 @@ fn log_overridden(node: &Node) {
             None => format!("\"{}\"", value.escape_ascii()),
         };
         let text = format!(
-            "'{name}' is {} by an earlier CONFIG SET, which wins over {} of this node's \
+            "'{name}' is {} {source}, which wins over {} of this node's \
              configuration. CONFIG SET {name} VALUE changes it on all members",
             shown(&in_force),
             shown(&own)

@@ -51,12 +51,8 @@ pub(crate) fn keep(node: &Arc<Node>) {
         Ok(())
     });
     if node.replica.log_time().is_some() {
-        for name in node.config.use_defaults(|row| row.is_reset_on_members) {
-            tracing::warn!(
-                "'{name}' of this node's configuration is not used: the members of a cluster share \
-                 it, and CONFIG SET changes it on all of them"
-            );
-        }
+        // A founder proposes its values later; see `shared_settings`.
+        node.config.use_defaults(|row| row.is_reset_on_members);
     }
     fit_cache_to(node.settings.maxmemory());
     node.config.on_change(&["maxmemory"], |settings| {

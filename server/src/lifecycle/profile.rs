@@ -4,6 +4,7 @@
 //! configuration leaves open. Invariant: they never override it, so a backup cannot bring back an old password.
 //! For the same reason they reach no cluster but one that this node founds with them.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -12,8 +13,10 @@ use std::time::Duration;
 
 use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::state::marks;
+use holdfast_config::agreement::directive;
 use holdfast_config::directive::Directive;
 use holdfast_config::settings::Origin;
+use holdfast_config::table::rows;
 use holdfast_config::words;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_store::files;
@@ -137,6 +140,10 @@ pub fn begin(node: &Arc<Node>) -> Result<(), String> {
         {
             match node.acl.get(user.name()).filter(|own| is_configured(node, own)) {
                 Some(own) if own.line() == user.line() => {}
+                Some(_) if user.is_default() => tracing::warn!(
+                    "WARNING the user 'default' in {USERS} is not used: the configuration has its own. If its \
+                     'requirepass' is older than the backup, a revoked password works again"
+                ),
                 Some(_) => tracing::warn!(
                     "the user '{}' in {USERS} is not used: the configuration has its own",
                     user.shown_name()
@@ -148,10 +155,8 @@ pub fn begin(node: &Arc<Node>) -> Result<(), String> {
             }
         }
     }
-    if settings.exists() {
-        apply_settings(node, &settings, &mut items)
-            .map_err(|why| format!("{}: {why}", settings.display()))?;
-    }
+    apply_settings(node, &settings, &mut items)
+        .map_err(|why| format!("{}: {why}", settings.display()))?;
     tracing::info!(
         "{} users and settings come from the backup that was restored here",
         items.count()
@@ -186,10 +191,11 @@ pub fn check_joining(node: &Node) -> Result<(), String> {
 }
 
 fn apply_settings(node: &Node, path: &Path, items: &mut Items) -> Result<(), String> {
-    let (content, own) = (
-        std::fs::read(path).map_err(|error| error.to_string())?,
-        node.config.changed(Directive::is_backed_up),
-    );
+    let content = match std::fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        read => read.map_err(|error| error.to_string())?,
+    };
+    let mut overridden = BTreeMap::new();
     let content = words::text_of(&content)?;
     let lines = content.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     for (number, line) in
@@ -199,7 +205,9 @@ fn apply_settings(node: &Node, path: &Path, items: &mut Items) -> Result<(), Str
         let [name, value] = &words[..] else {
             return Err(format!("line {number} is not a name and one value"));
         };
-        if own.iter().all(|(other, _)| !name.eq_ignore_ascii_case(other.as_bytes())) {
+        if let Some(row) = directive(name).filter(|row| configured(node, row).is_some()) {
+            overridden.insert(row.name, value.clone());
+        } else {
             items.settings(&[name, value]);
             // A member takes settings only from its log.
             if !Identity::is_in(&raft_dir(&node.settings)) {
@@ -208,7 +216,29 @@ fn apply_settings(node: &Node, path: &Path, items: &mut Items) -> Result<(), Str
             }
         }
     }
+    warn_of_overridden(node, &overridden);
     Ok(())
+}
+
+fn configured<'a>(node: &'a Node, row: &Directive) -> Option<&'a [u8]> {
+    node.agreement.configured(row.name).filter(|_| row.is_backed_up())
+}
+
+/// The configuration may be older than the backup, in which a missing directive had its default.
+fn warn_of_overridden(node: &Node, in_backup: &BTreeMap<&str, Vec<u8>>) {
+    for row in rows() {
+        let restored = row.comparable(in_backup.get(row.name).map(Vec::as_slice));
+        if let Some(own) = configured(node, row).filter(|own| row.comparable(Some(own)) != restored)
+        {
+            tracing::warn!(
+                "WARNING '{} {}' of this node's configuration overrides \"{}\" of the restored backup: \
+                 correct the line if it is outdated",
+                row.name,
+                own.escape_ascii(),
+                restored.escape_ascii()
+            );
+        }
+    }
 }
 
 async fn share(node: Arc<Node>, items: Items) {

@@ -11,6 +11,7 @@ use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::groups::enrollment::Enrollment;
 use holdfast_config::commands;
 use holdfast_config::settings::Origin;
+use holdfast_config::table::rows;
 use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, CommandResult};
 
@@ -94,11 +95,19 @@ pub async fn enter<T>(
                  to change it on all of them"
             );
         }
-    } else if !early.is_empty() {
-        let mut items = Items::default();
-        early.iter().for_each(|(name, value)| items.settings(&[name, value]));
+        return started;
+    }
+    let mut items = Items::default();
+    for row in rows().iter().filter(|row| row.is_set_at_founding()) {
+        if let Some(value) = node.agreement.configured(row.name) {
+            items.settings(&[row.name.as_bytes(), value]);
+        }
+    }
+    // These come last, because CONFIG SET overrides the configuration.
+    early.iter().for_each(|(name, value)| items.settings(&[name, value]));
+    if items.count() > 0 {
         shared::propose(raft, items).await.map_err(|error| {
-            format!("UNKNOWN the cluster exists, but may lack what CONFIG SET had set: {error}")
+            format!("UNKNOWN the cluster exists, but may lack this node's shared settings: {error}")
         })?;
     }
     started

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_config::Settings;
 use holdfast_config::settings::{TlsMode, path};
-use holdfast_tls::{ClientCertificates, Distrust, Loaded, Options, Tls};
+use holdfast_tls::{ClientCertificates, Distrust, Loaded, Options, Tls, uncovered_names};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::node::Node;
@@ -118,6 +118,19 @@ fn check_renewal(settings: &Settings, old: &Loaded, new: &Loaded) -> Result<(), 
     Ok(())
 }
 
+/// Such a certificate is loaded all the same, because a name may be given up on purpose.
+fn warn_of_dropped_names(settings: &Settings, old: &Loaded, new: &Loaded) {
+    let dropped = uncovered_names(&old.names, &new.names);
+    if !dropped.is_empty() {
+        tracing::warn!(
+            "WARNING TLS: the new certificate {} lacks {}, which the previous one had. Clients that connect \
+             by such a name refuse it: if there are any, issue it again with all names",
+            path(&settings.tls_cert_file()).display(),
+            dropped.join(", ")
+        );
+    }
+}
+
 /// What will not work with these files.
 fn warnings(settings: &Settings, loaded: &Loaded) -> Vec<String> {
     let mut found = Vec::new();
@@ -149,6 +162,7 @@ fn renew(tls: &Tls, settings: &Settings) -> Result<(), String> {
         let Some(new) = read(settings)? else { return Ok(None) };
         if let Some(old) = tls.current() {
             check_renewal(settings, &old, &new)?;
+            warn_of_dropped_names(settings, &old, &new);
         }
         for text in warnings(settings, &new) {
             tracing::warn!("WARNING TLS: {text}");

@@ -7,7 +7,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use holdfast_config::Config;
-use holdfast_config::agreement::{directive, safest};
+use holdfast_config::agreement::{ALWAYS_TOLD, directive, safest};
 use holdfast_config::directive::Directive;
 use holdfast_config::table::rows;
 use holdfast_raft::types::NodeId;
@@ -22,7 +22,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(3);
 /// After this silence only a member's shared settings count, because no command can correct its others.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// A member's values that are not the defaults, by name. Secrets are digests.
+/// A member's values that are not the defaults or are [`ALWAYS_TOLD`], by name. Secrets are digests.
 pub type Values = BTreeMap<String, Vec<u8>>;
 
 /// The keys that the settings of all members allow to be evicted.
@@ -85,6 +85,9 @@ struct State {
     members: BTreeMap<NodeId, (Values, Instant)>,
     /// The log has set these, so they are equal whatever a member that lags has told.
     logged: BTreeSet<&'static str>,
+    /// The same for users, by name.
+    logged_users: BTreeSet<Vec<u8>>,
+    founders: Vec<String>,
     differences: Vec<Difference>,
     eviction: EvictionScope,
     has_compared: bool,
@@ -95,7 +98,8 @@ impl State {
         let is_shared = row.is_some_and(|row| row.shared);
         let mut values = Vec::new();
         for (id, (told, at)) in &self.members {
-            if is_shared || at.elapsed() < SILENCE_MAX {
+            let is_known = told.contains_key(name) || !ALWAYS_TOLD.contains(&name);
+            if is_known && (is_shared || at.elapsed() < SILENCE_MAX) {
                 let value = told.get(name).map(Vec::as_slice);
                 let plain = || value.unwrap_or_default().to_vec();
                 values.push((*id, row.map_or_else(plain, |row| row.comparable(value))));
@@ -174,6 +178,31 @@ impl Agreement {
         if directive(name).is_some_and(|row| state.logged.insert(row.name)) {
             state.compare(config);
         }
+    }
+
+    /// Whether the cluster's log has set this user, so that no member's files count for it.
+    pub fn is_user_logged(&self, name: &[u8]) -> bool {
+        self.state.lock().logged_users.contains(name)
+    }
+
+    /// Notes that the cluster's log has set a user.
+    pub fn note_user_logged(&self, name: &[u8]) {
+        self.state.lock().logged_users.insert(name.to_vec());
+    }
+
+    /// Notes that the cluster's log has removed a user.
+    pub fn note_user_removed(&self, name: &[u8]) {
+        self.state.lock().logged_users.remove(name);
+    }
+
+    /// The `run_id` of each node with which this process has founded its cluster, if it has.
+    pub fn founders(&self) -> Vec<String> {
+        self.state.lock().founders.clone()
+    }
+
+    /// Notes with which nodes this one is about to found a cluster.
+    pub fn note_founders(&self, run_ids: Vec<String>) {
+        self.state.lock().founders = run_ids;
     }
 
     /// Notes the values of a member, which may be this node.

@@ -135,6 +135,7 @@ pub fn change_user(node: &Node, name_and_rules: &[&[u8]]) -> Result<(), CommandE
     match name_and_rules {
         [] => Ok(()),
         [name] => {
+            node.agreement.note_user_removed(name);
             if node.acl.remove(name) {
                 end_clients(node, name);
             }
@@ -143,6 +144,7 @@ pub fn change_user(node: &Node, name_and_rules: &[&[u8]]) -> Result<(), CommandE
         [name, rules @ ..] => {
             let rules: Vec<&[u8]> = std::iter::once(&b"reset"[..]).chain(rules.to_vec()).collect();
             let user = node.acl.set(name, &rules)?;
+            node.agreement.note_user_logged(name);
             if user.is_default() && !user.has_password(&node.settings.requirepass()) {
                 // CONFIG GET must not show a password that does not work.
                 node.config.note_requirepass(b"");

@@ -13,7 +13,7 @@ use x509_parser::parse_x509_certificate;
 use crate::certificate::{common_name, expires_unix_s};
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// Nothing renews these certificates, and members with expired ones cannot reach one another.
+/// Nothing renews these certificates by itself, and members with expired ones cannot reach one another.
 const VALID_DAYS: u32 = 3650;
 /// X.509's limit. Clients read the alternative names instead.
 const COMMON_NAME_LEN_MAX: usize = 64;

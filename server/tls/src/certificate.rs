@@ -1,8 +1,10 @@
-//! What the server reads in certificates: the common name, the end of their validity, and the
+//! What the server reads in certificates: their names, the end of their validity, and the
 //! type of their key.
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
 use x509_parser::public_key::PublicKey;
 
@@ -35,6 +37,32 @@ pub fn common_name(der: &[u8]) -> Option<String> {
     let (_, certificate) = parse_x509_certificate(der).ok()?;
     let name = certificate.subject().iter_common_name().next()?;
     name.as_str().ok().map(str::to_owned)
+}
+
+/// The host names, in lower case, and the addresses under which clients accept a certificate.
+pub(crate) fn alternative_names(der: &[u8]) -> Vec<String> {
+    let Ok((_, certificate)) = parse_x509_certificate(der) else { return Vec::new() };
+    let Ok(Some(extension)) = certificate.subject_alternative_name() else { return Vec::new() };
+    let text = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(host) => Some(host.to_ascii_lowercase()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            let ip = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
+            ip.ok().map(|ip| ip.to_string())
+        }
+        _ => None,
+    };
+    extension.value.general_names.iter().filter_map(text).collect()
+}
+
+/// Those of `wanted` under which clients refuse a certificate that has `names`.
+#[must_use]
+pub fn uncovered_names(wanted: &[String], names: &[String]) -> Vec<String> {
+    let is_covered = |name: &String| {
+        let wildcard = name.split_once('.').map(|(_, domain)| format!("*.{domain}"));
+        names.contains(name) || wildcard.is_some_and(|wildcard| names.contains(&wildcard))
+    };
+    wanted.iter().filter(|name| !is_covered(name)).cloned().collect()
 }
 
 /// When a certificate expires, in Unix seconds.

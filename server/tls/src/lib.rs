@@ -21,7 +21,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 
 pub use authority::{Authority, Credentials};
-pub use certificate::common_name;
+pub use certificate::{common_name, uncovered_names};
 pub use handshake::shake_in_turn;
 pub use load::{ClientCertificates, Loaded, Options};
 pub use outgoing::Outgoing;

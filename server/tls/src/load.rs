@@ -17,7 +17,9 @@ use tokio_rustls::rustls::{
     SupportedProtocolVersion,
 };
 
-use crate::certificate::{OWN_RSA_BITS, PEER_RSA_BITS, expires_unix_s, unsupported_key};
+use crate::certificate::{
+    OWN_RSA_BITS, PEER_RSA_BITS, alternative_names, expires_unix_s, unsupported_key,
+};
 use crate::peers::{AnyHost, Clients, readable};
 use crate::trust::{Presented, Trust};
 
@@ -78,6 +80,8 @@ pub struct Loaded {
     pub trust: Option<Trust>,
     /// When the server's certificate expires, in Unix seconds.
     pub expires_unix_s: i64,
+    /// The host names and addresses in the server's certificate.
+    pub names: Vec<String>,
     /// Says that no peer can be verified, if the key of no authority is supported.
     pub warning: Option<String>,
     seen: Vec<Seen>,
@@ -129,6 +133,7 @@ impl Loaded {
             client,
             trust,
             expires_unix_s,
+            names: own.cert.first().map(|der| alternative_names(der)).unwrap_or_default(),
             warning: unsupported_authorities(options),
             seen,
         })

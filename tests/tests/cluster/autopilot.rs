@@ -4,6 +4,7 @@
 mod forming;
 mod healing;
 mod mistakes;
+mod old_files;
 
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -71,6 +71,12 @@ fn a_mistake_is_named_and_changes_nothing() {
         ("--new-cluster a b c --out new --backup-region north", "need --backup-url"),
         ("--new-cluster a b c --out taken", "taken/c cannot be created"),
         ("--new-cluster a b c d --out old", "--add-machine"),
+        ("--add-machine , --out old", "--add-machine needs a value"),
+        ("--new-cluster a b a. --out new", "names a twice"),
+        ("--renew-certificates", "--out DIR"),
+        ("--renew-certificates a --out old", "takes no value"),
+        ("--renew-certificates --out new", "that --new-cluster has written"),
+        ("--renew-certificates --out old --client-names lb:6379", "without a port"),
         ("--add-machine d --out new", "that --new-cluster has written"),
         ("--add-machine d --out old", "give --zones"),
         ("--add-machine d c --out old --zones x y", "old/c exists"),
@@ -99,4 +105,33 @@ fn an_added_machine_gets_the_edits_and_knows_all_others() {
     assert!(
         run(&desk, "--add-machine f --out .").unwrap_err().contains("ca.key in . cannot be used")
     );
+}
+
+#[test]
+fn lists_are_read_as_people_type_and_extend_them() {
+    let desk = Process::new("a desk");
+    run(&desk, "--new-cluster a.example., b , c, --zones x, y, z --client-names lb. --out .")
+        .unwrap();
+    assert_eq!(fs::read_to_string(desk.dir().join("client-names")).unwrap(), "lb\n");
+    let file = desk.dir().join("a.example/holdfast.conf");
+    let mut expected = "raft-peers a.example:6379 b:6379 c:6379".to_owned();
+    for host in ["d", "e"] {
+        let printed = run(&desk, &format!("--add-machine {host}. --zones x --out .")).unwrap();
+        expected += &format!(" {host}:6379");
+        assert_eq!(printed.lines().last().unwrap().trim(), expected);
+        fs::write(&file, fs::read_to_string(&file).unwrap() + &expected + "\n").unwrap();
+    }
+}
+
+#[test]
+fn a_renewal_replaces_only_the_certificates_and_their_keys() {
+    let desk = Process::new("a desk");
+    run(&desk, "--new-cluster a b c --out . --client-names lb").unwrap();
+    let before = contents(desk.dir());
+    assert!(run(&desk, "--out . --renew-certificates").unwrap().contains("own: lb."));
+    for (path, text) in contents(desk.dir()) {
+        assert_eq!(text != before[&path], path.file_stem().unwrap() == "server", "{path:?}");
+    }
+    let key = desk.dir().join("a/server.key").metadata().unwrap();
+    assert_eq!(key.permissions().mode() & 0o077, 0);
 }

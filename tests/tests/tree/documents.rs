@@ -12,6 +12,7 @@ mod groups;
 mod hosts;
 mod machines;
 mod production;
+mod second_year;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -237,8 +238,13 @@ fn commands_in_documents_work() {
 fn going_to_production_works_word_for_word() {
     let Some(_turn) = turn() else { return };
     let Some(mut machines) = Machines::new() else { return };
-    let text = page(PRODUCTION_PAGE) + &members_section(PRODUCTION_SECTION);
+    let production = page(PRODUCTION_PAGE);
+    let (setup, renewal) = production.split_once("\n## Renew the certificates").unwrap();
+    let text = setup.to_owned() + &members_section(PRODUCTION_SECTION);
     production::go_to_production(&blocks(&text), &mut machines);
+    second_year::renew_certificates(&blocks(renewal)[0], &mut machines);
+    second_year::replace_a_machine(&mut machines);
+    production::lose_all_machines(&mut machines);
 }
 
 #[test]

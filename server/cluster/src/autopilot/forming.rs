@@ -20,6 +20,15 @@ use crate::state::marks;
 const ASK_EVERY: Duration = Duration::from_millis(200);
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
+/// What the cluster holds that a node is about to found or join.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Contents {
+    /// It is new, and all its nodes are empty.
+    Empty,
+    /// It exists, or a founder brings data.
+    Data,
+}
+
 /// The server, as forming sees it.
 pub trait Site: Send + Sync {
     /// What this node tells its peers.
@@ -28,8 +37,8 @@ pub trait Site: Send + Sync {
     /// Asks each of `raft-peers` for its card, this node too.
     fn survey(&self) -> BoxFuture<'_, Vec<Peer>>;
 
-    /// Whether nodes that are all empty may found a cluster. The error says what to wait for.
-    fn may_begin_empty(&self) -> BoxFuture<'_, Result<(), String>> {
+    /// Whether this node may form a cluster with the peers of the last survey. The error says what to wait for.
+    fn may_enter(&self, _contents: Contents) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async { Ok(()) })
     }
 
@@ -77,9 +86,8 @@ pub async fn wait_until_dispensable(site: &dyn Site) {
 /// The rules of founding and joining. The error says what to wait for.
 async fn judge<'a>(site: &dyn Site, own: &Card, peers: &'a [Peer]) -> Result<Verdict<'a>, String> {
     let verdict = verdict::of(own, peers)?;
-    if !matches!(verdict, Verdict::Join(_)) && !verdict::any_has_data(peers) {
-        site.may_begin_empty().await?;
-    }
+    let has_data = matches!(verdict, Verdict::Join(_)) || verdict::any_has_data(peers);
+    site.may_enter(if has_data { Contents::Data } else { Contents::Empty }).await?;
     Ok(verdict)
 }
 

@@ -13,4 +13,4 @@ pub(crate) mod verdict;
 pub(crate) mod weight;
 
 pub use card::{Card, Peer, Presence};
-pub use forming::{Former, Restart, Site, wait_until_dispensable};
+pub use forming::{Contents, Former, Restart, Site, wait_until_dispensable};

@@ -89,7 +89,7 @@ pub(super) const RAFT: &[Directive] = &[
     ),
     Directive::special("raft-peers", Kind::Peers, "").immutable().common().example("db-1:6379 db-2:6379 db-3:6379").about(
         "Client addresses of all nodes, or one name that has them all. The nodes form a cluster, and \
-         the autopilot keeps it whole. Give every node the same list.",
+         the autopilot keeps it whole. Give every node the same list. Several lines add up.",
     ),
     Directive::int("raft-expect", "0", 0, 100).immutable().about(
         "Number of nodes that found a cluster, 0 for the length of raft-peers. If it is greater, \

@@ -6,6 +6,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
 
 use crate::forming::locate::{WRONG_SECRET, proof_of};
+use crate::forming::terms::Terms;
 use crate::observe::Counter;
 use crate::route::{Answer, At, Call, ServerCommand};
 
@@ -30,12 +31,14 @@ fn locate(call: &mut Call<'_>) -> Answer {
     let status = raft.monitor.status();
     let leader = status.leader.as_ref().map_or("", |(_, leader)| &leader.raft_addr);
     let (run_id, role) = (&call.node.run_id, status.role);
-    let text = format!("run_id:{run_id}\r\nraft_role:{role}\r\nraft_leader_raft:{leader}\r\n");
+    let mut text = format!("run_id:{run_id}\r\nraft_role:{role}\r\nraft_leader_raft:{leader}\r\n");
     let card = call.node.presence.card(call.node.groups.get().map(|cluster| &*cluster.gossip));
-    Reply::Verbatim(
-        format!("{text}raft_card:{}\r\n", BASE64_STANDARD.encode(card.to_bytes())).into(),
-    )
-    .into()
+    text += &format!("raft_card:{}\r\n", BASE64_STANDARD.encode(card.to_bytes()));
+    // After the card, so that no card of a member comes without terms.
+    if let Some(terms) = Terms::of(call.node) {
+        text += &format!("raft_terms:{}\r\n", terms.encode());
+    }
+    Reply::Verbatim(text.into()).into()
 }
 
 /// The row of RAFT.CLUSTER LOCATE.

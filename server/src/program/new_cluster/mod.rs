@@ -1,51 +1,44 @@
 //! `--new-cluster` and `--add-machine`: write a folder for each machine, to be copied to its
 //! `/etc/holdfast`. They contact no machine, and print no secret.
 
+mod certificates;
+mod kept;
 mod output;
 mod template;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use holdfast_backup::Location;
 use holdfast_config::plan::{ClusterPlan, Folders, Plan};
-use holdfast_config::special::{PEERS_MAX, reason_of};
-use holdfast_tls::{Authority, Credentials};
+use holdfast_config::special::PEERS_MAX;
+use holdfast_tls::Authority;
 
+use certificates::{Issuer, SERVER_CERT, SERVER_KEY};
+use kept::{
+    BACKUP_KEY, CA_CERT, CA_KEY, CLIENT_NAMES, CONFIGURATION, configurations, read, shell_word,
+};
 use output::Output;
 use template::{CLIENT_PORT, Secrets, Template, address};
-
-const CONFIGURATION: &str = "holdfast.conf";
-const CA_CERT: &str = "ca.pem";
-const CA_KEY: &str = "ca.key";
-const BACKUP_KEY: &str = "backup.key";
-const CLIENT_NAMES: &str = "client-names";
 
 /// What a machine's folder is made of.
 struct Kit {
     template: Template,
     peers: Vec<String>,
-    authority: Credentials,
+    issuer: Issuer,
     backup_key: String,
-    client_names: Vec<String>,
 }
 
 impl Kit {
     /// Adds the machines' folders to `output`, and writes it.
     fn write(&self, folders: &Folders, mut output: Output) -> Result<(), String> {
-        let authority = Authority::open(&self.authority).map_err(|why| {
-            format!("{CA_CERT} and {CA_KEY} in {} cannot be used: {why}", folders.out.display())
-        })?;
         for machine in &folders.machines {
-            let own = [&machine.host, "localhost", "127.0.0.1", "::1"].map(str::to_owned);
-            let server =
-                authority.issue(&machine.host, &[&own[..], &self.client_names].concat())?;
+            let server = self.issuer.issue(&folders.out, &machine.host)?;
             output.add_folder(&machine.host);
             for (name, text) in [
                 (CONFIGURATION, &self.template.fill(machine, &self.peers)),
-                ("server.pem", &server.cert),
-                ("server.key", &server.key),
-                (CA_CERT, &self.authority.cert),
+                (SERVER_CERT, &server.cert),
+                (SERVER_KEY, &server.key),
+                (CA_CERT, &self.issuer.authority.cert),
                 (BACKUP_KEY, &self.backup_key),
             ] {
                 output.add_file(Path::new(&machine.host).join(name), text);
@@ -60,6 +53,7 @@ pub(super) fn write_folders(plan: &Plan) -> Result<String, String> {
     match plan {
         Plan::NewCluster(folders, cluster) => create(folders, cluster),
         Plan::AddMachines(folders) => add(folders),
+        Plan::RenewCertificates(renewal) => certificates::renew(renewal),
     }
 }
 
@@ -88,16 +82,18 @@ fn create(folders: &Folders, plan: &ClusterPlan) -> Result<String, String> {
     let kit = Kit {
         template: Template::recommended(plan, &secrets),
         peers: folders.machines.iter().map(address).collect(),
-        // A client that trusts several clusters tells their authorities apart by name.
-        authority: Authority::create(&format!("Holdfast CA {:.8}", secret()?))?,
+        issuer: Issuer {
+            // A client that trusts several clusters tells their authorities apart by name.
+            authority: Authority::create(&format!("Holdfast CA {:.8}", secret()?))?,
+            client_names: plan.client_names.clone(),
+        },
         backup_key: secret()?,
-        client_names: plan.client_names.clone(),
     };
     let mut output = Output::default();
-    output.add_file(CA_CERT, &kit.authority.cert);
-    output.add_file(CA_KEY, &kit.authority.key);
+    output.add_file(CA_CERT, &kit.issuer.authority.cert);
+    output.add_file(CA_KEY, &kit.issuer.authority.key);
     output.add_file(BACKUP_KEY, &kit.backup_key);
-    output.add_file(CLIENT_NAMES, &kit.client_names.join("\n"));
+    output.add_file(CLIENT_NAMES, &plan.client_names.join("\n"));
     output.add_file("password", &secrets.password);
     output.add_file("admin-token", &secrets.admin_token);
     output.add_file("metrics-token", &secrets.metrics_token);
@@ -141,19 +137,15 @@ fn add(folders: &Folders) -> Result<String, String> {
     let kit = Kit {
         template,
         peers,
-        authority: Credentials { cert: read(&out.join(CA_CERT))?, key: read(&out.join(CA_KEY))? },
+        issuer: Issuer::read(out)?,
         backup_key: read(&model.with_file_name(BACKUP_KEY))?,
-        client_names: read(&out.join(CLIENT_NAMES))?
-            .split_whitespace()
-            .map(str::to_owned)
-            .collect(),
     };
     kit.write(folders, Output::default())?;
     Ok(format!(
         "Wrote a folder for each new machine, with the settings and secrets of {}.\n\
-         If you have changed those on the machines, do the same in the new folders.\n\n\
+         If you have changed those on the machines, do the same in the new folders, or their servers wait outside.\n\n\
          {}\n\
-         3. A new machine joins by itself. Give the others this line before their next restart:\n\n    \
+         3. A new machine joins by itself. Append this line to the {CONFIGURATION} of the others, on the machines and in their folders:\n\n    \
          raft-peers {}",
         model.display(),
         install_steps(folders, &kit.template),
@@ -163,18 +155,11 @@ fn add(folders: &Folders) -> Result<String, String> {
 
 /// The first configuration among those that know the most machines, and its path.
 fn latest_configuration(out: &Path) -> Result<(PathBuf, Template), String> {
-    let entries = fs::read_dir(out).into_iter().flatten().flatten();
-    let paths = entries.map(|entry| entry.path().join(CONFIGURATION));
-    let mut found = Vec::new();
-    for path in paths.filter(|path| path.exists()) {
-        let template = Template(read(&path)?);
-        found.push((path, template));
-    }
-    found.retain(|(_, template)| !template.values("raft-peers").is_empty());
-    found.sort_by(|(one, _), (other, _)| other.cmp(one));
-    found.into_iter().max_by_key(|(_, template)| template.values("raft-peers").len()).ok_or_else(|| {
-        format!("no machine's folder can be read in {}: give --out the directory that --new-cluster has written", out.display())
-    })
+    let all = configurations(out)?.into_iter().rev();
+    let (host, template) = all
+        .max_by_key(|(_, template)| template.values("raft-peers").len())
+        .expect("Invariant: there is at least one configuration");
+    Ok((out.join(host).join(CONFIGURATION), template))
 }
 
 fn install_steps(folders: &Folders, template: &Template) -> String {
@@ -204,22 +189,9 @@ fn install_steps(folders: &Folders, template: &Template) -> String {
     )
 }
 
-fn read(path: &Path) -> Result<String, String> {
-    fs::read_to_string(path)
-        .map_err(|error| format!("{} cannot be read: {}", path.display(), reason_of(&error)))
-}
-
 /// 256 random bits in hexadecimal, which need no quoting in a URL or a shell.
 fn secret() -> Result<String, String> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(|error| format!("no secret can be made: {error}"))?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
-}
-
-fn shell_word(path: &Path) -> String {
-    let text = path.display().to_string();
-    match text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte)) {
-        true => text,
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }

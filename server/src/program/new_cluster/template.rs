@@ -69,13 +69,22 @@ metrics-token {metrics_token}
         ))
     }
 
-    /// The values on the lines of a directive.
+    /// The values on the lines of a directive, each once. As in the server, an empty value drops the earlier ones.
     pub(super) fn values(&self, name: &str) -> Vec<String> {
-        let lines = self.0.lines().filter(|line| sets(line, name));
-        let words = lines.flat_map(|line| {
-            line.split([' ', '\t', ',', '"']).filter(|word| !word.is_empty()).skip(1)
-        });
-        words.map(str::to_owned).collect()
+        let mut values: Vec<String> = Vec::new();
+        for line in self.0.lines().filter(|line| sets(line, name)) {
+            let words = line.split([' ', '\t', ',', '"', '\'']).filter(|word| !word.is_empty());
+            let words: Vec<_> = words.skip(1).collect();
+            if words.is_empty() {
+                values.clear();
+            }
+            for word in words {
+                if !values.iter().any(|known| known.eq_ignore_ascii_case(word)) {
+                    values.push(word.to_owned());
+                }
+            }
+        }
+        values
     }
 
     /// The configuration of one machine.

@@ -4,7 +4,8 @@ use holdfast_tests::wait::wait_until;
 
 use super::machines::Machines;
 
-const CLI: &str = "REDISCLI_AUTH=$(cat cluster/password) redis-cli --tls --cacert cluster/ca.pem";
+pub(super) const CLI: &str =
+    "REDISCLI_AUTH=$(cat cluster/password) redis-cli --tls --cacert cluster/ca.pem";
 /// Warnings about the machine that runs the test, and not about the page.
 const OF_THIS_MACHINE: [&str; 3] = ["open files", "time service", "the kernel may end"];
 
@@ -33,6 +34,12 @@ pub(super) fn go_to_production(blocks: &[String], machines: &mut Machines) {
     let (_, rest) = steps.split_once("    for ").unwrap();
     let (commands, _) = rest.split_once("\n\n").unwrap();
     machines.run(&format!("for {commands}"));
+    let peers = steps.lines().last().unwrap();
+    machines.run(&format!(
+        "for host in a b c; do
+            echo '{peers}' | tee -a cluster/$host/holdfast.conf | ssh $host 'cat >>/etc/holdfast/holdfast.conf'
+        done"
+    ));
     machines.run(&format!("{CLI} -h a ACL SETUSER worker on; ssh b systemctl restart holdfast"));
     for host in ["a", "b", "c", "d"] {
         wait_for_greeting(machines, CLI, host);
@@ -47,15 +54,17 @@ pub(super) fn go_to_production(blocks: &[String], machines: &mut Machines) {
     assert!(machines.run(&status("http://d:9121")).starts_with("use https://"));
     let balanced = machines.run(&status("--connect-to ::d: https://holdfast.example.com:9121"));
     assert!(balanced.contains(r#""port":6379"#), "{balanced}");
+}
 
-    // All machines are lost, and the restored directory founds the next cluster.
+/// The directory that the page has restored founds the next cluster.
+pub(super) fn lose_all_machines(machines: &mut Machines) {
     machines.run(
         "for host in a b c d; do
             ssh $host 'kill -KILL $(cat $MACHINE/pid); flock $MACHINE/running rm -r /var/lib/holdfast/raft'
             ssh $host sed -i s,/first,/second, /etc/holdfast/holdfast.conf
         done
         tar -C drill -cf - . | ssh a 'tar -C /var/lib/holdfast -xf - && chown -R holdfast: /var/lib/holdfast'
-        for host in a b c; do ssh $host systemctl start holdfast; done",
+        for host in a b c d; do ssh $host systemctl start holdfast; done",
     );
     wait_for_greeting(machines, CLI, "c");
 }
@@ -84,6 +93,7 @@ pub(super) fn edit_the_packaged_file(page: &str, machines: &mut Machines) {
         ("--bind b", "'bind' has b, which is no address of this machine"),
         ("--port 6380", "has a:6379, but nodes find one another at their 'port', which is 6380"),
         ("--raft-peers typo:6379", "typo:6379, whose name does not resolve"),
+        ("--raft-announce b", "'raft-announce' is b, which is no address of this machine"),
         ("--raft-announce localhost", "'raft-announce' is a loopback address"),
     ] {
         assert!(machines.run(&on_a(mistake)).contains(told), "{mistake}");

@@ -61,6 +61,7 @@ Where a duration takes units, they are `ms`, `s`, `m`, `h`, `d` and `w`, as in `
 | --- | --- |
 | node | changes the node that the client is connected to |
 | cluster | changes all members of a cluster, through the Raft log |
+| cluster only | likewise, and nothing else does: a cluster reads it from the configuration once, on the node that founds it |
 | protected | needs `enable-protected-configs` |
 | no | is refused: the change needs a restart |
 ";
@@ -132,6 +133,7 @@ fn config_set(row: &Directive) -> &'static str {
     match row.change {
         Change::Immutable => "no",
         Change::Protected => "protected",
+        Change::Settable | Change::ByHook if row.is_set_at_founding() => "cluster only",
         Change::Settable | Change::ByHook if row.shared => "cluster",
         Change::Settable | Change::ByHook => "node",
     }

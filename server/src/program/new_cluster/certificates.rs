@@ -1,0 +1,82 @@
+//! The certificates of the machines' folders, and `--renew-certificates`, which replaces them.
+
+use std::io::Write;
+use std::path::Path;
+
+use holdfast_config::plan::Renewal;
+use holdfast_config::special::reason_of;
+use holdfast_os::files;
+use holdfast_tls::{Authority, Credentials};
+
+use super::kept::{CA_CERT, CA_KEY, CLIENT_NAMES, configurations, read, shell_word};
+
+pub(super) const SERVER_CERT: &str = "server.pem";
+pub(super) const SERVER_KEY: &str = "server.key";
+
+/// The authority of a cluster, and the names that all its certificates have.
+pub(super) struct Issuer {
+    pub(super) authority: Credentials,
+    pub(super) client_names: Vec<String>,
+}
+
+impl Issuer {
+    pub(super) fn read(out: &Path) -> Result<Self, String> {
+        let names = out.join(CLIENT_NAMES);
+        Ok(Self {
+            authority: Credentials {
+                cert: read(&out.join(CA_CERT))?,
+                key: read(&out.join(CA_KEY))?,
+            },
+            client_names: holdfast_config::plan::parse_hosts(&read(&names)?)
+                .map_err(|why| format!("{}: {why}", names.display()))?,
+        })
+    }
+
+    pub(super) fn issue(&self, out: &Path, host: &str) -> Result<Credentials, String> {
+        let authority = Authority::open(&self.authority).map_err(|why| {
+            format!("{CA_CERT} and {CA_KEY} in {} cannot be used: {why}", out.display())
+        })?;
+        let own = [host, "localhost", "127.0.0.1", "::1"].map(str::to_owned);
+        authority.issue(host, &[&own[..], &self.client_names].concat())
+    }
+}
+
+/// Returns the next steps.
+pub(super) fn renew(Renewal { out, client_names }: &Renewal) -> Result<String, String> {
+    let hosts: Vec<String> = configurations(out)?.into_keys().collect();
+    let mut issuer = Issuer::read(out)?;
+    issuer.client_names.retain(|name| !client_names.contains(name));
+    issuer.client_names.extend_from_slice(client_names);
+    let mut texts = vec![(out.join(CLIENT_NAMES), issuer.client_names.join("\n") + "\n")];
+    for host in &hosts {
+        let Credentials { cert, key } = issuer.issue(out, host)?;
+        let folder = out.join(host);
+        texts.extend([(folder.join(SERVER_CERT), cert), (folder.join(SERVER_KEY), key)]);
+    }
+    for (path, text) in texts {
+        files::replace(&path, |file| file.write_all(text.as_bytes())).map_err(|error| {
+            format!(
+                "{} cannot be written: {}. Correct that, and run the command again",
+                path.display(),
+                reason_of(&error)
+            )
+        })?;
+    }
+    Ok(format!(
+        r#"Wrote a new certificate and key into each folder. They expire with {CA_CERT}.
+Names beside the machine's own: {names}.
+Copy only these two files, as root there. The servers load them within five seconds:
+
+    for host in {hosts}; do
+        tar -C {out}/"$host" -cf - {SERVER_CERT} {SERVER_KEY} | ssh "$host" "tar -C /etc/holdfast -xf - && chown -R holdfast: /etc/holdfast"
+    done
+"#,
+        names = if issuer.client_names.is_empty() {
+            "none".into()
+        } else {
+            issuer.client_names.join(", ")
+        },
+        hosts = hosts.join(" "),
+        out = shell_word(out),
+    ))
+}

@@ -1,0 +1,52 @@
+//! Reads the directory that `--new-cluster` has written, and that the operator has kept and perhaps edited.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use holdfast_config::plan::parse_hosts;
+use holdfast_config::special::reason_of;
+use holdfast_config::words;
+
+use super::template::Template;
+
+pub(super) const CONFIGURATION: &str = "holdfast.conf";
+pub(super) const CA_CERT: &str = "ca.pem";
+pub(super) const CA_KEY: &str = "ca.key";
+pub(super) const BACKUP_KEY: &str = "backup.key";
+pub(super) const CLIENT_NAMES: &str = "client-names";
+
+/// The configuration of each machine, by the name of its folder. There is at least one.
+pub(super) fn configurations(out: &Path) -> Result<BTreeMap<String, Template>, String> {
+    let mut found = BTreeMap::new();
+    for entry in fs::read_dir(out).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let path = entry.path().join(CONFIGURATION);
+        if path.exists() && parse_hosts(&name).is_ok_and(|hosts| hosts.len() == 1) {
+            found.insert(name, Template(read(&path)?));
+        }
+    }
+    found.retain(|_, template| !template.values("raft-peers").is_empty());
+    if found.is_empty() {
+        return Err(format!(
+            "no machine's folder can be read in {}: give --out the directory that --new-cluster has written",
+            out.display()
+        ));
+    }
+    Ok(found)
+}
+
+pub(super) fn read(path: &Path) -> Result<String, String> {
+    let failed = |why: &str| format!("{} cannot be read: {why}", path.display());
+    let bytes = fs::read(path).map_err(|error| failed(&reason_of(&error)))?;
+    let text = words::text_of(&bytes).map_err(failed)?;
+    String::from_utf8(text.into_owned()).map_err(|_| failed("it is not UTF-8"))
+}
+
+pub(super) fn shell_word(path: &Path) -> String {
+    let text = path.display().to_string();
+    match text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte)) {
+        true => text,
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
