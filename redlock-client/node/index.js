@@ -37,6 +37,8 @@ const DEFAULTS = {
 };
 /** npm's redlock has no limit, so its programs can have servers that are far away. */
 const IOREDIS_NODE_TIMEOUT_MS = 1000;
+/** How often a waiting acquisition is asked for a warning. */
+const WARNING_INTERVAL_MS = 500;
 
 /** Leaves out settings without a value, which would replace their defaults. */
 function defined(settings) {
@@ -138,7 +140,7 @@ class Redlock extends EventEmitter {
       const timeout = this.#ioredis.length > 0 && !cluster ? IOREDIS_NODE_TIMEOUT_MS : undefined;
       this.#client = new native.Client(urls, {
         ...tls,
-        ...(ca !== undefined && { ca, verify: true }),
+        ...(ca !== undefined && { ca: String(ca), verify: true }),
         cluster,
         nodeTimeout: this.#settings.nodeTimeout ?? timeout,
         keyPrefix: keyPrefix + (this.#settings.keyPrefix ?? ''),
@@ -172,12 +174,17 @@ class Redlock extends EventEmitter {
     }
     const cancel = () => acquisition.cancel();
     signal?.addEventListener('abort', cancel, { once: true });
+    const warnings = setInterval(() => {
+      const warning = acquisition.takeWarning();
+      if (warning) process.emitWarning(warning, 'RedlockWarning');
+    }, WARNING_INTERVAL_MS).unref();
     try {
       return await this.#watched(call(acquisition.run(renewed)));
     } catch (error) {
       signal?.throwIfAborted();
       throw error;
     } finally {
+      clearInterval(warnings);
       signal?.removeEventListener('abort', cancel);
     }
   }

@@ -12,10 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use crate::attempt::{Terms, attempt};
+use crate::attempt::{Terms, attempt, take_turn};
 use crate::claim::Held;
 use crate::error::{Error, NodeCause};
 use crate::gather::Gathering;
@@ -25,11 +24,13 @@ use crate::net::claim::{Claim, Mode};
 use crate::net::command::Dialect;
 use crate::net::wait::SLICE;
 use crate::nodes::Nodes;
+use crate::outage::{Outage, Warn};
 use crate::owner::{Owner, random_fraction};
 use crate::presence::SILENCE_MAX;
 use crate::retry::Retry;
 use crate::round::Tally;
 use crate::stats::Event;
+use crate::ticket::Ticket;
 use crate::turn::{NoTurn, Waiter, wait_for_turn};
 use crate::window::{NoSlot, Slot};
 
@@ -37,6 +38,8 @@ use crate::window::{NoSlot, Slot};
 const LAST_ATTEMPT_MIN: Duration = Duration::from_millis(5);
 /// How often a client asks again soon after a release, if its attempts are split.
 const SPLITS_MAX: u32 = 4;
+/// Longest wait in a line before the first attempt. The holder may have died without a release.
+const DEFERRAL_MAX: Duration = Duration::from_millis(200);
 
 /// What to lock, and how.
 #[derive(Clone)]
@@ -46,6 +49,7 @@ pub(crate) struct Wanted {
     pub(crate) data: Option<Bytes>,
     pub(crate) delay: Option<Duration>,
     pub(crate) terms: Terms,
+    pub(crate) warn: Option<Warn>,
 }
 
 /// One call of `acquire` or one of its variants.
@@ -74,9 +78,9 @@ pub(crate) struct Acquisition<'a> {
     yielded: bool,
     /// Whether a majority has answered an attempt of this task that the lock is held.
     heard: bool,
-    /// Rings when the lock is released on a node without queues. Kept during attempts, so that no
-    /// ring is missed.
-    bell: Option<Arc<Notify>>,
+    /// The place among the waiters on nodes without queues.
+    ticket: Option<Ticket>,
+    outage: Outage,
 }
 
 impl<'a> Acquisition<'a> {
@@ -103,7 +107,8 @@ impl<'a> Acquisition<'a> {
             splits: SPLITS_MAX,
             yielded: false,
             heard: false,
-            bell: None,
+            ticket: None,
+            outage: Outage::default(),
         }
     }
 
@@ -170,9 +175,11 @@ impl<'a> Acquisition<'a> {
             let ask = match &first {
                 Some(first) if exclusive && self.retries == 0 => {
                     if served {
-                        first.may_be_free(self.until).await
+                        (previous.is_some() || !self.expects_rivals())
+                            && first.may_be_free(self.until).await
                     } else {
                         self.let_others_in(first).await;
+                        self.defer_to_line(first).await;
                         !first.is_held_here()
                     }
                 }
@@ -229,6 +236,10 @@ impl<'a> Acquisition<'a> {
                 queue.explain(error.clone());
             }
             let Some(delay) = self.delay_after(&error) else { return Err(error) };
+            let warning = self.outage.note(&self.nodes.warnings, &self.wanted.keys[0], &error);
+            if let Some((warn, warning)) = self.wanted.warn.as_ref().zip(warning) {
+                warn(warning);
+            }
             tracing::debug!(%error, ?delay, retries = self.retries, "trying again");
             self.pause(delay, &error, first.as_ref()).await;
             previous = Some(error);
@@ -256,6 +267,11 @@ impl<'a> Acquisition<'a> {
         native >= self.quorum()
     }
 
+    /// Whether to join the nodes' queues without asking first.
+    fn expects_rivals(&self) -> bool {
+        self.nodes.rivals.want(&self.wanted.keys[0]) && self.nodes.has_lanes(self.quorum())
+    }
+
     /// Waits until this task is the first of the client.
     async fn line_up(&mut self, queue: &LocalQueue) -> Result<First, Error> {
         if queue.is_busy() {
@@ -271,6 +287,9 @@ impl<'a> Acquisition<'a> {
         self.nodes.counters.count(Event::attempts);
         let slot = self.wait_for_slot().await.map_err(|error| self.counted(error))?;
         let held = self.held(self.claim(queue)?);
+        if let Some(ticket) = &mut self.ticket {
+            ticket.note_attempt();
+        }
         let attempted = attempt(held, self.wanted.terms, self.deadline, Some(slot)).await;
         if let Err(error @ Error::Unreachable { .. }) = &attempted {
             self.nodes.window(self.quorum()).explain(error.clone());
@@ -368,15 +387,21 @@ impl<'a> Acquisition<'a> {
                     queue.explain(why);
                 }
             };
-            match wait_for_turn(&held, patience, waiter.spread, explain).await {
+            let is_behind_own_task = queue.is_held_here();
+            let turn = match wait_for_turn(&held, patience, waiter.spread, explain).await {
                 // Silence that this task has noticed itself is newer.
                 Err(NoTurn::TimeIsUp(why @ Error::Contended { .. })) if knows_more() => {
                     return Err(NoTurn::TimeIsUp(known.unwrap_or(why)));
                 }
                 turn => turn?,
+            };
+            // A free lock is granted within a round trip, which is a quarter of the allowance.
+            let has_waited = self.heard || patience.since.elapsed() > self.nodes.allowance() / 4;
+            if has_waited && !is_behind_own_task {
+                self.nodes.rivals.note(&self.wanted.keys[0]);
             }
             self.asked_at = Instant::now();
-            match attempt(held, self.wanted.terms, self.deadline, None).await {
+            match take_turn(held, turn, self.wanted.terms, self.deadline).await {
                 Ok(guard) => return Ok(guard),
                 Err(Error::Contended { .. }) => {
                     self.heard = true;
@@ -409,7 +434,10 @@ impl<'a> Acquisition<'a> {
     }
 
     /// Passes the first place on to the next task of this client.
-    fn hand_over(&self, mut guard: Guard, first: Option<First>) -> Guard {
+    fn hand_over(&mut self, mut guard: Guard, first: Option<First>) -> Guard {
+        if let Some(ticket) = self.ticket.take() {
+            ticket.redeem();
+        }
         if let Some(first) = first.filter(|_| self.wanted.mode == Mode::Exclusive) {
             let quorum = self.quorum();
             guard.attach(first.holds(Error::Contended { granted: 0, held: quorum, quorum }));
@@ -436,6 +464,35 @@ impl<'a> Acquisition<'a> {
         }
     }
 
+    /// Lets the clients go first that are known to wait on nodes without queues.
+    async fn defer_to_line(&mut self, first: &First) {
+        if self.ticket.is_some() || first.is_held_here() {
+            return;
+        }
+        let key = &self.wanted.keys[0];
+        self.ticket =
+            self.nodes.bells.existing(key).and_then(|bell| Ticket::new(self.nodes, key, bell));
+        // Half of the caller's time is kept for attempts.
+        let left = self.until.map(|until| until.saturating_duration_since(Instant::now()));
+        let limit = left.map_or(DEFERRAL_MAX, |left| DEFERRAL_MAX.min(left / 2));
+        if self.ticket.as_ref().is_some_and(Ticket::would_overtake)
+            && let Some(ticket) = self.listen(key)
+        {
+            let _ = timeout(limit, ticket.turn()).await;
+            (self.woken, self.splits) = (true, 0);
+        }
+    }
+
+    /// Makes sure that releases of `key` are heard, if a node without queues can publish them.
+    fn listen(&mut self, key: &Bytes) -> Option<&mut Ticket> {
+        let node = self.nodes.plain_node().filter(|_| self.nodes.queueing)?;
+        let bell = self.nodes.bells.of(key, node);
+        if self.ticket.is_none() {
+            self.ticket = Ticket::new(self.nodes, key, bell);
+        }
+        self.ticket.as_mut()
+    }
+
     /// Waits before the next attempt. Ends early if the lock is released, by this client or on a
     /// node without queues.
     async fn pause(&mut self, delay: Duration, error: &Error, first: Option<&First>) {
@@ -451,9 +508,8 @@ impl<'a> Acquisition<'a> {
         }
         let is_early = if let Some(first) = first.filter(|first| first.is_held_here()) {
             timeout(delay, first.released()).await.is_ok()
-        } else if let Some(node) = self.nodes.plain_node().filter(|_| self.nodes.queueing) {
-            let bell = self.bell.insert(self.nodes.bells.of(key, node));
-            timeout(delay, bell.notified()).await.is_ok()
+        } else if let Some(ticket) = self.listen(key) {
+            timeout(delay, ticket.turn()).await.is_ok()
         } else {
             sleep(delay).await;
             false

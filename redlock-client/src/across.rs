@@ -15,9 +15,10 @@ use crate::net::verb::{Across, Verb};
 /// Most resources, so that one transaction does not hold up the groups for long.
 const KEYS_MAX: usize = 1000;
 
-/// Whether the cluster has refused the script because its keys are in several groups.
+/// Whether the cluster has refused the script because its keys are in several groups, or because
+/// the user may run only lock commands.
 pub(crate) fn is_needed(held: &Held, outcome: &Outcome) -> bool {
-    held.claim().by_key && is_cross_slot(outcome)
+    held.claim().by_key && (is_cross_slot(outcome) || is_forbidden(outcome))
 }
 
 /// Takes the keys, and answers as the script would have.
@@ -46,7 +47,12 @@ async fn take_if_free(held: &Held, ttl: Ttl, deadline: Instant) -> Outcome {
     }
     loop {
         let _alone = held.nodes().watching.lock().await;
-        match ask(held, Verb::Across(Across::Watch), deadline).await? {
+        let watched = ask(held, Verb::Across(Across::Watch), deadline).await;
+        if is_forbidden(&watched) {
+            // Without a transaction, a failed attempt holds some keys until its release arrives.
+            return ask(held, Verb::Across(Across::Retake(ttl)), deadline).await;
+        }
+        match watched? {
             Answer::Done => {}
             refused => return Ok(refused),
         }
@@ -64,6 +70,10 @@ async fn ask(held: &Held, verb: Verb, deadline: Instant) -> Outcome {
     let mut round = held.nodes().ask(verb, held.claim(), timeout);
     round.complete().await;
     round.tally.outcomes()[0].clone().unwrap_or(Err(NodeCause::Timeout))
+}
+
+fn is_forbidden(outcome: &Outcome) -> bool {
+    matches!(outcome, Err(NodeCause::Refused(text)) if text.starts_with("NOPERM"))
 }
 
 fn is_cross_slot(outcome: &Outcome) -> bool {

@@ -14,9 +14,10 @@ use crate::error::Error;
 use crate::guarantee::Guarantee;
 use crate::guard::Guard;
 use crate::lease::Ttl;
-use crate::net::command::Outcomes;
+use crate::net::command::{Answer, Outcomes};
 use crate::net::verb::Verb;
 use crate::stats::Event;
+use crate::turn::Turn;
 use crate::window::{Answers, Slot};
 
 /// Minimum time that nodes have to fence before a greater token is tried.
@@ -46,6 +47,26 @@ struct Attempt {
     hedge_at: Option<Instant>,
 }
 
+/// Makes a lock of a turn in the queues.
+///
+/// Equal tokens from a quorum need no fence. Asking again would then only restart the TTL, which is
+/// not worth a round trip if the wait was no longer than the allowance for drift.
+pub(crate) async fn take_turn(
+    held: Held,
+    turn: Turn,
+    terms: Terms,
+    deadline: Option<Instant>,
+) -> Result<Guard, Error> {
+    let is_fresh = BootInstant::now().since(turn.asked_at) <= terms.ttl.drift();
+    let Some(token) = turn.token.filter(|_| is_fresh && !held.nodes().is_cluster()) else {
+        return attempt(held, terms, deadline, None).await;
+    };
+    held.nodes().counters.count(Event::acquired);
+    tracing::debug!(token, "acquired");
+    let ends_at = turn.asked_at.after(terms.ttl.usable());
+    Ok(Guard::new(held, ends_at, Some(token), Guarantee::FencedQuorum))
+}
+
 /// Makes one attempt on all nodes at once. It ends at `deadline`, if there is one.
 ///
 /// Nodes that have granted `held` already, in their queues, renew its lease and confirm its token.
@@ -63,6 +84,8 @@ pub(crate) async fn attempt(
     let ballot = Ballot::new(&nodes.dialects(), held.claim().quorum(), terms.require)
         .with_forgetful(nodes.forgetful());
     let (outcomes, answers) = mpsc::unbounded_channel();
+    // Without a slot the claim has waited in queues, where it may still be granted.
+    let is_first_request = slot.is_some();
     let timeout = nodes.round_timeout(ttl);
     let asked_at = Instant::now();
     let answer_by = asked_at + timeout;
@@ -93,6 +116,9 @@ pub(crate) async fn attempt(
             Step::Won(token) => return this.finish(token, terms.ttl_asked),
             Step::Failed => {
                 this.hear_reason().await;
+                if is_first_request {
+                    this.spare_releases();
+                }
                 return Err(this.ballot.error(&nodes.labels()));
             }
             Step::Fence(token, fencing) => {
@@ -141,6 +167,17 @@ impl Attempt {
             match self.answers.next(self.deadline).await {
                 Some((node, outcome)) => self.ballot.record(node, outcome),
                 None => self.ballot.time_is_up(),
+            }
+        }
+    }
+
+    /// Exempts the nodes that have granted nothing from the release. One that has refused several
+    /// keys may hold some.
+    fn spare_releases(&self) {
+        let claim = self.held.claim();
+        for (node, outcome) in self.ballot.tally.outcomes().iter().enumerate() {
+            if claim.keys.len() == 1 && *outcome == Some(Ok(Answer::Foreign)) {
+                claim.unmark_sent(node);
             }
         }
     }

@@ -8,10 +8,12 @@ use crate::client::RedLock;
 use crate::error::Error;
 use crate::net::address::{Endpoint, shown};
 use crate::net::command::Dialect;
+use crate::net::membership::Membership;
 use crate::net::memory::Memory;
 use crate::net::node::Node;
 use crate::net::peers::Peers;
 use crate::net::round_trip::RoundTrip;
+use crate::net::route::Routes;
 use crate::net::settings::{LastDialect, NodeConfig, NodeKind, Reach, Reached};
 use crate::net::target::Target;
 use crate::net::tls::Tls;
@@ -110,8 +112,9 @@ impl Builder {
     /// independent servers. Its locks are
     /// [`Guarantee::Linearizable`](crate::Guarantee::Linearizable).
     ///
-    /// The client talks to the leader, and looks for the new one after an election. Naming some of
-    /// the members is enough.
+    /// The client prefers the leader, and moves to another named member if its own stops serving.
+    /// So name all members, or a load balancer. Members of different clusters are an
+    /// [`Error::Config`].
     pub fn cluster(mut self) -> Self {
         self.cluster = true;
         self
@@ -226,6 +229,8 @@ impl Builder {
             service: target.service,
             place,
             peers: Arc::clone(&peers),
+            routes: Routes::default(),
+            membership: Membership::default(),
             dialect: LastDialect::default(),
             reach: Reach::default(),
             round_trip: RoundTrip::default(),

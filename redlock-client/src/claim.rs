@@ -69,7 +69,7 @@ impl Held {
         self.claim.abandon();
         // Twice the TTL, because a node may start the TTL of a delayed request late.
         let not_after = BootInstant::now().after(self.ttl.as_duration() * 2);
-        let timeout = self.nodes.timeout_for(self.ttl);
+        let timeout = self.nodes.release_timeout(self.ttl);
         let round = self.nodes.ask(Verb::Release { not_after }, &self.claim, timeout);
         // The next task of this client asks now. On each node its request follows the release.
         self.holding = None;

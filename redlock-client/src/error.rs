@@ -78,14 +78,15 @@ pub enum Error {
 
 impl Error {
     /// Whether a later attempt can succeed without any change by the caller.
+    ///
+    /// [`Error::Unreachable`] is not transient if so many nodes refuse the password, a certificate
+    /// or the user's commands that the others are no quorum.
     pub fn is_transient(&self) -> bool {
-        matches!(
-            self,
-            Self::Contended { .. }
-                | Self::Unreachable { .. }
-                | Self::TooSlow { .. }
-                | Self::Quarantined { .. }
-        )
+        match self {
+            Self::Unreachable { failures, .. } => !failures.iter().any(|failure| failure.is_final),
+            Self::Contended { .. } | Self::TooSlow { .. } | Self::Quarantined { .. } => true,
+            _ => false,
+        }
     }
 }
 
@@ -168,6 +169,8 @@ pub struct NodeFailure {
     pub node: String,
     /// What the node did instead of answering as asked.
     pub cause: NodeCause,
+    /// Whether no quorum is possible until settings are changed.
+    pub(crate) is_final: bool,
 }
 
 impl fmt::Display for NodeFailure {
@@ -226,7 +229,11 @@ mod tests {
 
     #[test]
     fn a_text_announces_nodes_only_if_it_names_some() {
-        let failure = NodeFailure { node: "redis://a".to_owned(), cause: NodeCause::Timeout };
+        let failure = NodeFailure {
+            node: "redis://a".to_owned(),
+            cause: NodeCause::Timeout,
+            is_final: false,
+        };
         let error = |failures| Error::Unreachable { answered: 1, quorum: 2, failures };
         assert!(!error(vec![]).to_string().contains("these nodes"));
         let text = error(vec![failure.clone(), failure]).to_string();

@@ -64,7 +64,7 @@ impl Gathering {
             // Not longer, because other tasks of this client may be waiting to gather.
             let patience = self.waiter.patience(first, Some(Instant::now() + SLICE));
             match wait_for_turn(&held, patience, self.waiter.spread, drop).await {
-                Ok(()) => {}
+                Ok(_) => {}
                 Err(NoTurn::TimeIsUp(Error::Contended { .. })) => return Ok(None),
                 Err(NoTurn::TimeIsUp(error) | NoTurn::Deaf(error)) => return Err(error),
             }

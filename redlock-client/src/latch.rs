@@ -17,6 +17,7 @@ use crate::lease::{Ttl, quorum};
 use crate::net::claim::Claim;
 use crate::net::command::Answer;
 use crate::net::verb::Verb;
+use crate::outage::Outage;
 use crate::owner::{Owner, random_fraction};
 
 /// Most parties of a latch. A node reports all of them in one reply.
@@ -105,7 +106,8 @@ impl Latch {
     /// bound it with `tokio::time::timeout`.
     ///
     /// # Errors
-    /// [`Error::InvalidTtl`], [`Error::Config`] or [`Error::Randomness`].
+    /// [`Error::InvalidTtl`], [`Error::Config`] or [`Error::Randomness`]. [`Error::Unreachable`]
+    /// only if it is not [transient](Error::is_transient).
     ///
     /// # Cancel safety
     /// Safe to drop.
@@ -114,6 +116,7 @@ impl Latch {
         let mut known = BTreeSet::new();
         // Kept between the waits, so that no ring is missed.
         let mut bell = None;
+        let mut outage = Outage::default();
         loop {
             match self.tell(&known).await {
                 // A majority knows all of them, so every later call finds the latch open too.
@@ -123,6 +126,7 @@ impl Latch {
                     return Ok(());
                 }
                 Ok(arrived) => {
+                    outage.end();
                     known = arrived;
                     if self.missing(&known) == 0 {
                         continue;
@@ -130,6 +134,7 @@ impl Latch {
                 }
                 Err(error) if error.is_transient() => {
                     tracing::debug!(%error, "no majority tells who has arrived");
+                    outage.note(&nodes.warnings, &self.key, &error);
                 }
                 Err(error) => return Err(error),
             }

@@ -24,7 +24,7 @@ use crate::net::claim::Mode;
 const RELEASE_PATIENCE: Duration = Duration::from_millis(10);
 /// How long to assume that other clients wait for the lock, after a node refused it to this one.
 /// Meanwhile the first task goes to the servers' queues at once, so that all clients take turns.
-const RIVALS_REMEMBERED: Duration = Duration::from_secs(1);
+pub(crate) const RIVALS_REMEMBERED: Duration = Duration::from_secs(1);
 
 /// How often the tasks of one client get a lock in a row before they let others in, where the
 /// servers have no queues.
@@ -119,6 +119,11 @@ impl LocalQueue {
         First { queue: self.clone(), _permit: permit }
     }
 
+    /// Whether a guard of this client has the lock.
+    pub(crate) fn is_held_here(&self) -> bool {
+        *self.shared.holder.borrow() != 0
+    }
+
     /// The flag to set when a node refuses the lock.
     pub(crate) fn refused(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.shared.refused)
@@ -190,7 +195,7 @@ impl First {
 
     /// Whether a guard of this client has the lock.
     pub(crate) fn is_held_here(&self) -> bool {
-        *self.queue.shared.holder.borrow() != 0
+        self.queue.is_held_here()
     }
 
     /// Waits until no guard of this client has the lock.

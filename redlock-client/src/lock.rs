@@ -1,6 +1,7 @@
 //! A named lock, and the ways to acquire it.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use crate::guarantee::Guarantee;
 use crate::guard::{Guard, Lease};
 use crate::lease::Ttl;
 use crate::net::claim::{Mode, check_description};
+use crate::outage::Warn;
 use crate::retry::Retry;
 use crate::run::{self, Kept, Renewal};
 use crate::stats::{Event, report_wait};
@@ -68,6 +70,7 @@ pub struct Lock {
     delay: Option<Duration>,
     require: Option<Guarantee>,
     max_hold: Option<Duration>,
+    warn: Option<Warn>,
 }
 
 impl Lock {
@@ -84,6 +87,7 @@ impl Lock {
             delay: None,
             require: None,
             max_hold: None,
+            warn: None,
         }
     }
 
@@ -152,6 +156,14 @@ impl Lock {
     /// Replaces the client's retry policy for this lock.
     pub fn retry(mut self, retry: Retry) -> Self {
         self.retry = retry;
+        self
+    }
+
+    /// Also passes the warning about a long wait for unreachable nodes to `warn`. For bindings to
+    /// languages whose programs do not see `tracing`.
+    #[doc(hidden)]
+    pub fn on_warning(mut self, warn: impl Fn(String) + Send + Sync + 'static) -> Self {
+        self.warn = Some(Arc::new(warn));
         self
     }
 
@@ -333,6 +345,7 @@ impl Lock {
             mode: self.mode,
             data: self.data.clone(),
             delay: self.delay,
+            warn: self.warn.clone(),
             terms: Terms { ttl, ttl_asked: self.ttl, require: self.require },
         };
         let mut undecided = CountCancelled(Some(&self.client));

@@ -21,8 +21,10 @@ use crate::net::peers::Peers;
 use crate::net::round_trip::RoundTrip;
 use crate::net::settings::{NodeKind, Reached};
 use crate::net::verb::Verb;
+use crate::outage::Warnings;
 use crate::owner::Owner;
 use crate::retry::Retry;
+use crate::rivals::Rivals;
 use crate::round::{Round, Tally};
 use crate::silence::Checks;
 use crate::stats::Counters;
@@ -49,6 +51,8 @@ pub(crate) struct Nodes {
     pub(crate) queueing: bool,
     pub(crate) queues: LocalQueues,
     pub(crate) bells: Bells,
+    pub(crate) rivals: Rivals,
+    pub(crate) warnings: Warnings,
     /// How long attempts take until they are decided.
     pub(crate) round_trip: RoundTrip,
     majority_window: Arc<Window>,
@@ -86,6 +90,8 @@ impl Nodes {
             queueing: true,
             queues: LocalQueues::default(),
             bells: Bells::default(),
+            rivals: Rivals::default(),
+            warnings: Warnings::default(),
             round_trip: RoundTrip::default(),
             majority_window: Arc::default(),
             supermajority_window: Arc::default(),
@@ -133,6 +139,23 @@ impl Nodes {
         self.node_timeout.get(ttl.as_duration(), self.allowance())
     }
 
+    /// Time limit for a release. The process may end after it, so by default it is long enough to
+    /// replace a connection that has died unnoticed.
+    pub(crate) fn release_timeout(&self, ttl: Ttl) -> Duration {
+        let timeout = self.timeout_for(ttl);
+        match self.node_timeout {
+            NodeTimeout::Adaptive | NodeTimeout::Cluster(None) => {
+                timeout + self.node_timeout.silence().min(ttl.as_duration())
+            }
+            NodeTimeout::Fixed(_) | NodeTimeout::Cluster(Some(_)) => timeout,
+        }
+    }
+
+    /// Whether a wait could begin at once in the queues of `quorum` nodes.
+    pub(crate) fn has_lanes(&self, quorum: usize) -> bool {
+        self.listening_nodes().filter(|node| node.lanes().has_room()).count() >= quorum
+    }
+
     /// Time limit for a round of requests that begins a lease of `ttl`.
     pub(crate) fn round_timeout(&self, ttl: Ttl) -> Duration {
         ttl.round_timeout(self.timeout_for(ttl))
@@ -159,7 +182,8 @@ impl Nodes {
     /// requests, which have only the node timeout.
     ///
     /// # Errors
-    /// [`Error::Config`] outside a tokio runtime, and if two nodes are the same server.
+    /// [`Error::Config`] outside a tokio runtime, if two nodes are the same server, and if the
+    /// members of a cluster belong to different ones.
     ///
     /// # Cancel safety
     /// Safe to drop. The nodes go on connecting.
@@ -189,7 +213,12 @@ impl Nodes {
                 None => meeting.await?,
             }
         }
-        self.peers.conflict().map_or(Ok(()), |why| Err(Error::Config(why)))
+        if let Some(why) = self.peers.conflict() {
+            // The nodes' tasks find out when this is mended, but may have ended with a runtime.
+            self.ping()?;
+            return Err(Error::Config(why));
+        }
+        self.list[0].config().membership.conflict().map_or(Ok(()), |why| Err(Error::Config(why)))
     }
 
     /// Whether there is nothing to wait for.
@@ -270,10 +299,11 @@ impl Nodes {
         });
     }
 
-    /// A connected server that has no queues, if there is one.
+    /// A connected server that has no queues, if there is one. It is the last, because the others
+    /// usually have a release by the time that this one publishes it.
     pub(crate) fn plain_node(&self) -> Option<&Arc<Node>> {
         let is_plain = |node: &&Arc<Node>| node.config().dialect.get() == Some(Dialect::Plain);
-        self.listening_nodes().find(is_plain)
+        self.listening_nodes().rfind(is_plain)
     }
 
     /// A connected server that can pass on messages, if there is one. The same that tasks listen to
@@ -282,7 +312,7 @@ impl Nodes {
         self.plain_node().or_else(|| self.listening_nodes().next())
     }
 
-    fn listening_nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
+    fn listening_nodes(&self) -> impl DoubleEndedIterator<Item = &Arc<Node>> {
         self.list.iter().filter(|node| {
             let config = node.config();
             let is_server = matches!(config.kind, NodeKind::Server | NodeKind::Cluster);

@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::{Error, NodeCause, NodeFailure};
 use crate::net::command::{Answer, Outcome};
+use crate::net::denial::is_denied;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
@@ -80,7 +81,16 @@ impl Tally {
             return self.open() == 0;
         }
         let answered = self.outcomes.iter().flatten().filter(|o| o.is_ok()).count();
-        answered >= self.quorum || answered + self.open() < self.quorum
+        // After one denial, the open nodes show whether a retry can help.
+        let may_be_final = self.denied() > 0
+            && self.outcomes.len() - self.denied() >= self.quorum
+            && self.open() > 0;
+        answered >= self.quorum || (answered + self.open() < self.quorum && !may_be_final)
+    }
+
+    /// Number of nodes that refuse this client's credentials or commands.
+    fn denied(&self) -> usize {
+        self.outcomes.iter().flatten().filter(|o| o.as_ref().is_err_and(is_denied)).count()
     }
 
     /// Whether too many nodes cannot do what was asked, now or later.
@@ -143,9 +153,11 @@ impl Tally {
     /// The nodes that cannot do what was asked, now or later.
     fn unable(&self, labels: &[&str]) -> impl Iterator<Item = NodeFailure> {
         self.outcomes.iter().zip(labels).filter_map(|(outcome, label)| match outcome {
-            Some(Err(cause @ NodeCause::Unsupported(_))) => {
-                Some(NodeFailure { node: (*label).to_owned(), cause: cause.clone() })
-            }
+            Some(Err(cause @ NodeCause::Unsupported(_))) => Some(NodeFailure {
+                node: (*label).to_owned(),
+                cause: cause.clone(),
+                is_final: true,
+            }),
             _ => None,
         })
     }
@@ -159,6 +171,7 @@ impl Tally {
 
     /// The error for a round without a quorum. It has the cause for each node that failed.
     pub(crate) fn unreachable(&self, labels: &[&str]) -> Error {
+        let is_final = self.outcomes.len() - self.denied() < self.quorum;
         let failures = self
             .outcomes
             .iter()
@@ -172,7 +185,7 @@ impl Tally {
                     Ok(Answer::Quarantined(left)) => NodeCause::Quarantined(*left),
                     Err(cause) => cause.clone(),
                 };
-                Some(NodeFailure { node: (*label).to_owned(), cause })
+                Some(NodeFailure { node: (*label).to_owned(), cause, is_final })
             })
             .collect();
         let is_report = |o: &&Outcome| matches!(o, Ok(Answer::Seen(_) | Answer::Arrived(_)));

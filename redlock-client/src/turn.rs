@@ -14,9 +14,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::claim::Held;
+use crate::clock::BootInstant;
 use crate::error::Error;
 use crate::lease::Ttl;
 use crate::net::command::{Answer, Dialect};
+use crate::net::settings::Reached;
 use crate::net::wait::{self, Patience};
 use crate::owner::random_fraction;
 use crate::presence::Presence;
@@ -64,6 +66,14 @@ impl Waiter {
     }
 }
 
+/// A turn in the queues.
+pub(crate) struct Turn {
+    /// The token, if a quorum has granted the same one and no connected node is left to ask.
+    pub(crate) token: Option<u64>,
+    /// No node has started the TTL before this.
+    pub(crate) asked_at: BootInstant,
+}
+
 /// Why a wait ended without a turn.
 pub(crate) enum NoTurn {
     /// The time to wait is over.
@@ -74,9 +84,8 @@ pub(crate) enum NoTurn {
 
 /// Waits until a majority has granted the claim, or `spread` after the first grant.
 ///
-/// The caller must then ask all nodes with the same claim: it does not know yet how much of the
-/// lease is left, and nodes without a queue have not been asked. `explain` is called now and then
-/// with the reason for the wait.
+/// Unless the turn has a token, the caller must then ask all nodes with the same claim. `explain`
+/// is called now and then with the reason for the wait.
 ///
 /// # Cancel safety
 /// Safe to drop. Dropping `held` leaves the queues and releases what was granted.
@@ -85,7 +94,8 @@ pub(crate) async fn wait_for_turn(
     patience: Patience,
     spread: Duration,
     explain: impl Fn(Error),
-) -> Result<(), NoTurn> {
+) -> Result<Turn, NoTurn> {
+    let asked_at = BootInstant::now();
     let (nodes, claim) = (Arc::clone(held.nodes()), Arc::clone(held.claim()));
     let (count, quorum) = (nodes.count(), claim.quorum());
     let (outcomes, mut answers) = mpsc::unbounded_channel();
@@ -103,6 +113,7 @@ pub(crate) async fn wait_for_turn(
     }
     drop(outcomes);
     let mut granted = vec![false; count];
+    let mut tokens = Vec::new();
     let mut presence = Presence::new(&claim, &nodes, patience.until);
     let mut lanes_by = Some(Instant::now() + LANE_PATIENCE + nodes.allowance() * 2);
     let mut settled_by: Option<Instant> = None;
@@ -110,7 +121,13 @@ pub(crate) async fn wait_for_turn(
         let now = Instant::now();
         let grants = granted.iter().filter(|granted| **granted).count();
         if grants >= quorum || settled_by.is_some_and(|by| by <= now) {
-            return Ok(());
+            let is_covered = |node: usize| {
+                (queues[node] && claim.waits(node) > earlier_waits[node])
+                    || nodes.node(node).config().reach.get() != Reached::Open
+            };
+            let is_agreed = tokens.len() >= quorum && tokens.iter().all(|own| *own == tokens[0]);
+            let token = (is_agreed && (0..count).all(is_covered)).then(|| tokens[0]);
+            return Ok(Turn { token, asked_at });
         }
         if patience.until.is_some_and(|until| until <= now) {
             return Err(NoTurn::TimeIsUp(presence.why(&nodes, &granted)));
@@ -132,7 +149,10 @@ pub(crate) async fn wait_for_turn(
         let wake_at = wake_at.fold(presence.ask_at, Instant::min);
         tokio::select! {
             answer = answers.recv() => match answer {
-                Some((node, Ok(Answer::Granted(_)))) => {
+                Some((node, Ok(grant @ (Answer::Granted(_) | Answer::Done)))) => {
+                    if let Answer::Granted(token) = grant {
+                        tokens.push(token);
+                    }
                     granted[node] = true;
                     settled_by.get_or_insert_with(|| Instant::now() + spread);
                 }

@@ -4,7 +4,7 @@
 //! The text of an error begins with its kind and a colon.
 
 use std::io;
-use std::sync::{LazyLock, Mutex as SyncMutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex as SyncMutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use napi::{Error, Result};
@@ -173,7 +173,12 @@ impl Client {
         if settings.fenced == Some(true) {
             lock = lock.require(Guarantee::FencedQuorum);
         }
-        Ok(Acquisition { lock, cancelled: Notify::new() })
+        let warning = Arc::new(SyncMutex::new(None));
+        let latest = Arc::clone(&warning);
+        lock = lock.on_warning(move |text| {
+            *latest.lock().unwrap_or_else(PoisonError::into_inner) = Some(text);
+        });
+        Ok(Acquisition { lock, cancelled: Notify::new(), warning })
     }
 
     #[napi]
@@ -202,6 +207,7 @@ impl Client {
 pub struct Acquisition {
     lock: redlock_client::Lock,
     cancelled: Notify,
+    warning: Arc<SyncMutex<Option<String>>>,
 }
 
 #[napi]
@@ -218,6 +224,12 @@ impl Acquisition {
         let _entered = runtime.enter();
         let state = if renewed { State::Renewed(guard.keep()) } else { State::Once(guard) };
         Ok(Held { lease, state: Mutex::new(Some(state)), runtime })
+    }
+
+    /// Returns the warning about a long wait for unreachable nodes, if there is a new one.
+    #[napi]
+    pub fn take_warning(&self) -> Option<String> {
+        self.warning.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// Ends the wait. What was granted is released.

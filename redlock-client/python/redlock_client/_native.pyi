@@ -4,6 +4,9 @@ from typing import Any
 class Failure(Exception):
     """`args` are the name of a class in `errors`, and the message."""
 
+class StillWaiting(Exception):
+    """A warning to log. The call goes on."""
+
 class Inbox:
     def fileno(self) -> int: ...
     def take(self) -> list[int]: ...

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import logging
 import os
 import sys
 from collections.abc import Callable, Iterator
@@ -103,6 +104,15 @@ def translate(failure: _native.Failure, name: object = None) -> errors.LockError
     return error
 
 
+def _logging_warnings(step: Callable[..., Any], *args: object) -> Any:
+    """Returns `step(*args)`. The binding must not call Python, so it raises what it wants logged."""
+    while True:
+        try:
+            return step(*args)
+        except _native.StillWaiting as warning:
+            logging.getLogger("redlock_client").warning("%s", warning)
+
+
 def wait(name: object, start: Callable[..., _native.Call], *args: object) -> Any:
     """Returns the result of `start(*args)`. Other threads and greenlets run meanwhile."""
     try:
@@ -110,10 +120,10 @@ def wait(name: object, start: Callable[..., _native.Call], *args: object) -> Any
         try:
             cooperative = _cooperative()
             if cooperative is None:
-                return call.wait()
+                return _logging_warnings(call.wait)
             hub, watch, woken = cooperative
             with _waiting(hub, watch, woken.release) as place:
-                while (result := call.poll(*place)) is None:
+                while (result := _logging_warnings(call.poll, *place)) is None:
                     woken.acquire()
                 return result[0]
         finally:
@@ -128,7 +138,7 @@ async def _wait_in_proactor(loop: asyncio.AbstractEventLoop, call: _native.Call)
     inbox = _native.Inbox()
     with fromfd(inbox.fileno(), AF_INET, SOCK_DGRAM) as socket:
         socket.setblocking(False)
-        while (result := call.poll(inbox, 0)) is None:
+        while (result := _logging_warnings(call.poll, inbox, 0)) is None:
             await loop.sock_recv(socket, 1)
             inbox.take()
         return result[0]
@@ -144,7 +154,7 @@ async def wait_async(name: object, start: Callable[..., _native.Call], *args: ob
                 return await _wait_in_proactor(loop, call)
             woken = asyncio.Event()
             with _waiting(loop, _watch_asyncio, woken.set) as place:
-                while (result := call.poll(*place)) is None:
+                while (result := _logging_warnings(call.poll, *place)) is None:
                     await woken.wait()
                     woken.clear()
                 return result[0]

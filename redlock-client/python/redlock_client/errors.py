@@ -45,7 +45,7 @@ class LockNotOwnedError(LockError, _NotOwned):
 
 
 class LockUnavailableError(LockError, _Unreachable):
-    """Too few nodes answered in time. The text has the cause for each. A later attempt can succeed."""
+    """Too few nodes answered in time, or accept this client. The text has the cause for each."""
 
 
 class LockUnsupportedError(LockError):

@@ -42,12 +42,17 @@ FAILURES = (LockNotOwnedError, LockUnavailableError)
 F = TypeVar("F", bound=Callable[..., Any])
 
 
+def _raises(blocking: bool, wait: Optional[float], wanted: Optional[bool]) -> Optional[bool]:
+    """A wait without a limit must never return `False`, because programs do not check its result."""
+    return True if blocking and wait is None else wanted
+
+
 class QuorumNotAchieved(LockContendedError, RuntimeError):
     """Somebody else holds the lock, and the time to wait is over."""
 
 
 class QuorumIsImpossible(LockUnavailableError, RuntimeError):
-    """Too few servers answered. Only raised with `raise_on_redis_errors=True`."""
+    """Too few servers answered. Raised with `raise_on_redis_errors=True`, or instead of waiting for ever."""
 
 
 class TooManyExtensions(LockError, RuntimeError):
@@ -145,7 +150,7 @@ class Redlock(_Base):
             result = self._lock.acquire(blocking, wait)
         except LockUnavailableError as error:
             result = error
-        return self._acquired(result, raise_on_redis_errors)
+        return self._acquired(result, _raises(blocking, wait, raise_on_redis_errors))
 
     def locked(self, *, raise_on_redis_errors: Optional[bool] = None) -> float:
         """For how many more seconds this object holds the lock; 0 if it does not. Asks no server."""
@@ -203,7 +208,7 @@ class AIORedlock(_Base):
             result = await self._lock.acquire(blocking, wait)
         except LockUnavailableError as error:
             result = error
-        return self._acquired(result, raise_on_redis_errors)
+        return self._acquired(result, _raises(blocking, wait, raise_on_redis_errors))
 
     async def locked(self, *, raise_on_redis_errors: Optional[bool] = None) -> float:
         """For how many more seconds this object holds the lock; 0 if it does not. Asks no server."""

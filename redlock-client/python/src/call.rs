@@ -16,6 +16,7 @@ use pyo3::exceptions::{PyException, PyRuntimeError};
 use pyo3::prelude::*;
 use pyo3::{IntoPyObjectExt, create_exception};
 use redlock_client::Error;
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{JoinError, JoinHandle};
 
 use crate::wakeup::{Descriptor, Wakeup};
@@ -25,6 +26,7 @@ use crate::{Local, driver, lock};
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
 
 create_exception!(_native, Failure, PyException, "The name of an error class, and the message.");
+create_exception!(_native, StillWaiting, PyException, "A warning to log. The call goes on.");
 
 pub(crate) fn failure(error: &Error) -> PyErr {
     let class = match error {
@@ -42,7 +44,10 @@ type Delivery = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 
 /// Work that has begun. Dropping this ends it.
 #[pyclass]
-pub(crate) struct Call(Local<JoinHandle<Result<Delivery, Error>>>);
+pub(crate) struct Call {
+    task: Local<JoinHandle<Result<Delivery, Error>>>,
+    warnings: Option<Local<UnboundedReceiver<String>>>,
+}
 
 impl Call {
     pub(crate) fn start<T>(
@@ -56,12 +61,26 @@ impl Call {
             let delivery: Delivery = Box::new(move |py| value.into_py_any(py));
             Ok(delivery)
         });
-        Ok(Self(Local::new(task)))
+        Ok(Self { task: Local::new(task), warnings: None })
+    }
+
+    /// Makes waiting raise each of these as [`StillWaiting`].
+    pub(crate) fn with_warnings(mut self, warnings: UnboundedReceiver<String>) -> Self {
+        self.warnings = Some(Local::new(warnings));
+        self
+    }
+
+    fn raise_warning(&mut self, waker: &Waker) -> PyResult<()> {
+        let warnings = self.warnings.as_mut().and_then(Local::get_mut);
+        match warnings.map(|warnings| warnings.poll_recv(&mut Context::from_waker(waker))) {
+            Some(Poll::Ready(Some(text))) => Err(StillWaiting::new_err(text)),
+            _ => Ok(()),
+        }
     }
 
     fn task(&mut self) -> PyResult<&mut JoinHandle<Result<Delivery, Error>>> {
         let over = || PyRuntimeError::new_err("the call is over, or belongs to the parent process");
-        self.0.get_mut().ok_or_else(over)
+        self.task.get_mut().ok_or_else(over)
     }
 
     fn deliver(
@@ -69,7 +88,7 @@ impl Call {
         py: Python<'_>,
         result: Result<Result<Delivery, Error>, JoinError>,
     ) -> PyResult<Py<PyAny>> {
-        self.0.take();
+        self.task.take();
         match result {
             Ok(Ok(delivery)) => delivery(py),
             Ok(Err(error)) => Err(failure(&error)),
@@ -90,6 +109,7 @@ impl Call {
                 // Only the main thread runs handlers, and it is the one that ends the interpreter.
                 None => py.check_signals()?,
             }
+            self.raise_warning(Waker::noop())?;
         }
     }
 
@@ -103,13 +123,13 @@ impl Call {
         let waker = Waker::from(Arc::new(Notice { mail: Arc::clone(&inbox.0), ticket }));
         match Pin::new(self.task()?).poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(result) => Ok(Some((self.deliver(py, result)?,))),
-            Poll::Pending => Ok(None),
+            Poll::Pending => self.raise_warning(&waker).map(|()| None),
         }
     }
 
     /// Ends the work. A lock that it has acquired and not delivered is released.
     fn cancel(&mut self) {
-        if let Some(task) = self.0.take() {
+        if let Some(task) = self.task.take() {
             task.abort();
         }
     }

@@ -17,7 +17,7 @@ use pyo3::prelude::*;
 use redlock_client::{Builder, Error, Guarantee, Guard, Kept, Lease, RedLock, Retry, Tls};
 use tokio::sync::Mutex as AsyncMutex;
 
-use crate::call::{Call, Failure, Inbox, failure};
+use crate::call::{Call, Failure, Inbox, StillWaiting, failure};
 use crate::driver::Driver;
 
 /// Shortest mean delay between two attempts, so that no program burdens the servers by mistake.
@@ -191,7 +191,8 @@ impl Client {
     /// Acquires a lock and keeps it. Waits for `wait` seconds: 0 tries once, `None` has no limit.
     fn acquire(&self, settings: Settings, wait: Option<f64>) -> PyResult<Call> {
         let renew = settings.renew;
-        let lock = settings.lock(&self.redlock()?)?;
+        let (warn, warnings) = tokio::sync::mpsc::unbounded_channel();
+        let lock = settings.lock(&self.redlock()?)?.on_warning(move |text| drop(warn.send(text)));
         let wait = wait.map(limit).transpose()?;
         Call::start(async move {
             Ok(if renew {
@@ -209,6 +210,7 @@ impl Client {
                 Hold::Once(guard.lease(), Arc::new(AsyncMutex::new(Some(guard))))
             })
         })
+        .map(|call| call.with_warnings(warnings))
     }
 
     /// The result is the fields of `redlock_client.Holder`, or `None`.
@@ -346,6 +348,7 @@ fn take_inherited_sockets() -> Vec<wakeup::Descriptor> {
 #[pymodule(gil_used = true)]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("Failure", module.py().get_type::<Failure>())?;
+    module.add("StillWaiting", module.py().get_type::<StillWaiting>())?;
     #[cfg(unix)]
     module.add_function(wrap_pyfunction!(take_inherited_sockets, module)?)?;
     module.add_class::<Call>()?;

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use futures_util::future::OptionFuture;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -25,13 +26,12 @@ use crate::net::by_key;
 use crate::net::codec::{Reply, decode};
 use crate::net::command::{Answer, Dialect, Request};
 use crate::net::link::Link;
-use crate::net::locate;
+use crate::net::locate::{self, failover};
 use crate::net::peers::ServerId;
 use crate::net::replies::{is_not_here, is_not_master};
 use crate::net::rescue;
 use crate::net::script::Form;
-use crate::net::settings::{NodeConfig, Reached};
-use crate::net::verb::{Across, Verb};
+use crate::net::settings::{NodeConfig, NodeKind, Reached};
 use crate::owner::random_fraction;
 use crate::stats::Event;
 
@@ -66,6 +66,11 @@ enum End {
     Broken(String),
     /// The server gave this answer, which means that requests belong elsewhere.
     NotHere(String),
+    Silent,
+    /// Another connection to the cluster has answered while this one was stalled.
+    Overtaken(Box<Link>),
+    /// Another node's name leads to this server too.
+    Challenged,
 }
 
 pub(crate) struct Actor {
@@ -86,6 +91,10 @@ pub(crate) struct Actor {
     is_proxy: bool,
     /// Whether the current connection has carried out a request.
     has_served: bool,
+    /// After this much silence another member is looked for. `None` unless the node is a cluster.
+    stall_timeout: Option<Duration>,
+    /// Doubles with each move that brings no answer, so that a slow cluster gets time for one.
+    stall_factor: u32,
 }
 
 impl Actor {
@@ -101,34 +110,25 @@ impl Actor {
             server: None,
             is_proxy: false,
             has_served: false,
+            stall_timeout: None,
+            stall_factor: 1,
         }
     }
 
     /// Runs until every handle of the node is gone and every release is settled.
     pub(crate) async fn run(mut self) {
-        while self.has_work().await {
+        let mut is_challenged = false;
+        while mem::take(&mut is_challenged) || self.has_work().await {
             let began = Instant::now();
-            match locate::connect(&self.config).await {
-                Ok(link) => {
-                    self.connect_failures = 0;
-                    self.dialect = link.dialect;
-                    self.server = link.server;
-                    (self.is_proxy, self.has_served) = (link.is_proxy, false);
-                    self.config.round_trip.note(link.round_trip);
-                    self.config.reach.set(Reached::Open);
-                    self.config.counters.count(Event::connected);
-                    tracing::debug!(node = %self.config.label, "connected");
-                    match self.serve(link).await {
-                        End::Finished => return,
-                        End::Broken(why) => self.broken(&why),
-                        End::NotHere(why) => {
-                            self.broken(&why);
-                            if !self.has_served {
-                                sleep_until(began + RECONNECT_INTERVAL).await;
-                            }
-                        }
+            match connect(&self.config).await {
+                Ok(link) => match self.serve_and_fail_over(link).await {
+                    End::Finished => return,
+                    End::Challenged => is_challenged = true,
+                    End::NotHere(_) if !self.has_served => {
+                        sleep_until(began + RECONNECT_INTERVAL).await
                     }
-                }
+                    _ => {}
+                },
                 Err(why) => {
                     self.config.counters.count(Event::connect_failed);
                     tracing::debug!(node = %self.config.label, %why, "cannot connect");
@@ -138,6 +138,44 @@ impl Actor {
                 }
             }
         }
+    }
+
+    /// Uses `link` and those that overtake it, and settles the requests that each leaves behind.
+    async fn serve_and_fail_over(&mut self, mut link: Link) -> End {
+        loop {
+            self.adopt(&link);
+            let end = self.serve(link).await;
+            match &end {
+                End::Finished => {}
+                // With `raft-outage disconnect`, this is how a member says that it cannot serve.
+                End::Broken(why)
+                    if self.config.kind == NodeKind::Cluster && !self.in_flight.is_empty() =>
+                {
+                    self.leave(why)
+                }
+                End::Broken(why) => self.broken(why),
+                End::NotHere(why) => self.leave(why),
+                End::Silent => self.leave(&format!("silent for {:?}", self.config.silence_timeout)),
+                End::Overtaken(_) => self.leave("the member has stopped serving"),
+                End::Challenged => self.leave("another name leads to the same server"),
+            }
+            let End::Overtaken(next) = end else { return end };
+            self.stall_factor = self.stall_factor.saturating_mul(2);
+            link = *next;
+        }
+    }
+
+    fn adopt(&mut self, link: &Link) {
+        self.connect_failures = 0;
+        self.dialect = link.dialect;
+        self.server = link.identity.server;
+        self.is_proxy = link.is_proxy;
+        self.has_served = false;
+        self.config.routes.enter(link.route.clone());
+        self.config.round_trip.note(link.round_trip);
+        self.config.reach.set(Reached::Open);
+        self.config.counters.count(Event::connected);
+        tracing::debug!(node = %self.config.label, route = %link.route, "connected");
     }
 
     /// Waits until there is a reason to connect. Returns false once every handle of the node is
@@ -152,12 +190,18 @@ impl Actor {
                 }
                 live
             });
-            if !self.waiting.is_empty() {
+            let NodeConfig { peers, place, .. } = &*self.config;
+            // No acquisition begins while two nodes are the same, so none would find that mended.
+            let is_doubled = peers.is_refused(*place) && !self.queue.is_closed();
+            if is_doubled || !self.waiting.is_empty() {
                 return true;
             }
-            match self.queue.recv().await {
-                Some(request) => self.waiting.push_back(request),
-                None => return false,
+            tokio::select! {
+                request = self.queue.recv() => match request {
+                    Some(request) => self.waiting.push_back(request),
+                    None => return false,
+                },
+                () = peers.challenged(*place) => return true,
             }
         }
     }
@@ -202,6 +246,10 @@ impl Actor {
         // system call. So it may fire early, and is then set again.
         let mut timer = pin!(sleep_until(heard));
         let mut is_timer_set = false;
+        let config = Arc::clone(&self.config);
+        let mut challenged = pin!(config.peers.challenged(config.place));
+        let mut search = None;
+        let mut has_searched = false;
         for request in mem::take(&mut self.waiting) {
             self.submit(request, Form::Digest, &mut output);
         }
@@ -212,7 +260,9 @@ impl Actor {
             let idle = self.in_flight.is_empty();
             let silent_at = (!idle).then(|| heard + self.config.silence_timeout);
             let repeat_at = self.delayed.front().map(|(at, _)| *at);
-            let wake_at = silent_at.into_iter().chain(repeat_at).min();
+            let stall_timeout = self.stall_timeout.filter(|_| !idle && !has_searched);
+            let stalled_at = stall_timeout.map(|timeout| heard + timeout);
+            let wake_at = [silent_at, stalled_at, repeat_at].into_iter().flatten().min();
             if let Some(at) = wake_at.filter(|at| !is_timer_set || *at < timer.deadline()) {
                 timer.as_mut().reset(at);
                 is_timer_set = true;
@@ -225,16 +275,17 @@ impl Actor {
                         Ok(_) => heard = Instant::now(),
                         Err(e) => return End::Broken(e.to_string()),
                     }
-                    loop {
-                        match decode(&mut input) {
-                            Ok(None) => break,
-                            Ok(Some(reply)) => if let Err(end) = self.receive(reply, &mut output) {
-                                return end;
-                            },
-                            Err(why) => return End::Broken(why),
-                        }
+                    search = None;
+                    has_searched = false;
+                    if let Err(end) = self.receive_all(&mut input, &mut output) {
+                        return end;
                     }
                 }
+                Some(found) = OptionFuture::from(search.as_mut()) => match found {
+                    Some(link) => return End::Overtaken(Box::new(link)),
+                    None => search = None,
+                },
+                () = &mut challenged, if idle => return End::Challenged,
                 request = self.queue.recv(), if queue_open => match request {
                     Some(request) => {
                         self.submit(request, Form::Digest, &mut output);
@@ -256,13 +307,14 @@ impl Actor {
                     is_timer_set = false;
                     let now = Instant::now();
                     if silent_at.is_some_and(|at| at <= now) {
-                        return End::Broken(format!("silent for {:?}", self.config.silence_timeout));
+                        return End::Silent;
                     }
-                    while self.delayed.front().is_some_and(|(at, _)| *at <= now) {
-                        if let Some((_, request)) = self.delayed.pop_front() {
-                            self.submit(request, Form::Digest, &mut output);
-                        }
+                    if let Some(timeout) = stall_timeout.filter(|timeout| heard + *timeout <= now) {
+                        let probe = failover::probe_for(&self.in_flight[0].request);
+                        search = Some(Box::pin(failover::find_serving(&config, probe, timeout)));
+                        has_searched = true;
                     }
+                    self.repeat_due(now, &mut output);
                 }
             }
             if !output.is_empty() {
@@ -271,6 +323,14 @@ impl Actor {
             if idle && !self.in_flight.is_empty() {
                 // Silence is counted from the moment at which an answer became due.
                 heard = Instant::now();
+            }
+        }
+    }
+
+    fn repeat_due(&mut self, now: Instant, output: &mut BytesMut) {
+        while self.delayed.front().is_some_and(|(at, _)| *at <= now) {
+            if let Some((_, request)) = self.delayed.pop_front() {
+                self.submit(request, Form::Digest, output);
             }
         }
     }
@@ -286,6 +346,12 @@ impl Actor {
         if request.takes_keys() {
             request.claim.mark_sent(request.node);
         }
+        if self.config.kind == NodeKind::Cluster {
+            // Replies come in order, so the most urgent request in flight sets the limit.
+            let own = failover::stall_timeout(&self.config, &request) * self.stall_factor;
+            let earlier = self.stall_timeout.filter(|_| !self.in_flight.is_empty());
+            self.stall_timeout = Some(earlier.map_or(own, |earlier| earlier.min(own)));
+        }
         let dialect = self.dialect;
         let commands = if self.is_proxy {
             request.write_for_proxy(output, form)
@@ -300,6 +366,14 @@ impl Actor {
             replies: Vec::new(),
             sent_at: Instant::now(),
         });
+    }
+
+    fn receive_all(&mut self, input: &mut BytesMut, output: &mut BytesMut) -> Result<(), End> {
+        while let Some(reply) = decode(input).map_err(End::Broken)? {
+            self.stall_factor = 1;
+            self.receive(reply, output)?;
+        }
+        Ok(())
     }
 
     /// Matches a reply to the oldest request in flight.
@@ -360,6 +434,13 @@ impl Actor {
             self.waiting.push_back(request);
             return Err(End::NotHere(text.clone()));
         }
+        if let Some(text) = not_here.filter(|_| self.may_repeat(&request)) {
+            if text.starts_with("UNKNOWN") || commands > 1 {
+                request.mark_unanswered();
+            }
+            self.waiting.push_back(request);
+            return Err(End::NotHere(text.clone()));
+        }
         let outcome = request.read(reply, dialect);
         self.has_served |= outcome.is_ok();
         if not_here.is_some() && request.takes_keys() {
@@ -379,38 +460,39 @@ impl Actor {
         not_here.map_or(Ok(()), |text| Err(End::NotHere(text.clone())))
     }
 
+    /// Whether to send `request` to the next member, instead of reporting that this one failed.
+    /// A connection that has never served gets no such credit, or the caller would hear no cause.
+    fn may_repeat(&self, request: &Request) -> bool {
+        self.config.kind == NodeKind::Cluster && self.has_served && request.is_repeatable()
+    }
+
+    /// As [`broken`](Self::broken), and the next connection prefers another route.
+    fn leave(&mut self, why: &str) {
+        self.broken(why);
+        self.config.routes.leave();
+    }
+
     /// Settles the requests in flight on a broken connection.
     fn broken(&mut self, why: &str) {
         self.config.reach.set(Reached::Closed);
         self.config.counters.count(Event::disconnected);
         tracing::debug!(node = %self.config.label, %why, "connection lost");
         for InFlight { mut request, .. } in mem::take(&mut self.in_flight) {
-            match request.verb {
-                Verb::Release { .. } => {
-                    request.claim.mark_freed(request.node);
-                    self.waiting.push_back(request);
-                    continue;
-                }
-                Verb::Acquire(ttl)
-                | Verb::Reserve { ttl, .. }
-                | Verb::Across(Across::Take(ttl) | Across::Retake(ttl)) => {
-                    request.claim.mark_suspect(request.node);
-                    request.claim.mark_stray_extend(request.node, ttl);
-                }
-                Verb::Extend(ttl) | Verb::Fence { ttl, .. } => {
-                    request.claim.mark_stray_extend(request.node, ttl);
-                }
-                Verb::Tie => request.claim.mark_suspect(request.node),
-                Verb::Across(Across::Watch)
-                | Verb::Look
-                | Verb::Break
-                | Verb::Meet(_)
-                | Verb::Ping
-                | Verb::Unblock { .. } => {}
+            request.mark_unanswered();
+            if request.is_release() || self.may_repeat(&request) {
+                self.waiting.push_back(request);
+            } else {
+                request.report(Err(NodeCause::Disconnected(why.to_owned())));
             }
-            request.report(Err(NodeCause::Disconnected(why.to_owned())));
         }
     }
+}
+
+/// Opens a main connection, unless it leads to a server that counts as another node.
+async fn connect(config: &NodeConfig) -> Result<Link, String> {
+    let link = locate::connect(config).await.inspect_err(|_| config.peers.miss(config.place))?;
+    config.peers.meet(config.place, link.identity)?;
+    Ok(link)
 }
 
 impl Drop for Actor {

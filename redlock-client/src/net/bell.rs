@@ -6,20 +6,18 @@
 //! expire, or the node may hang. So the tasks still ask again after their delay.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::net::codec::Reply;
 use crate::net::lane::Lane;
+use crate::net::line::{CHANNEL, Line, Notice};
 use crate::net::node::Node;
 
-/// A release of a key is published on the channel with this name and the key. The release script
-/// has the same text.
-const CHANNEL: &[u8] = b"redlock:released:";
 /// How often to leave channels that nobody waits for. If none is left, the connection is closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before listening again after a failure. The user may not be permitted to subscribe.
@@ -29,48 +27,106 @@ const FAILURE_DELAY: Duration = Duration::from_secs(5);
 #[derive(Clone, Default)]
 pub(crate) struct Bells(Arc<Mutex<State>>);
 
+/// What is heard on the channel of one key.
+#[derive(Default)]
+pub(crate) struct Bell {
+    rung: Notify,
+    line: watch::Sender<Line>,
+}
+
+impl Bell {
+    /// Waits for a ring, which wakes only one task.
+    pub(crate) async fn notified(&self) {
+        self.rung.notified().await;
+    }
+
+    pub(crate) fn line(&self) -> watch::Receiver<Line> {
+        self.line.subscribe()
+    }
+
+    fn ring(&self) {
+        self.rung.notify_one();
+        self.line.send_modify(Line::note_release);
+    }
+}
+
+/// A bell outlasts its waiters, so that the next acquisition knows the line.
+#[derive(Default)]
+struct Entry {
+    bell: Arc<Bell>,
+    /// Whether a task has waited for it since the last sweep.
+    was_awaited: bool,
+}
+
+impl Entry {
+    fn is_held(&self) -> bool {
+        Arc::strong_count(&self.bell) > 1
+    }
+}
+
+struct Listener {
+    node: usize,
+    /// Tells the task which keys to add. Dropping it ends the task.
+    keys: mpsc::UnboundedSender<Bytes>,
+}
+
 #[derive(Default)]
 struct State {
-    /// Held by the tasks that wait for the key.
-    by_key: HashMap<Bytes, Weak<Notify>>,
-    /// Tells the listening task which keys to add.
-    listener: Option<mpsc::UnboundedSender<Bytes>>,
+    by_key: HashMap<Bytes, Entry>,
+    listener: Option<Listener>,
     failed_at: Option<Instant>,
+}
+
+impl State {
+    fn forget_lines(&mut self) {
+        self.by_key.retain(|_, entry| entry.is_held());
+        for entry in self.by_key.values() {
+            entry.bell.line.send_modify(|line| line.reset(None));
+        }
+    }
 }
 
 impl Bells {
     /// Returns the bell of `key`, and begins to listen on `node` if no task does so yet.
     ///
-    /// A ring wakes one of the tasks that wait for the bell. Call this again before each wait,
-    /// because listening may have ended, and keep the bell from one wait to the next: a new one
-    /// rings at once.
-    pub(crate) fn of(&self, key: &Bytes, node: &Arc<Node>) -> Arc<Notify> {
+    /// Call this again before each wait, because listening may have ended, and keep the bell from
+    /// one wait to the next: a new one rings at once.
+    pub(crate) fn of(&self, key: &Bytes, node: &Arc<Node>) -> Arc<Bell> {
         let mut state = self.lock();
-        let present = state.by_key.get(key).and_then(Weak::upgrade);
-        let is_new = present.is_none();
-        let bell = present.unwrap_or_default();
-        if is_new {
-            state.by_key.insert(key.clone(), Arc::downgrade(&bell));
-        }
-        let has_failed = |at: Instant| at.elapsed() < FAILURE_DELAY;
-        // The channel is closed if the task has ended.
-        match state.listener.as_ref().filter(|listener| !listener.is_closed()) {
-            // If the task ends at this moment, the next call starts another.
-            Some(listener) if is_new => drop(listener.send(key.clone())),
-            None if !state.failed_at.is_some_and(has_failed) => {
-                let (listener, keys) = mpsc::unbounded_channel();
-                state.listener = Some(listener);
-                tokio::spawn(self.clone().listen(Arc::clone(node), keys));
+        let is_new = !state.by_key.contains_key(key);
+        let entry = state.by_key.entry(key.clone()).or_default();
+        entry.was_awaited = true;
+        let bell = Arc::clone(&entry.bell);
+        let place = node.config().place;
+        let has_failed = state.failed_at.is_some_and(|at| at.elapsed() < FAILURE_DELAY);
+        match state.listener.as_ref().filter(|listener| listener.node == place) {
+            // The channel is closed if the task has ended.
+            Some(listener) if has_failed || !listener.keys.is_closed() => {
+                if is_new {
+                    // If the task has ended, a later call starts another.
+                    let _ = listener.keys.send(key.clone());
+                }
             }
-            _ => {}
+            _ => {
+                state.forget_lines();
+                let (keys, added) = mpsc::unbounded_channel();
+                state.listener = Some(Listener { node: place, keys });
+                state.failed_at = None;
+                tokio::spawn(self.clone().listen(Arc::clone(node), added));
+            }
         }
         bell
     }
 
+    /// The bell of `key`, if a task has recently waited for it.
+    pub(crate) fn existing(&self, key: &[u8]) -> Option<Arc<Bell>> {
+        self.lock().by_key.get(key).map(|entry| Arc::clone(&entry.bell))
+    }
+
     /// Wakes one of the tasks that wait for the bell of `key`.
     pub(crate) fn ring(&self, key: &[u8]) {
-        if let Some(bell) = self.lock().by_key.get(key).and_then(Weak::upgrade) {
-            bell.notify_one();
+        if let Some(bell) = self.existing(key) {
+            bell.ring();
         }
     }
 
@@ -80,17 +136,21 @@ impl Bells {
     }
 
     /// Rings the bells until nobody waits any more.
-    async fn listen(self, node: Arc<Node>, keys: mpsc::UnboundedReceiver<Bytes>) {
-        if let Err(why) = self.hear_all(&node, keys).await {
+    async fn listen(self, node: Arc<Node>, mut keys: mpsc::UnboundedReceiver<Bytes>) {
+        if let Err(why) = self.hear_all(&node, &mut keys).await
+            && !keys.is_closed()
+        {
             tracing::debug!(node = node.label(), %why, "releases cannot be heard");
-            self.lock().failed_at = Some(Instant::now());
+            let mut state = self.lock();
+            state.failed_at = Some(Instant::now());
+            state.forget_lines();
         }
     }
 
     async fn hear_all(
         &self,
         node: &Node,
-        mut keys: mpsc::UnboundedReceiver<Bytes>,
+        keys: &mut mpsc::UnboundedReceiver<Bytes>,
     ) -> Result<(), String> {
         let lane = node.lanes().take(node.config()).await;
         let mut lane = lane.map_err(|cause| cause.to_string())?;
@@ -100,11 +160,15 @@ impl Bells {
         let mut is_alive = false;
         loop {
             tokio::select! {
+                biased;
+                key = keys.recv() => match key {
+                    Some(key) => send(&mut lane, b"SUBSCRIBE", &[key]).await?,
+                    None => return Ok(()),
+                },
                 message = lane.message() => {
-                    self.hear(&message?)?;
+                    self.hear(node.config().place, &message?)?;
                     is_alive = true;
                 }
-                Some(key) = keys.recv() => send(&mut lane, b"SUBSCRIBE", &[key]).await?,
                 () = sleep_until(sweep_at) => {
                     let Some(unused) = self.sweep() else { return Ok(()) };
                     if !std::mem::take(&mut is_alive) {
@@ -119,18 +183,29 @@ impl Bells {
     }
 
     /// Rings the bell that a message is for.
-    fn hear(&self, message: &Reply) -> Result<(), String> {
+    fn hear(&self, node: usize, message: &Reply) -> Result<(), String> {
         let fields = match message {
             Reply::Error(text) => return Err(text.clone()),
             Reply::List(fields) | Reply::Push(fields) => fields,
             _ => return Ok(()),
         };
-        // The answer to SUBSCRIBE rings too: the lock may have been released before.
-        if let [Reply::Text(kind), Reply::Text(channel), _] = fields.as_slice()
-            && matches!(kind.as_ref(), b"message" | b"subscribe")
-            && let Some(key) = channel.strip_prefix(CHANNEL)
-        {
-            self.ring(key);
+        let [Reply::Text(kind), Reply::Text(channel), content] = fields.as_slice() else {
+            return Ok(());
+        };
+        let Some(bell) = channel.strip_prefix(CHANNEL).and_then(|key| self.existing(key)) else {
+            return Ok(());
+        };
+        match (kind.as_ref(), content) {
+            (b"subscribe", _) => {
+                bell.line.send_modify(|line| line.reset(Some(node)));
+                // The lock may have been released before.
+                bell.ring();
+            }
+            (b"message", Reply::Text(text)) => match Notice::decode(text) {
+                Some(notice) => bell.line.send_modify(|line| line.note(notice)),
+                None => bell.ring(),
+            },
+            _ => {}
         }
         Ok(())
     }
@@ -140,8 +215,8 @@ impl Bells {
     fn sweep(&self) -> Option<Vec<Bytes>> {
         let mut state = self.lock();
         let mut unused = Vec::new();
-        state.by_key.retain(|key, bell| {
-            let is_used = bell.strong_count() > 0;
+        state.by_key.retain(|key, entry| {
+            let is_used = std::mem::take(&mut entry.was_awaited) || entry.is_held();
             if !is_used {
                 unused.push(key.clone());
             }

@@ -165,6 +165,11 @@ impl Claim {
         self.mark(node, SENT);
     }
 
+    /// Records that the node has refused the claim's only request, and so needs no release.
+    pub(crate) fn unmark_sent(&self, node: usize) {
+        self.nodes[node].marks.fetch_and(!SENT, Ordering::SeqCst);
+    }
+
     pub(crate) fn is_sent(&self, node: usize) -> bool {
         self.nodes[node].marks.load(Ordering::SeqCst) & SENT != 0
     }

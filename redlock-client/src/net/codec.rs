@@ -1,13 +1,12 @@
 //! Encodes commands and decodes replies of RESP2 and RESP3.
 //!
-//! [`frame_len`] first finds the end of a reply, without recursion and within limits. Only then
-//! does [`value`] read it. So a hostile or faulty server can neither fill the memory nor overflow
-//! the stack, and a reply that arrives in pieces is decoded once.
-//!
-//! The types of RESP3 extend those of RESP2, so one decoder reads both. It accepts whatever is well
-//! formed: COMMAND INFO answers with sets of maps, for example, which some libraries refuse.
+//! `redis-protocol` decodes the replies. It has no limits and is recursive, so [`frame_len`] first
+//! finds the end of a reply within ours. A faulty server can then neither fill the memory nor
+//! overflow the stack, and a reply that arrives in pieces is decoded once.
 
 use bytes::{Bytes, BytesMut};
+use redis_protocol::resp3::decode::complete::decode_range;
+use redis_protocol::resp3::types::RangeFrame;
 
 /// LOCK.INFO lists every reader and waiter, in about 200 bytes each, and a latch every party.
 const REPLY_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -50,71 +49,51 @@ pub(crate) fn decode(input: &mut BytesMut) -> Result<Option<Reply>, String> {
         return Ok(None);
     };
     let frame = input.split_to(len).freeze();
-    value(&frame, &mut 0).map(Some)
+    let decoded = decode_range(&frame).map_err(|error| format!("malformed reply: {error}"))?;
+    let (value, _) = decoded.ok_or("reply is shorter than its own length")?;
+    convert(&frame, value).map(Some)
 }
 
-/// Reads the value at `at` and moves `at` behind it. [`frame_len`] has checked that it is complete
-/// and not nested too deeply.
-fn value(frame: &Bytes, at: &mut usize) -> Result<Reply, String> {
-    loop {
-        let line = line(frame, at)?;
-        let Some((&kind, rest)) = line.split_first() else {
-            return Err("empty line instead of a reply".to_owned());
-        };
-        let text = || String::from_utf8_lossy(rest).into_owned();
-        return Ok(match kind {
-            b'+' | b',' | b'(' => Reply::Text(frame.slice_ref(rest)),
-            b'-' => Reply::Error(text()),
-            b':' => Reply::Int(text().parse().map_err(|_| format!("{:?} as a number", text()))?),
-            b'#' => Reply::Int(i64::from(rest == b"t")),
-            b'_' => Reply::Nil,
-            b'$' | b'!' | b'=' => match length(rest)? {
-                None => Reply::Nil,
-                Some(len) => {
-                    let end = *at + len;
-                    if end + 2 > frame.len() {
-                        return Err("a string longer than its reply".to_owned());
-                    }
-                    let data = frame.slice(*at..end);
-                    *at = end + 2;
-                    match kind {
-                        b'!' => Reply::Error(String::from_utf8_lossy(&data).into_owned()),
-                        // Verbatim strings begin with their format, as in `txt:`.
-                        b'=' if len >= 4 => Reply::Text(data.slice(4..)),
-                        _ => Reply::Text(data),
-                    }
+/// Makes a reply of `value`, whose ranges point into `frame`.
+fn convert(frame: &Bytes, value: RangeFrame) -> Result<Reply, String> {
+    let all = |values: Vec<RangeFrame>| -> Result<Vec<Reply>, String> {
+        values.into_iter().map(|value| convert(frame, value)).collect()
+    };
+    Ok(match value {
+        RangeFrame::Null => Reply::Nil,
+        RangeFrame::Number { data, .. } => Reply::Int(data),
+        RangeFrame::Boolean { data, .. } => Reply::Int(data.into()),
+        RangeFrame::Double { data, .. } => Reply::Text(data.to_string().into()),
+        RangeFrame::SimpleString { data: (start, end), .. }
+        | RangeFrame::BlobString { data: (start, end), .. }
+        | RangeFrame::VerbatimString { data: (start, end), .. }
+        | RangeFrame::BigNumber { data: (start, end), .. } => Reply::Text(frame.slice(start..end)),
+        RangeFrame::SimpleError { data: (start, end), .. }
+        | RangeFrame::BlobError { data: (start, end), .. } => {
+            Reply::Error(String::from_utf8_lossy(&frame[start..end]).into_owned())
+        }
+        RangeFrame::Array { data, .. } => Reply::List(all(data)?),
+        RangeFrame::Push { data, .. } => Reply::Push(all(data)?),
+        RangeFrame::Map { data, .. } => {
+            let mut pairs: Vec<[RangeFrame; 2]> = data.into_iter().map(Into::into).collect();
+            // The library's map forgets the order of the fields.
+            pairs.sort_by_key(|[name, _]| match name {
+                RangeFrame::SimpleString { data, .. } | RangeFrame::BlobString { data, .. } => {
+                    data.0
                 }
-            },
-            b'*' | b'~' | b'>' | b'%' => match length(rest)? {
-                None => Reply::Nil,
-                Some(items) => {
-                    let items = if kind == b'%' { 2 * items } else { items };
-                    let items = (0..items).map(|_| value(frame, at)).collect::<Result<_, _>>()?;
-                    if kind == b'>' { Reply::Push(items) } else { Reply::List(items) }
-                }
-            },
-            b'|' => {
-                // An attribute describes the value after it. None is needed here.
-                for _ in 0..2 * length(rest)?.unwrap_or(0) {
-                    value(frame, at)?;
-                }
-                continue;
-            }
-            _ => return Err(format!("reply of unknown type {:?}", char::from(kind))),
-        });
-    }
-}
-
-/// The line at `at`, without its end. Moves `at` to the next one.
-fn line<'a>(frame: &'a Bytes, at: &mut usize) -> Result<&'a [u8], String> {
-    let rest = frame.get(*at..).unwrap_or_default();
-    let len = find_crlf(rest).ok_or("reply is shorter than its own length")?;
-    *at += len + 2;
-    Ok(&rest[..len])
+                _ => 0,
+            });
+            Reply::List(all(pairs.into_flattened())?)
+        }
+        other => return Err(format!("reply of the unexpected type {:?}", other.kind())),
+    })
 }
 
 /// Length in bytes of the first reply in `input`, or `None` if the reply is incomplete.
-fn frame_len(input: &[u8]) -> Result<Option<usize>, String> {
+///
+/// Also changes the type bytes of what the library's RESP3 decoder refuses. The nulls of RESP2
+/// become those of RESP3, and sets become arrays, because those of COMMAND INFO hold maps.
+fn frame_len(input: &mut [u8]) -> Result<Option<usize>, String> {
     // Number of elements still missing on each level of nesting.
     let mut levels: Vec<usize> = vec![1];
     let mut at = 0;
@@ -130,7 +109,12 @@ fn frame_len(input: &[u8]) -> Result<Option<usize>, String> {
                 Ok(None)
             };
         };
-        let line = &input[at..at + line_len];
+        let line = &mut input[at..at + line_len];
+        match line {
+            [kind @ (b'$' | b'*'), b'-', b'1'] => *kind = b'_',
+            [kind @ b'~', ..] => *kind = b'*',
+            _ => {}
+        }
         at += line_len + 2;
         let Some((&kind, rest)) = line.split_first() else {
             return Err("empty line instead of a reply".to_owned());
@@ -141,14 +125,10 @@ fn frame_len(input: &[u8]) -> Result<Option<usize>, String> {
         }
         match kind {
             b'+' | b'-' | b':' | b'_' | b',' | b'#' | b'(' => {}
-            b'$' | b'!' | b'=' => {
-                if let Some(len) = length(rest)? {
-                    at += len + 2;
-                }
-            }
-            b'*' | b'~' | b'>' | b'%' | b'|' => {
+            b'$' | b'!' | b'=' => at += length(rest)? + 2,
+            b'*' | b'>' | b'%' | b'|' => {
                 let per_item = if matches!(kind, b'%' | b'|') { 2 } else { 1 };
-                if let Some(items) = length(rest)?.filter(|items| *items > 0) {
+                if let items @ 1.. = length(rest)? {
                     if levels.len() > DEPTH_MAX {
                         return Err(format!("reply nested more than {DEPTH_MAX} deep"));
                     }
@@ -167,14 +147,10 @@ fn frame_len(input: &[u8]) -> Result<Option<usize>, String> {
     Ok(Some(at))
 }
 
-/// Parses a length prefix. Returns `None` for the null of RESP2, which is -1.
-fn length(digits: &[u8]) -> Result<Option<usize>, String> {
+fn length(digits: &[u8]) -> Result<usize, String> {
     let text = std::str::from_utf8(digits).unwrap_or("?");
-    match text.parse::<i64>() {
-        Ok(-1) => Ok(None),
-        Ok(n) if (0..=REPLY_BYTES_MAX as i64).contains(&n) => Ok(usize::try_from(n).ok()),
-        _ => Err(format!("reply with the length {text:?}")),
-    }
+    let length = text.parse().ok().filter(|length| *length <= REPLY_BYTES_MAX);
+    length.ok_or_else(|| format!("reply with the length {text:?}"))
 }
 
 fn find_crlf(bytes: &[u8]) -> Option<usize> {
@@ -268,6 +244,10 @@ mod tests {
             b"$-2\r\n",
             b"$?\r\n",
             b"hello\r\n",
+            b":x\r\n",
+            b"=1\r\na\r\n",
+            b"%1\r\n*0\r\n:1\r\n",
+            b"%1\r\n>0\r\n:1\r\n",
             b"\r\n",
         ] {
             let mut input = BytesMut::from(bytes);

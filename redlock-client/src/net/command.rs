@@ -15,6 +15,7 @@ use crate::error::NodeCause;
 use crate::net::by_key;
 use crate::net::claim::{Claim, Mode};
 use crate::net::codec::{Reply, encode};
+use crate::net::line::CHANNEL;
 use crate::net::peers::ServerId;
 use crate::net::replies::{Sighting, granted, quarantine, refusal, sightings};
 use crate::net::script::{self, Form};
@@ -71,6 +72,27 @@ impl Request {
     pub(crate) fn takes_keys(&self) -> bool {
         let takes_across = matches!(self.verb, Verb::Across(Across::Take(_) | Across::Retake(_)));
         takes_across || matches!(self.verb, Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Tie)
+    }
+
+    /// Whether it may be sent again although the first copy can still arrive. A late copy of an
+    /// acquisition could untie its lock from a session, whereas a spare lease just expires.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        self.is_release()
+            || self.claim.mode == Mode::Session
+            || matches!(self.verb, Verb::Extend(_) | Verb::Look | Verb::Meet(_) | Verb::Ping)
+    }
+
+    /// Records in the claim that the node may have run this request, or may still run it.
+    pub(crate) fn mark_unanswered(&self) {
+        if self.is_release() {
+            self.claim.mark_freed(self.node);
+        }
+        if self.takes_keys() {
+            self.claim.mark_suspect(self.node);
+        }
+        if let Some(ttl) = self.verb.ttl() {
+            self.claim.mark_stray_extend(self.node, ttl);
+        }
     }
 
     /// Whether writing the request now could still have a useful effect.
@@ -257,6 +279,12 @@ impl Request {
                 let values: Vec<&[u8]> = std::iter::once(ttl.as_bytes()).chain(parties).collect();
                 script::MEET.write(out, form, keys, &values);
             }
+            Verb::Announce(notice) => {
+                encode(
+                    out,
+                    &[b"PUBLISH", &[CHANNEL, &keys[0]].concat(), notice.encode().as_bytes()],
+                );
+            }
             Verb::Break => encode(out, &[b"DEL", &keys[0]]),
             Verb::Unblock { client_id, .. } => {
                 encode(out, &[b"CLIENT", b"UNBLOCK", client_id.to_string().as_bytes()]);
@@ -292,7 +320,7 @@ impl Request {
             return self.read_lease(reply);
         }
         match (self.verb, reply) {
-            (Verb::Ping | Verb::Unblock { .. }, _) => Ok(Answer::Done),
+            (Verb::Ping | Verb::Announce(_) | Verb::Unblock { .. }, _) => Ok(Answer::Done),
             (Verb::Meet(_), Reply::List(parties)) => {
                 let names = parties.iter().filter_map(|party| match party {
                     Reply::Text(name) => Some(name.clone()),

@@ -7,9 +7,9 @@ use tokio::time::Instant;
 use crate::net::address::{Address, Protocol};
 use crate::net::codec::{Reply, encode};
 use crate::net::command::Dialect;
+use crate::net::denial::{is_denial, refused, refuses_connection};
 use crate::net::link::Link;
-use crate::net::peers::Identity;
-use crate::net::stream;
+use crate::net::route::Route;
 use crate::net::tls::Tls;
 
 /// What a handshake asks, after the log-in and before the PING.
@@ -36,47 +36,41 @@ impl From<Failure> for String {
 ///
 /// The PING detects a server that accepts connections but does not answer. Requests written to it
 /// could take effect much later.
-pub(crate) async fn greet(
-    address: &Address,
-    tls: Option<&Tls>,
-) -> Result<(Link, Identity), String> {
-    let mut link = open(address, tls).await?;
-    let identity = exchange(&mut link, address, Questions::DialectAndIdentity).await?;
-    Ok((link, identity))
+pub(crate) async fn greet(route: &Route, tls: Option<&Tls>) -> Result<Link, String> {
+    let mut link = Link::open(route, tls).await?;
+    exchange(&mut link, Questions::DialectAndIdentity).await?;
+    Ok(link)
 }
 
 /// As [`greet`], and also for a proxy such as twemproxy, which closes the connection at any command
 /// that it does not know.
 pub(crate) async fn greet_server_or_proxy(
-    address: &Address,
+    route: &Route,
     tls: Option<&Tls>,
-) -> Result<(Link, Identity), String> {
-    let mut link = open(address, tls).await?;
-    let mut asked = exchange(&mut link, address, Questions::DialectAndIdentity).await;
+) -> Result<Link, String> {
+    let mut link = Link::open(route, tls).await?;
+    let mut asked = exchange(&mut link, Questions::DialectAndIdentity).await;
     if matches!(asked, Err(Failure::Closed(_))) {
         // A server that restarts closes connections too. Only a proxy does so again, on a
         // connection that has just worked.
-        link = log_in(address, tls).await?;
-        asked = exchange(&mut link, address, Questions::DialectAndIdentity).await;
+        link = log_in(route, tls).await?;
+        asked = exchange(&mut link, Questions::DialectAndIdentity).await;
     }
     if matches!(asked, Err(Failure::Closed(_))) {
-        link = Link { dialect: Dialect::Plain, is_proxy: true, ..log_in(address, tls).await? };
-        return Ok((link, Identity::default()));
+        return Ok(Link { dialect: Dialect::Plain, is_proxy: true, ..log_in(route, tls).await? });
     }
-    Ok((link, asked?))
-}
-
-async fn open(address: &Address, tls: Option<&Tls>) -> Result<Link, String> {
-    stream::open(&address.endpoint, tls).await.map(Link::new)
+    asked?;
+    Ok(link)
 }
 
 /// Connects without any question about the server.
-async fn log_in(address: &Address, tls: Option<&Tls>) -> Result<Link, String> {
-    let mut link = open(address, tls).await?;
+async fn log_in(route: &Route, tls: Option<&Tls>) -> Result<Link, String> {
+    let mut link = Link::open(route, tls).await?;
+    let address = &route.address;
     let has_extras =
         address.database != 0 || address.user.is_some() || address.protocol == Protocol::Resp3;
-    match exchange(&mut link, address, Questions::None).await {
-        Ok(_) => Ok(link),
+    match exchange(&mut link, Questions::None).await {
+        Ok(()) => Ok(link),
         Err(Failure::Closed(why)) if has_extras => {
             Err(format!("{why}: for a proxy, name no database, user or protocol in the URL"))
         }
@@ -85,25 +79,28 @@ async fn log_in(address: &Address, tls: Option<&Tls>) -> Result<Link, String> {
 }
 
 /// Sends the set-up commands, and records in `link` what their replies say.
-async fn exchange(
-    link: &mut Link,
-    address: &Address,
-    questions: Questions,
-) -> Result<Identity, Failure> {
+async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> {
     let mut out = BytesMut::new();
-    let names = greeting(address, questions, &mut out);
+    let names = greeting(&link.route.address, questions, &mut out);
     let sent_at = Instant::now();
     link.send(&mut out).await.map_err(Failure::Closed)?;
-    let mut identity = Identity::default();
     let mut knows_dialect = true;
     for name in names {
-        let reply =
-            link.reply().await.map_err(|why| Failure::Closed(format!("{why} at {name}")))?;
+        let reply = link.reply().await.map_err(|why| {
+            if is_denial(&why) {
+                Failure::Refused(why)
+            } else {
+                Failure::Closed(format!("{why} at {name}"))
+            }
+        })?;
         match (name, reply) {
+            (_, Reply::Error(text)) if refuses_connection(&text) => {
+                return Err(Failure::Refused(refused(name, &text)));
+            }
             ("COMMAND", Reply::Error(_)) => knows_dialect = false,
             // A server that does not say who it is cannot be compared with the others.
             ("INFO", Reply::Error(_)) => {}
-            ("INFO", Reply::Text(info)) => identity.read(&String::from_utf8_lossy(&info)),
+            ("INFO", Reply::Text(info)) => link.identity.read(&String::from_utf8_lossy(&info)),
             // A refused PING is still an answer.
             ("PING", Reply::Error(text)) if text.starts_with("NOPERM") => {}
             (_, Reply::Error(text)) => return Err(Failure::Refused(refused(name, &text))),
@@ -117,27 +114,16 @@ async fn exchange(
     if !knows_dialect {
         link.dialect = probe_dialect(link).await.map_err(Failure::Closed)?;
     }
-    link.server = identity.server;
-    Ok(identity)
+    Ok(())
 }
 
 /// Finds the dialect for a user who may not run COMMAND. A server looks a command up before it
 /// checks arguments and permissions, so the error tells whether it has it.
 async fn probe_dialect(link: &mut Link) -> Result<Dialect, String> {
-    let mut out = BytesMut::new();
-    encode(&mut out, &[b"LOCK.INFO"]);
-    link.send(&mut out).await?;
-    Ok(match link.reply().await? {
+    Ok(match link.ask(&[b"LOCK.INFO"]).await? {
         Reply::Error(text) if text.contains("nknown command") => Dialect::Plain,
         _ => Dialect::Native,
     })
-}
-
-/// Describes a refused set-up command. A server that lacks AUTH or HELLO repeats the arguments, and
-/// so the password.
-pub(crate) fn refused(command: &str, error: &str) -> String {
-    let cause = error.split_once(", with args").map_or(error, |(cause, _)| cause);
-    format!("{command} refused: {cause}")
 }
 
 /// Writes the set-up commands. Returns their names in the order of the replies.

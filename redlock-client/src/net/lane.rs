@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, ReadBuf};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::error::NodeCause;
@@ -21,6 +21,7 @@ use crate::net::codec::{Reply, encode};
 use crate::net::command::{Answer, Dialect, Outcome};
 use crate::net::link::Link;
 use crate::net::locate;
+use crate::net::peers::Identity;
 use crate::net::replies::{granted, is_not_here, quarantine, refusal};
 use crate::net::settings::NodeConfig;
 use crate::net::verb::{Verb, write_acquire_one};
@@ -49,6 +50,8 @@ pub(crate) struct Lane {
     place: Option<OwnedSemaphorePermit>,
     /// Whether the server has answered "not here".
     is_stale: bool,
+    /// Changes when the main connection gives up its server.
+    moves: watch::Receiver<()>,
 }
 
 /// One request to wait.
@@ -79,14 +82,22 @@ impl Lanes {
             let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
             let Some(mut lane) = idle else { break };
             // The server may have closed it, or its runtime may have ended.
-            if !lane.is_stale && lane.is_open() {
+            let has_moved = lane.moves.has_changed().unwrap_or(true);
+            if !lane.is_stale && !has_moved && lane.is_open() {
                 lane.place = place;
                 return Ok(lane);
             }
         }
+        let moves = config.routes.moves();
         let link = locate::connect(config).await.map_err(NodeCause::Connect)?;
+        config.peers.check(config.place, link.identity).map_err(NodeCause::Connect)?;
         config.counters.count(Event::connected);
-        Ok(Lane { link, client_id: None, place, is_stale: false })
+        Ok(Lane { link, client_id: None, place, is_stale: false, moves })
+    }
+
+    /// Whether a wait could begin without waiting for a lane.
+    pub(crate) fn has_room(&self) -> bool {
+        self.places.available_permits() > 0
     }
 
     /// Keeps the lane for the next wait.
@@ -108,6 +119,10 @@ impl Lane {
             Pin::new(&mut self.link.stream).poll_read(&mut context, &mut buffer),
             Poll::Pending
         )
+    }
+
+    pub(crate) fn identity(&self) -> Identity {
+        self.link.identity
     }
 
     /// Whether the server has queues.
@@ -174,6 +189,7 @@ impl Lane {
                     Reply::Error(_) if asks_id => asks_id = false,
                     reply => break reply,
                 },
+                _ = self.moves.changed() => return Err("the server has stopped serving".to_owned()),
                 () = claim.abandoned(), if unblock_at.is_none() => {
                     close_at = close_at.min(Instant::now() + UNBLOCK_PATIENCE);
                     unblock_at = Some(Instant::now());
@@ -182,7 +198,7 @@ impl Lane {
                     if Instant::now() >= close_at {
                         return Err("no answer in time".to_owned());
                     }
-                    if let (Some(client_id), Some(server)) = (self.client_id, self.link.server) {
+                    if let (Some(client_id), Some(server)) = (self.client_id, self.link.identity.server) {
                         unblock(Verb::Unblock { client_id, server });
                     } else if !asks_id {
                         return Err("the wait cannot be ended otherwise".to_owned());

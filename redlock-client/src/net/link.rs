@@ -5,10 +5,16 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::net::codec::{Reply, decode};
+use crate::net::codec::{Reply, decode, encode};
 use crate::net::command::Dialect;
-use crate::net::peers::ServerId;
-use crate::net::stream::Stream;
+use crate::net::denial::denial;
+use crate::net::peers::Identity;
+use crate::net::route::Route;
+use crate::net::stream::{self, Stream};
+use crate::net::tls::{self, Tls};
+
+/// How a TLS alert begins, with which a TLS port answers plain text.
+const TLS_ALERT: &[u8] = &[21, 3];
 
 /// An open connection, and what is known about the server.
 pub(crate) struct Link {
@@ -16,8 +22,8 @@ pub(crate) struct Link {
     /// Received bytes that are not a whole reply yet.
     pub(crate) input: BytesMut,
     pub(crate) dialect: Dialect,
-    /// The server process at the other end, if it says which one it is.
-    pub(crate) server: Option<ServerId>,
+    pub(crate) route: Route,
+    pub(crate) identity: Identity,
     /// Whether a proxy is at the other end, which may keep each key on another server.
     pub(crate) is_proxy: bool,
     /// How long the answers of the handshake took.
@@ -25,16 +31,29 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) fn new(stream: Stream) -> Self {
-        // Assume Holdfast until the server denies it.
-        Self {
-            stream,
+    /// Connects, and sends nothing yet. The caller must bound the time.
+    pub(crate) async fn open(route: &Route, tls: Option<&Tls>) -> Result<Self, String> {
+        Ok(Self {
+            stream: stream::open(route, tls).await?,
             input: BytesMut::new(),
+            // Assume Holdfast until the server denies it.
             dialect: Dialect::Native,
-            server: None,
+            route: route.clone(),
+            identity: Identity::default(),
             is_proxy: false,
             round_trip: Duration::ZERO,
-        }
+        })
+    }
+
+    /// Sends one command, and waits for its reply.
+    ///
+    /// # Cancel safety
+    /// Not safe to drop: the connection must then be closed.
+    pub(crate) async fn ask(&mut self, command: &[&[u8]]) -> Result<Reply, String> {
+        let mut out = BytesMut::new();
+        encode(&mut out, command);
+        self.send(&mut out).await?;
+        self.reply().await
     }
 
     /// Writes all of `output`.
@@ -67,9 +86,12 @@ impl Link {
         loop {
             match decode(&mut self.input)? {
                 Some(reply) => return Ok(reply),
+                None if self.input.starts_with(TLS_ALERT) => {
+                    return Err(denial("the server expects TLS", "write rediss:// in the URL"));
+                }
                 None => {
                     let read = self.stream.read_buf(&mut self.input).await;
-                    if read.map_err(|e| e.to_string())? == 0 {
+                    if read.map_err(|e| tls::explain(&e))? == 0 {
                         return Err("closed by the server".to_owned());
                     }
                 }

@@ -81,7 +81,7 @@ impl Memory {
                 let was_held = table.locks.remove(&claim.keys[0]).is_some();
                 Ok(if was_held { Answer::Done } else { Answer::Missing })
             }
-            Verb::Ping | Verb::Unblock { .. } => Ok(Answer::Done),
+            Verb::Ping | Verb::Announce(_) | Verb::Unblock { .. } => Ok(Answer::Done),
             Verb::Reserve { .. } => unreachable!("a node in memory has no queues"),
             Verb::Across(_) => unreachable!("a node in memory is no cluster"),
         }

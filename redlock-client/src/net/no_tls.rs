@@ -9,6 +9,11 @@ use crate::error::Error;
 #[derive(Clone, Debug)]
 pub struct Tls(());
 
+/// Describes an error of a connection.
+pub(crate) fn explain(error: &std::io::Error) -> String {
+    error.to_string()
+}
+
 impl Tls {
     /// Has no effect without the feature `tls`.
     pub fn system() -> Result<Self, Error> {
@@ -31,6 +36,11 @@ impl Tls {
         _certificate: impl AsRef<[u8]>,
         _key: impl AsRef<[u8]>,
     ) -> Result<Self, Error> {
+        Ok(self)
+    }
+
+    /// Has no effect without the feature `tls`.
+    pub fn with_server_name(self, _name: &str) -> Result<Self, Error> {
         Ok(self)
     }
 

@@ -6,7 +6,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::Notify;
 
 /// Identifies a server process or a cluster. Hashed, and compared only within this process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,16 +18,21 @@ pub(crate) struct ServerId(u64);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Identity {
     pub(crate) server: Option<ServerId>,
-    cluster: Option<ServerId>,
+    pub(crate) cluster: Option<ServerId>,
 }
 
 impl Identity {
+    /// Reads the id of the cluster, which may be empty.
+    pub(crate) fn read_cluster(&mut self, id: &str) {
+        self.cluster = id_of(id).or(self.cluster);
+    }
+
     /// Reads further lines of INFO, such as `run_id:<hex>`.
     pub(crate) fn read(&mut self, info: &str) {
         for line in info.lines() {
             match line.split_once(':') {
                 Some(("run_id", id)) => self.server = id_of(id),
-                Some(("raft_cluster_id", id)) => self.cluster = id_of(id),
+                Some(("raft_cluster_id", id)) => self.read_cluster(id),
                 _ => {}
             }
         }
@@ -44,35 +51,78 @@ fn id_of(text: &str) -> Option<ServerId> {
 }
 
 /// The nodes of one client, and who answered at each address when it was last connected.
+///
+/// Invariant: no two admitted nodes are the same server.
 pub(crate) struct Peers {
-    /// Label and identity of each node.
-    nodes: Mutex<Vec<(String, Identity)>>,
-    /// Whether two of them are the same. Saves the comparison for each acquisition.
+    nodes: Mutex<Vec<Peer>>,
+    /// Tells an admitted node that another name leads to its server. Either name may be wrong.
+    challenges: Vec<Notify>,
+    /// Whether a node is refused. Saves the comparison for each acquisition.
     doubled: AtomicBool,
+}
+
+#[derive(Default)]
+struct Peer {
+    label: String,
+    identity: Identity,
+    is_refused: bool,
 }
 
 impl Peers {
     pub(crate) fn new(labels: impl IntoIterator<Item = String>) -> Self {
-        let nodes = labels.into_iter().map(|label| (label, Identity::default())).collect();
-        Self { nodes: Mutex::new(nodes), doubled: AtomicBool::new(false) }
+        let nodes: Vec<_> =
+            labels.into_iter().map(|label| Peer { label, ..Peer::default() }).collect();
+        let challenges = nodes.iter().map(|_| Notify::new()).collect();
+        Self { nodes: Mutex::new(nodes), challenges, doubled: AtomicBool::new(false) }
     }
 
-    /// Records who answers as node `place`.
+    fn nodes(&self) -> MutexGuard<'_, Vec<Peer>> {
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records who answers the main connection of node `place`.
     ///
     /// # Errors
     /// A text that names both nodes, if another node is the same server or a member of the same
     /// cluster.
     pub(crate) fn meet(&self, place: usize, identity: Identity) -> Result<(), String> {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(node) = nodes.get_mut(place) {
-            node.1 = identity;
+        let mut nodes = self.nodes();
+        let rival = rival_of(&nodes, place, identity);
+        nodes[place].identity = identity;
+        nodes[place].is_refused = rival.is_some();
+        self.doubled.store(nodes.iter().any(|node| node.is_refused), Ordering::SeqCst);
+        let Some((rival, why)) = rival else { return Ok(()) };
+        self.challenges[rival].notify_one();
+        Err(why)
+    }
+
+    /// As [`meet`](Self::meet) for a further connection of the node. Records nothing.
+    pub(crate) fn check(&self, place: usize, identity: Identity) -> Result<(), String> {
+        rival_of(&self.nodes(), place, identity).map_or(Ok(()), |(_, why)| Err(why))
+    }
+
+    /// Records that nobody answers as node `place`, which therefore doubles no other.
+    pub(crate) fn miss(&self, place: usize) {
+        if self.doubled.load(Ordering::SeqCst) {
+            // An unknown identity clashes with none.
+            let _ = self.meet(place, Identity::default());
         }
-        self.doubled.store(double(&nodes).is_some(), Ordering::SeqCst);
-        let mut others = nodes.iter().enumerate().filter(|(other, _)| *other != place);
-        match others.find_map(|(_, other)| clash(other, nodes.get(place)?)) {
-            Some(text) => Err(text),
-            None => Ok(()),
-        }
+    }
+
+    /// Whether `identity` is known to be the single server that counts as node `place`.
+    pub(crate) fn is_admitted_server(&self, place: usize, identity: Identity) -> bool {
+        let node = &self.nodes()[place];
+        let is_single = identity.server.is_some() && identity.cluster.is_none();
+        is_single && !node.is_refused && node.identity == identity
+    }
+
+    pub(crate) fn is_refused(&self, place: usize) -> bool {
+        self.nodes()[place].is_refused
+    }
+
+    /// Waits until node `place` should connect anew, to see where its name leads now.
+    pub(crate) async fn challenged(&self, place: usize) {
+        self.challenges[place].notified().await;
     }
 
     /// Why these nodes cannot be used together, if that is so.
@@ -80,22 +130,20 @@ impl Peers {
         if !self.doubled.load(Ordering::SeqCst) {
             return None;
         }
-        double(&self.nodes.lock().unwrap_or_else(PoisonError::into_inner))
+        let nodes = self.nodes();
+        let mut refused = nodes.iter().enumerate().filter(|(_, node)| node.is_refused);
+        refused.find_map(|(place, node)| rival_of(&nodes, place, node.identity)).map(|(_, why)| why)
     }
 }
 
-/// What is wrong with the first two nodes that are the same.
-fn double(nodes: &[(String, Identity)]) -> Option<String> {
-    nodes
-        .iter()
-        .enumerate()
-        .find_map(|(at, one)| nodes[at + 1..].iter().find_map(|other| clash(one, other)))
+/// The other admitted node with this identity, and what is wrong with that.
+fn rival_of(nodes: &[Peer], place: usize, identity: Identity) -> Option<(usize, String)> {
+    let mut others = nodes.iter().enumerate().filter(|(at, node)| *at != place && !node.is_refused);
+    others.find_map(|(at, node)| Some((at, clash(node, &nodes[place].label, identity)?)))
 }
 
-fn clash(
-    (one, first): &(String, Identity),
-    (other, second): &(String, Identity),
-) -> Option<String> {
+fn clash(admitted: &Peer, other: &str, second: Identity) -> Option<String> {
+    let Peer { label: one, identity: first, .. } = admitted;
     if first.server.is_some() && first.server == second.server {
         return Some(format!(
             "{one} and {other} are the same server, which counts only once towards a majority: \

@@ -61,17 +61,16 @@ return 1",
 });
 
 /// Deletes the keys that this owner holds. Returns 1 if it held all of them. Publishes the release
-/// for
-/// [`bell`](crate::net::bell); a user who may not publish can release all the same.
+/// for [`bell`](crate::net::bell), also where the key is missing: waiters may listen to a node
+/// outside the holder's majority. A user who may not publish can release all the same.
 pub(crate) static RELEASE: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
         "-- redlock:release
 local n = 0
 for i = 1, #KEYS do
-  if redis.pcall('get', KEYS[i]) == ARGV[1] then
-    n = n + redis.call('del', KEYS[i])
-    redis.pcall('publish', 'redlock:released:' .. KEYS[i], '')
-  end
+  local v = redis.pcall('get', KEYS[i])
+  if v == ARGV[1] then n = n + redis.call('del', KEYS[i]) end
+  if v == ARGV[1] or not v then redis.pcall('publish', 'redlock:released:' .. KEYS[i], '') end
 end
 if n == #KEYS then return 1 end
 return 0",

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use crate::net::address::Address;
 use crate::net::command::Dialect;
+use crate::net::membership::Membership;
 use crate::net::memory::Memory;
 use crate::net::peers::Peers;
 use crate::net::round_trip::RoundTrip;
+use crate::net::route::Routes;
 use crate::net::tls::Tls;
 use crate::stats::Counters;
 
@@ -25,6 +27,8 @@ pub(crate) struct NodeConfig {
     pub(crate) place: usize,
     /// All nodes of the client, to find servers that are named twice.
     pub(crate) peers: Arc<Peers>,
+    pub(crate) routes: Routes,
+    pub(crate) membership: Membership,
     pub(crate) dialect: LastDialect,
     pub(crate) reach: Reach,
     /// Measured on the main connection, from its handshake on.

@@ -7,6 +7,7 @@
 //! because a child could inherit that lock from a thread that does not exist there.
 
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::path::Path;
 use std::pin::Pin;
@@ -16,7 +17,7 @@ use std::task::{Context, Poll};
 use rustix::io::Errno;
 use socket2::{SockAddr, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::net::{TcpStream, UnixStream};
 
 /// Linux's default limit on the descriptors of a process. Greater ones are not marked.
 const DESCRIPTORS_MAX: usize = 1 << 20;
@@ -77,20 +78,9 @@ impl<S: AsRawFd> Marked<S> {
     }
 }
 
-/// Connects to the first address of `host` that accepts. The caller must bound the time.
-pub(crate) async fn tcp(host: &str, port: u16) -> io::Result<Marked<TcpStream>> {
-    let mut connected = Err(io::Error::other("the name has no address"));
-    for address in lookup_host((host, port)).await? {
-        connected = tcp_to(&address.into()).await;
-        if connected.is_ok() {
-            break;
-        }
-    }
-    connected
-}
-
-async fn tcp_to(address: &SockAddr) -> io::Result<Marked<TcpStream>> {
-    let marked = Marked::new(TcpStream::from_std(begin_connecting(address)?.into())?);
+/// Connects over TCP. The caller must bound the time.
+pub(crate) async fn tcp(address: SocketAddr) -> io::Result<Marked<TcpStream>> {
+    let marked = Marked::new(TcpStream::from_std(begin_connecting(&address.into())?.into())?);
     marked.socket.writable().await?;
     if let Some(error) = marked.socket.take_error()? {
         return Err(error);

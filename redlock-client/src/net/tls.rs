@@ -19,6 +19,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 use crate::error::Error;
+use crate::net::denial::denial;
 
 /// Which certificates to accept from `rediss://` nodes.
 ///
@@ -26,6 +27,7 @@ use crate::error::Error;
 #[derive(Clone)]
 pub struct Tls {
     config: Arc<ClientConfig>,
+    server_name: Option<ServerName<'static>>,
 }
 
 impl Tls {
@@ -75,7 +77,7 @@ impl Tls {
             .dangerous()
             .with_custom_certificate_verifier(verifier)
             .with_no_client_auth();
-        Ok(Self { config: Arc::new(config) })
+        Ok(Self::with_client_config(config))
     }
 
     /// Also presents a certificate to nodes that ask for one (`tls-auth-clients yes`). Both texts
@@ -98,17 +100,26 @@ impl Tls {
         let own = CertifiedKey::from_der(chain, key, config.crypto_provider());
         let own = SingleCertAndKey::from(own.map_err(|e| bad(&e))?);
         config.client_auth_cert_resolver = Arc::new(own);
-        Ok(Self::with_client_config(config))
+        Ok(Self { config: Arc::new(config), ..self })
+    }
+
+    /// Sends `name` to every node (SNI) and expects it in their certificates, instead of the hosts
+    /// of the URLs.
+    ///
+    /// # Errors
+    /// [`Error::Config`] if it is neither a DNS name nor an IP address.
+    pub fn with_server_name(self, name: &str) -> Result<Self, Error> {
+        Ok(Self { server_name: Some(server_name(name).map_err(Error::Config)?), ..self })
     }
 
     /// Uses a configuration of the program's own.
     pub fn with_client_config(config: impl Into<Arc<ClientConfig>>) -> Self {
-        Self { config: config.into() }
+        Self { config: config.into(), server_name: None }
     }
 
     fn with_roots(roots: RootCertStore) -> Result<Self, Error> {
         let config = builder(provider())?.with_root_certificates(roots).with_no_client_auth();
-        Ok(Self { config: Arc::new(config) })
+        Ok(Self::with_client_config(config))
     }
 
     /// Encrypts the connection, and checks that the server may call itself `host`.
@@ -117,11 +128,50 @@ impl Tls {
         host: &str,
         stream: S,
     ) -> Result<TlsStream<S>, String> {
-        let name = ServerName::try_from(host.to_owned())
-            .map_err(|e| format!("{host:?} as a TLS name: {e}"))?;
+        let name = self.server_name.clone().map_or_else(|| server_name(host), Ok)?;
         let connector = TlsConnector::from(Arc::clone(&self.config));
-        connector.connect(name, stream).await.map_err(|e| format!("TLS: {e}"))
+        connector.connect(name, stream).await.map_err(|e| format!("TLS: {}", explain(&e)))
     }
+}
+
+fn server_name(host: &str) -> Result<ServerName<'static>, String> {
+    ServerName::try_from(host.to_owned()).map_err(|e| format!("{host:?} as a TLS name: {e}"))
+}
+
+/// Describes an error of a connection, with the remedy if the settings for TLS are at fault.
+pub(crate) fn explain(error: &std::io::Error) -> String {
+    use rustls::AlertDescription as Alert;
+    use rustls::CertificateError as Certificate;
+    use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
+
+    let remedy = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(InvalidCertificate(Certificate::UnknownIssuer | Certificate::BadSignature)) => {
+            "trust the servers' authority, such as the ca.pem of --new-cluster, with --cacert \
+             (Rust: Tls::with_ca_pem, Python: ca_pem, Node.js: ca)"
+        }
+        Some(InvalidCertificate(
+            Certificate::NotValidForName | Certificate::NotValidForNameContext { .. },
+        )) => "use a host that the certificate names, or --sni (Rust: Tls::with_server_name)",
+        // The clock of one side may just be a little behind.
+        Some(InvalidCertificate(
+            Certificate::NotValidYet | Certificate::NotValidYetContext { .. },
+        )) => return error.to_string(),
+        Some(InvalidCertificate(_)) => "replace the server's certificate",
+        Some(AlertReceived(
+            Alert::CertificateRequired
+            | Alert::BadCertificate
+            | Alert::CertificateExpired
+            | Alert::CertificateUnknown
+            | Alert::DecryptError
+            | Alert::UnknownCA,
+        )) => {
+            "present a certificate that the server trusts, with --cert and --key (Rust: \
+             Tls::with_client_cert; Python and Node.js: pass a client of redis-py or ioredis)"
+        }
+        Some(InvalidMessage(_)) => "name the server's TLS port, or write redis:// in the URL",
+        _ => return error.to_string(),
+    };
+    denial(&error.to_string(), remedy)
 }
 
 impl fmt::Debug for Tls {

@@ -6,6 +6,7 @@ use crate::clock::BootInstant;
 use crate::lease::Ttl;
 use crate::net::claim::{Claim, Mode};
 use crate::net::codec::encode;
+use crate::net::line::Notice;
 use crate::net::peers::ServerId;
 use crate::net::script::{self, Form};
 
@@ -39,6 +40,8 @@ pub(crate) enum Verb {
     Look,
     /// Delete the first key, even if another client holds the lock.
     Break,
+    /// Tell the other clients that wait for the first key.
+    Announce(Notice),
     /// Answer.
     Ping,
     /// End the wait of another connection to the same server process.
@@ -49,6 +52,18 @@ pub(crate) enum Verb {
 }
 
 impl Verb {
+    /// The lifetime that it gives to a lock or a session.
+    pub(crate) fn ttl(self) -> Option<Ttl> {
+        match self {
+            Self::Acquire(ttl)
+            | Self::Reserve { ttl, .. }
+            | Self::Fence { ttl, .. }
+            | Self::Extend(ttl)
+            | Self::Across(Across::Take(ttl) | Across::Retake(ttl)) => Some(ttl),
+            _ => None,
+        }
+    }
+
     /// Whether it acts on every key of its claim.
     pub(crate) fn is_for_all_keys(self) -> bool {
         matches!(

@@ -38,6 +38,9 @@ pub(crate) struct Patience {
 
 /// Waits until the node grants or refuses the claim or is lost, and reports the outcome. Ends by
 /// itself when the claim is abandoned, and then leaves no lock behind.
+///
+/// A grant is reported without its token if it must be confirmed over the main connection: that of
+/// a cluster, and that of a server which might also count as another node.
 pub(crate) async fn wait(
     node: Arc<Node>,
     place: usize,
@@ -102,8 +105,10 @@ async fn wait_for_grant(
         };
         match lane.wait(&wait, config.silence_timeout, unblock).await {
             Ok(outcome) => {
+                let is_admitted = config.peers.is_admitted_server(place, lane.identity());
                 node.lanes().give_back(lane);
                 match outcome {
+                    Some(Ok(Answer::Granted(_))) if !is_admitted => return Ok(Answer::Done),
                     Some(outcome) => return outcome,
                     // The acquisition was decided without this node.
                     None if claim.is_abandoned() || outcomes.is_closed() => {

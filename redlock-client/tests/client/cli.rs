@@ -5,8 +5,12 @@
 //! too.
 
 mod jobs;
+#[cfg(target_os = "linux")]
+mod names;
 mod shell;
 mod terminals;
+#[cfg(feature = "tls")]
+mod tls;
 
 use std::path::Path;
 use std::process::{Output, Stdio};

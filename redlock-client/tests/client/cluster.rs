@@ -16,7 +16,7 @@ fn client(servers: &[Server]) -> RedLock {
         .unwrap()
 }
 
-async fn leader(servers: &[Server]) -> usize {
+pub(crate) async fn leader(servers: &[Server]) -> usize {
     let mut found = None;
     eventually_async("a leader", async || {
         for (index, server) in servers.iter().enumerate() {

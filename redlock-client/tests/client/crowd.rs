@@ -169,7 +169,7 @@ async fn a_waiter_asks_when_the_queues_cannot_give_a_majority() {
 }
 
 /// One figure of INFO.
-async fn figure(server: &Server, section: &str, name: &str) -> usize {
+pub(crate) async fn figure(server: &Server, section: &str, name: &str) -> usize {
     let info = server.call(&format!("INFO {section}")).await;
     let prefix = format!("{name}:");
     let figure = info.lines().find_map(|line| line.strip_prefix(&prefix));

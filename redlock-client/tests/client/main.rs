@@ -7,6 +7,7 @@
 
 mod common;
 
+mod access;
 mod acquire;
 #[cfg(feature = "blocking")]
 mod blocking;
@@ -21,9 +22,12 @@ mod defects;
 mod distance;
 mod documents;
 mod edges;
+#[cfg(unix)]
+mod failover;
 mod fence;
 mod fenced;
 mod groups;
+mod hand_over;
 mod languages;
 mod latches;
 mod memory;

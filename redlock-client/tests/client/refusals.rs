@@ -13,7 +13,7 @@ use crate::common::server::{Server, binaries, cluster, ours};
 use crate::common::{BOUND, LONG, patient};
 
 /// The error of a lock that would be retried for ever if the error were transient.
-async fn refused(lock: Lock) -> Error {
+pub(crate) async fn refused(lock: Lock) -> Error {
     let lock = lock.retry(Retry::forever(Duration::from_millis(10)));
     let acquired = tokio::time::timeout(BOUND, lock.acquire()).await;
     let error = acquired.expect("it fails at once").unwrap_err();

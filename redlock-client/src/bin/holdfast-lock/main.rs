@@ -12,6 +12,7 @@ mod processes;
 mod report;
 mod signals;
 mod supervise;
+mod tls;
 mod watcher;
 
 use std::convert::Infallible;
@@ -90,6 +91,9 @@ async fn run(options: &Options, signals: &mut Signals) -> Result<u8, Failure> {
     }
     if let Some(timeout) = options.node_timeout {
         builder = builder.node_timeout(timeout);
+    }
+    if let Some(tls) = options.tls.load().map_err(|error| failed(name, &error))? {
+        builder = builder.tls(tls);
     }
     let redlock = builder.build().map_err(|error| failed(name, &error))?;
     let mut lock = redlock.lock(name.as_str(), options.ttl).describe(options.description());

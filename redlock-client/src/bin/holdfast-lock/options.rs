@@ -6,6 +6,8 @@ use std::time::Duration;
 use clap::Parser;
 use clap::builder::NonEmptyStringValueParser;
 
+use crate::tls::TlsOptions;
+
 const NODES_VARIABLE: &str = "HOLDFAST_NODES";
 
 const AFTER_HELP: &str = "\
@@ -20,7 +22,7 @@ lock expires. If this program is killed, they get SIGKILL at once.
 
 Exit status: that of the command, 128 + n if signal n ended it, or
    64  the command line is invalid
-   69  too few servers could be reached, or they are in quarantine after a restart
+   69  too few servers could be reached or accept this client, or they are in quarantine
    74  the lock was lost, or about to be, while the command ran
    75  somebody else holds the lock, and the time to wait is over
   126  the command cannot be run
@@ -28,6 +30,7 @@ Exit status: that of the command, 128 + n if signal n ended it, or
 
 Examples:
   holdfast-lock --nodes redis://a,redis://b,redis://c nightly -- ./backup.sh
+  HOLDFAST_NODES=rediss://:PASSWORD@host holdfast-lock --cluster --cacert ca.pem job -- ./job.sh
   holdfast-lock --nodes redis://a --wait 0 cron-report -- sh -c 'report --token $HOLDFAST_TOKEN'
   holdfast-lock --nodes redis://a --permits 4 builds -- make";
 
@@ -91,15 +94,20 @@ pub(crate) struct Options {
     /// The command and its arguments
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
+
+    #[command(flatten)]
+    pub(crate) tls: TlsOptions,
 }
 
 impl Options {
     /// The nodes from the command line, or else from the environment.
     pub(crate) fn node_urls(&self) -> Vec<String> {
-        if !self.nodes.is_empty() {
-            return self.nodes.iter().flat_map(|list| split_urls(list)).collect();
-        }
-        split_urls(&std::env::var(NODES_VARIABLE).unwrap_or_default())
+        let urls = if self.nodes.is_empty() {
+            split_urls(&std::env::var(NODES_VARIABLE).unwrap_or_default())
+        } else {
+            self.nodes.iter().flat_map(|list| split_urls(list)).collect()
+        };
+        urls.into_iter().map(|url| self.tls.secure(url)).collect()
     }
 
     /// Whether the shell has split a list of nodes at a space, so that its last URL became the name.

@@ -7,9 +7,9 @@ use std::io;
 use std::process::Command;
 use std::time::Duration;
 
-use redlock_client::{Election, Error, Kept};
+use redlock_client::{Election, Error, Kept, Owner};
 use rustix::process::{Signal, WaitStatus};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::grace::Grace;
 use crate::job::Job;
@@ -21,6 +21,9 @@ use crate::signals::{SUSPENDING, Signals, suspend_self};
 
 /// Processes that outlive the command by this long are reported, because they may never end.
 const LINGER_UNREPORTED: Duration = Duration::from_secs(5);
+/// How long the program stays to repeat a release. That outlasts a failover or a quick restart.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+const RELEASE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs the command, releases the lock, and returns the exit code.
 pub(crate) async fn run(
@@ -51,17 +54,44 @@ pub(crate) async fn run(
         return Ok(LOST);
     };
     let in_time = kept.is_held();
+    let owner = kept.owner().clone();
+    let repeat_for = kept.remaining().min(RELEASE_TIMEOUT);
     let released = kept.release().await;
     if !in_time || matches!(released, Err(Error::Lost)) {
         let text = format!("the command ended, but {:?} had been lost by then", options.name);
         return Err((text, LOST));
     }
-    if let Err(error) = released {
+    if let Err(error) = released
+        && !(error.is_transient() && await_release(holder, &owner, repeat_for, signals).await)
+    {
         // The work is done. Others must wait until the TTL is over.
         warn(&format!("{:?} was not released everywhere: {error}", options.name));
     }
     // Exit codes fit into a byte.
     Ok(status.terminating_signal().map_or(status.exit_status().unwrap_or(0) as u8, signalled))
+}
+
+/// Keeps the process alive while the client repeats a release. Returns whether that has succeeded.
+async fn await_release(
+    holder: &Election,
+    owner: &Owner,
+    limit: Duration,
+    signals: &mut Signals,
+) -> bool {
+    // On each connection the question follows the release.
+    let released = async {
+        while !holder
+            .leader()
+            .await
+            .is_ok_and(|now| now.is_none_or(|now| now.owner != owner.as_str()))
+        {
+            sleep(RELEASE_CHECK_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        released = timeout(limit, released) => released.is_ok(),
+        _ = signals.next() => false,
+    }
 }
 
 fn command(options: &Options, kept: &Kept) -> Command {

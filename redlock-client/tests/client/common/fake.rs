@@ -351,6 +351,11 @@ impl State {
             }
             "COMMAND" if self.native => "*1\r\n*1\r\n$12\r\nlock.acquire\r\n".to_owned(),
             "COMMAND" => "*1\r\n*-1\r\n".to_owned(),
+            "LOCK.INFO"
+                if self.native && args.get(1).is_some_and(|key| !self.keys.contains_key(key)) =>
+            {
+                "*-1\r\n".to_owned()
+            }
             lock if lock.starts_with("LOCK.") && self.native => self.lock(args),
             "SET" => {
                 assert_eq!((&args[3][..], &args[4][..]), ("NX", "PX"));

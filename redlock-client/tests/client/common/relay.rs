@@ -1,7 +1,7 @@
 //! An address in front of a server. It can be far away, and can move to another server.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering::SeqCst};
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 pub struct Relay {
     port: u16,
     target: Arc<AtomicU16>,
+    connections: Arc<AtomicUsize>,
 }
 
 impl Relay {
@@ -21,11 +22,16 @@ impl Relay {
     pub async fn start(target: u16, delay: Duration) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let target = Arc::new(AtomicU16::new(target));
-        let relay =
-            Self { port: listener.local_addr().unwrap().port(), target: Arc::clone(&target) };
+        let relay = Self {
+            port: listener.local_addr().unwrap().port(),
+            target: Arc::clone(&target),
+            connections: Arc::default(),
+        };
+        let connections = Arc::clone(&relay.connections);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 tokio::spawn(connect(client, target.load(SeqCst), delay));
+                connections.fetch_add(1, SeqCst);
             }
         });
         relay
@@ -33,6 +39,11 @@ impl Relay {
 
     pub fn url(&self) -> String {
         format!("redis://127.0.0.1:{}", self.port)
+    }
+
+    #[cfg(unix)]
+    pub fn connections(&self) -> usize {
+        self.connections.load(SeqCst)
     }
 
     /// Like a change in DNS, this leaves open connections where they are.

@@ -1,0 +1,175 @@
+//! Chooses the member of a Raft cluster to talk to. Any will do, because followers forward
+//! requests, but the leader saves a round trip.
+
+use tokio::time::{Instant, sleep};
+
+use crate::net::codec::Reply;
+use crate::net::denial::{denial, refused};
+use crate::net::handshake::greet;
+use crate::net::link::Link;
+use crate::net::race::{all_but_stragglers, before};
+use crate::net::replies::field;
+use crate::net::route::{Failure, HEAD_START, Route, explain, on_any};
+use crate::net::settings::NodeConfig;
+use crate::owner::random_fraction;
+
+/// A [`Marker`] lasts one to two times this long, which is ample for the comparison.
+const MARKER_TTL_MS: f64 = 30_000.0;
+
+/// A connection to a member, and what the member says about itself.
+pub(crate) struct Member {
+    link: Link,
+    /// `host:port`, if another member leads.
+    leader: Option<String>,
+    lacks_quorum: bool,
+    /// Whether the user may not ask which cluster this is.
+    is_anonymous: bool,
+    marker: Option<Marker>,
+}
+
+/// An empty lease with a random TTL. Only members of the same cluster know it, and every user of
+/// the category `@lock` can ask them.
+#[derive(Clone, Copy)]
+struct Marker {
+    id: i64,
+    ttl_ms: i64,
+}
+
+impl Member {
+    async fn greet(config: &NodeConfig, route: &Route) -> Result<Self, String> {
+        let mut link = greet(route, config.tls.as_ref()).await?;
+        let status = match link.ask(&[b"RAFT.STATUS"]).await? {
+            Reply::List(fields) => fields,
+            Reply::Error(text) if text.starts_with("ERR") => {
+                let why = format!("not a member of a Raft cluster: {text}");
+                return Err(denial(&why, "name independent servers without the setting `cluster`"));
+            }
+            Reply::Error(text) if !text.starts_with("NOPERM") => {
+                return Err(refused("RAFT.STATUS", &text));
+            }
+            _ => Vec::new(),
+        };
+        let text = |name| match field(&status, name) {
+            Some(Reply::Text(text)) => String::from_utf8_lossy(text).into_owned(),
+            _ => String::new(),
+        };
+        link.identity.read_cluster(&text("cluster_id"));
+        Ok(Self {
+            leader: Some(text("leader")).filter(|at| !at.is_empty() && text("role") != "leader"),
+            lacks_quorum: text("quorum") == "no",
+            is_anonymous: status.is_empty() && link.identity.cluster.is_none(),
+            marker: None,
+            link,
+        })
+    }
+
+    /// Connects to a member of the cluster that the client has adopted.
+    pub(crate) async fn connect(config: &NodeConfig, route: &Route) -> Result<Self, String> {
+        let member = Self::greet(config, route).await?;
+        config.membership.admit(route, member.link.identity.cluster)?;
+        Ok(member)
+    }
+
+    pub(crate) fn into_link(self) -> Link {
+        self.link
+    }
+
+    /// Lets the other routes go first if this member cannot serve now.
+    pub(crate) async fn defer_without_quorum(self) -> Self {
+        if self.lacks_quorum {
+            sleep(2 * HEAD_START).await;
+        }
+        self
+    }
+
+    /// The leader that this member names. If that cannot be reached from here, the member itself.
+    pub(crate) async fn or_leader(self, config: &NodeConfig, deadline: Instant) -> Link {
+        let Some(leader) = self.leader.and_then(|place| self.link.route.address.at(&place)) else {
+            return self.link;
+        };
+        // The leader may be as far away as this member. TCP, TLS and the questions take turns.
+        let timeout = 2 * HEAD_START + 4 * self.link.round_trip;
+        let connect = |route: Route| async move {
+            if config.routes.was_left(&route) {
+                return Err("it did not serve".to_owned());
+            }
+            Self::connect(config, &route).await
+        };
+        match before(deadline.min(Instant::now() + timeout), on_any(&leader, connect)).await {
+            Ok(leader) if !leader.lacks_quorum => leader.link,
+            _ => self.link,
+        }
+    }
+
+    async fn leave_marker(&mut self) -> Result<(), String> {
+        let ttl_ms = (MARKER_TTL_MS * (1.0 + random_fraction())) as i64;
+        match self.link.ask(&[b"LEASE.GRANT", ttl_ms.to_string().as_bytes()]).await? {
+            Reply::Int(id) => self.marker = Some(Marker { id, ttl_ms }),
+            Reply::Error(text) if !text.starts_with("NOPERM") => {
+                return Err(refused("LEASE.GRANT", &text));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Whether the answers prove that this member does not know the marker.
+    async fn lacks(&mut self, marker: Marker) -> Result<bool, String> {
+        let ttl = Reply::Int(marker.ttl_ms);
+        // A follower may be set to serve stale reads, so a write has the last word.
+        for command in ["LEASE.INFO", "LEASE.RENEW"] {
+            match self.link.ask(&[command.as_bytes(), marker.id.to_string().as_bytes()]).await? {
+                Reply::List(fields) if field(&fields, "ttl") == Some(&ttl) => return Ok(false),
+                Reply::Error(text) if text.starts_with("NOPERM") => return Ok(false),
+                Reply::Error(text) => return Err(refused(command, &text)),
+                remaining if remaining == ttl => return Ok(false),
+                _ => {}
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Connects on all routes, checks that they lead to one cluster, and returns the best member.
+pub(crate) async fn compare_members(
+    config: &NodeConfig,
+    routes: &[Route],
+    mut failures: Vec<Failure>,
+    deadline: Instant,
+) -> Result<Member, String> {
+    let mut attempts = Vec::new();
+    for route in routes {
+        let greeting = before(deadline, async move {
+            let mut member = Member::greet(config, route).await?;
+            if member.is_anonymous && routes.len() > 1 {
+                member.leave_marker().await?;
+            }
+            Ok(member)
+        });
+        attempts.push(async { greeting.await.map_err(|why| Failure::new(&route.address, why)) });
+    }
+    let cutoff = deadline - config.connect_timeout / 4;
+    let (mut members, failed) = all_but_stragglers(attempts, cutoff).await;
+    if members.is_empty() {
+        config.membership.forget_conflict();
+        failures.extend(failed);
+        return Err(explain(&config.addresses, &failures));
+    }
+    members.sort_by_key(|member| {
+        (member.link.identity.cluster.is_none(), member.lacks_quorum, member.leader.is_some())
+    });
+    let answered = members.iter().map(|member| member.link.route.clone()).collect();
+    let mut best = members.remove(0);
+    let cluster = best.link.identity.cluster;
+    for other in members {
+        let is_foreign = match other.marker {
+            Some(marker) => before(deadline, best.lacks(marker)).await?,
+            None => other.link.identity.cluster.is_some_and(|id| Some(id) != cluster),
+        };
+        if is_foreign {
+            return Err(config.membership.reject(&best.link.route, &other.link.route));
+        }
+    }
+    config.membership.adopt(cluster, answered, routes)?;
+    Ok(best)
+}

@@ -1,0 +1,80 @@
+//! Looks for a member that serves, while the main connection to a cluster is stalled.
+//!
+//! A leader that hangs or is cut off looks like one with a slow disk, and leaving the latter would
+//! only lose its answers. So the connection stays open until another has answered a write first.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::net::claim::Mode;
+use crate::net::codec::{Reply, encode};
+use crate::net::command::Request;
+use crate::net::link::Link;
+use crate::net::locate::cluster::Member;
+use crate::net::race::first_success;
+use crate::net::replies::is_not_here;
+use crate::net::settings::NodeConfig;
+
+/// `holdfast-lock` allows a renewal a third of the TTL, and the election needs most of that.
+const TTL_DIVISOR: u32 = 16;
+/// No election is over sooner, so an earlier search would only open connections.
+const STALL_MIN: Duration = Duration::from_millis(100);
+/// A load balancer leads to the old leader until its checks fail, so routes are tried repeatedly.
+const ATTEMPTS_MIN: usize = 8;
+/// Real owners have another length.
+const NOBODY: &[u8] = b"redlock-probe";
+
+/// How long `request` may go unanswered before the search begins.
+pub(crate) fn stall_timeout(config: &NodeConfig, request: &Request) -> Duration {
+    let longest = config.silence_timeout / 4;
+    let Some(ttl) = request.verb.ttl() else { return longest };
+    let share = ttl.as_duration() / TTL_DIVISOR;
+    // Distance is no stall. But the measure includes the last failover, so its weight is limited.
+    let usual = config.round_trip.allowance() / 2;
+    usual.clamp(share, 2 * share).max(STALL_MIN).min(longest)
+}
+
+/// A write that changes nothing, and that needs the same Raft group as the `stalled` request.
+pub(crate) fn probe_for(stalled: &Request) -> BytesMut {
+    let mut probe = BytesMut::new();
+    match stalled.claim.keys.first() {
+        Some(key) => encode(&mut probe, &[b"LOCK.RELEASE", key, NOBODY]),
+        // No lease has this id.
+        None if stalled.claim.mode == Mode::Session => encode(&mut probe, &[b"LEASE.RENEW", b"0"]),
+        None => encode(&mut probe, &[b"PING"]),
+    }
+    probe
+}
+
+/// Returns the first new connection that answers `probe`. Another is opened in each `interval`.
+/// The caller must bound the time.
+pub(crate) async fn find_serving(
+    config: &NodeConfig,
+    probe: BytesMut,
+    interval: Duration,
+) -> Option<Link> {
+    let routes = config.routes.alternatives();
+    let mut attempts = Vec::new();
+    let mut not_before = Instant::now();
+    while !routes.is_empty() && attempts.len() < ATTEMPTS_MIN {
+        for route in &routes {
+            let mut probe = probe.clone();
+            attempts.push(async move {
+                sleep_until(not_before).await;
+                let mut link = Member::connect(config, route).await?.into_link();
+                link.send(&mut probe).await?;
+                match link.reply().await? {
+                    Reply::Error(text) if is_not_here(&text) => Err(text),
+                    _ => Ok(link),
+                }
+            });
+        }
+        not_before += interval;
+    }
+    let link = first_success(attempts, interval).await.ok()?;
+    // If the whole cluster had paused, the old connection is about to answer too.
+    sleep(interval / 8).await;
+    Some(link)
+}

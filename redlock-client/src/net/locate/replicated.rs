@@ -1,0 +1,88 @@
+//! Finds the master that Sentinels name, or that of the locks' slot in a Redis Cluster.
+
+use crate::net::address::Address;
+use crate::net::codec::Reply;
+use crate::net::command::Dialect;
+use crate::net::denial::{denial, is_denial, refused, without_remedy};
+use crate::net::handshake::greet;
+use crate::net::link::Link;
+use crate::net::route::{Route, on_any};
+use crate::net::settings::NodeConfig;
+
+/// Most redirections to follow. One is enough unless the slot moves at this moment.
+const MOVES_MAX: usize = 3;
+
+/// Connects to the master that the Sentinel names.
+pub(crate) async fn master(config: &NodeConfig, sentinel: &Route) -> Result<Link, String> {
+    let address = master_address(config, sentinel).await?;
+    let mut link = greet_at(config, &address).await?;
+    if let Reply::List(role) = link.ask(&[b"ROLE"]).await?
+        && role.first() != Some(&Reply::Text("master".into()))
+    {
+        return Err(format!("{address} is not the master any more, or not yet"));
+    }
+    Ok(without_tokens(link))
+}
+
+async fn master_address(config: &NodeConfig, sentinel: &Route) -> Result<Address, String> {
+    let service = config.service.as_ref().ok_or("no master is named")?;
+    let mut link = Link::open(sentinel, config.tls.as_ref()).await?;
+    if let Some(password) = &service.password {
+        let user = service.user.as_deref().unwrap_or("default");
+        let login = link.ask(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await?;
+        if let Reply::Error(text) = login {
+            return Err(refused_by_sentinel("AUTH", &text));
+        }
+    }
+    let name = service.name.as_bytes();
+    match link.ask(&[b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", name]).await? {
+        Reply::List(place) => match place.as_slice() {
+            [Reply::Text(host), Reply::Text(port)] => {
+                let [host, port] = [host, port].map(|part| String::from_utf8_lossy(part));
+                let place = format!("{host}:{port}");
+                sentinel.address.at(&place).ok_or_else(|| format!("names the master {place}"))
+            }
+            _ => Err("names no master".to_owned()),
+        },
+        Reply::Error(text) => Err(refused_by_sentinel("SENTINEL", &text)),
+        _ => Err(format!("knows no master with the name {:?}", service.name)),
+    }
+}
+
+/// Sentinels have credentials of their own, so the usual remedy would mislead.
+fn refused_by_sentinel(command: &str, error: &str) -> String {
+    let why = refused(command, error);
+    if !is_denial(&why) {
+        return why;
+    }
+    denial(without_remedy(&why), "check the hosts, sentinel_user and sentinel_pass in the URL")
+}
+
+/// Connects to the master that has the slot of the locks.
+pub(crate) async fn owner_of_slot(config: &NodeConfig, member: &Route) -> Result<Link, String> {
+    let mut link = greet(member, config.tls.as_ref()).await?;
+    for _ in 0..MOVES_MAX {
+        match link.ask(&[b"GET", config.kind.key_tag().as_bytes()]).await? {
+            Reply::Error(text) if text.starts_with("MOVED ") => {
+                let place = text.split(' ').nth(2).unwrap_or_default();
+                let address =
+                    member.address.at(place).ok_or_else(|| format!("redirected: {text}"))?;
+                link = greet_at(config, &address).await?;
+            }
+            Reply::Error(text) => return Err(refused("GET", &text)),
+            _ => return Ok(without_tokens(link)),
+        }
+    }
+    Err("redirected too often".to_owned())
+}
+
+async fn greet_at(config: &NodeConfig, address: &Address) -> Result<Link, String> {
+    on_any(address, |route| async move { greet(&route, config.tls.as_ref()).await }).await
+}
+
+/// Such a node can lose its latest writes when a replica takes over. Then its counter would go
+/// back, so it must not give tokens, whatever the server is.
+fn without_tokens(mut link: Link) -> Link {
+    link.dialect = Dialect::Plain;
+    link
+}

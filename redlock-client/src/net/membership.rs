@@ -1,0 +1,91 @@
+//! Remembers which Raft cluster a client's URLs lead to.
+//!
+//! Invariant: a client does not wander between clusters, each of which would grant the same lock.
+//! It adopts another one only if that has replaced the first, as after a restore.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::net::denial::{denial, without_remedy};
+use crate::net::peers::ServerId;
+use crate::net::route::Route;
+
+#[derive(Default)]
+pub(crate) struct Membership(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    cluster: Option<ServerId>,
+    /// The routes that have led to that cluster.
+    members: Vec<Route>,
+    is_verified: bool,
+    conflict: Option<String>,
+}
+
+impl Membership {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the members have been compared, and none has contradicted that since.
+    pub(crate) fn is_verified(&self) -> bool {
+        self.state().is_verified
+    }
+
+    /// Why the latest comparison failed.
+    pub(crate) fn conflict(&self) -> Option<String> {
+        self.state().conflict.clone()
+    }
+
+    /// Records that nobody answered, so that nothing is known about a conflict.
+    pub(crate) fn forget_conflict(&self) {
+        self.state().conflict = None;
+    }
+
+    /// Records that two routes lead to different clusters, and returns the error.
+    pub(crate) fn reject(&self, one: &Route, other: &Route) -> String {
+        self.state().conflict.insert(mixed(one, other)).clone()
+    }
+
+    /// Adopts the `cluster` on which all that `answered` agree, out of the `named` routes.
+    pub(crate) fn adopt(
+        &self,
+        cluster: Option<ServerId>,
+        answered: Vec<Route>,
+        named: &[Route],
+    ) -> Result<(), String> {
+        let mut state = self.state();
+        if state.is_foreign(cluster)
+            && !answered.iter().any(|route| state.members.contains(route))
+            && let Some(silent) = named.iter().find(|route| state.members.contains(route))
+        {
+            return Err(state.conflict.insert(mixed(silent, &answered[0])).clone());
+        }
+        *state = State { cluster, members: answered, is_verified: true, conflict: None };
+        Ok(())
+    }
+
+    /// Refuses a member of another cluster. The next main connection then compares all again.
+    pub(crate) fn admit(&self, route: &Route, cluster: Option<ServerId>) -> Result<(), String> {
+        let mut state = self.state();
+        if state.is_foreign(cluster) {
+            state.is_verified = false;
+            return Err(without_remedy(&mixed(&state.members[0], route)).to_owned());
+        }
+        state.cluster = state.cluster.or(cluster);
+        if !state.members.contains(route) {
+            state.members.push(route.clone());
+        }
+        Ok(())
+    }
+}
+
+impl State {
+    fn is_foreign(&self, cluster: Option<ServerId>) -> bool {
+        self.cluster.zip(cluster).is_some_and(|(own, other)| own != other)
+    }
+}
+
+fn mixed(one: &Route, other: &Route) -> String {
+    let why = format!("{one} and {other} belong to different clusters, which share no locks");
+    denial(&why, "name members of one cluster only")
+}
