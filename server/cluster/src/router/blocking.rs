@@ -34,8 +34,8 @@ const REQUEUE_DELAY: Duration = Duration::from_millis(20);
 /// A command that the leader has dismissed waits at most this long until this node has the leader's users.
 const USERS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// After these errors a later attempt to give something back may succeed.
-const PASSING_ERRORS: [&str; 6] = ["CLUSTERDOWN", "TRYAGAIN", "UNKNOWN", "MISCONF", "OOM", "BUSY"];
+/// After these errors nothing was done, and a later attempt to give something back may succeed.
+const PASSING_ERRORS: [&str; 5] = ["CLUSTERDOWN", "TRYAGAIN", "MISCONF", "OOM", "BUSY"];
 
 /// Runs `undo`, which gives back what a client that is gone has taken. See [`BlockingCommand::undoing`].
 pub fn give_back(router: &Arc<Router>, undo: BlockingCommand) {
@@ -43,22 +43,28 @@ pub fn give_back(router: &Arc<Router>, undo: BlockingCommand) {
     tasks::spawn(async move {
         // The write has a tag of RAFT.ONCE, so that it can be repeated if its own outcome is unknown. No user has an
         // empty name.
-        let mut name = tasks::random().to_le_bytes();
-        let mut is_in_doubt = false;
+        let mut name = Some(tasks::random().to_le_bytes());
         let why = loop {
             let mut items = Items::default();
-            items.once((undo.db, undo.touch), b"", (&name, 1), &undo.arg_slices());
+            match &name {
+                Some(name) => items.once((undo.db, undo.touch), b"", (name, 1), &undo.arg_slices()),
+                None => items.command(undo.db, undo.touch, &undo.arg_slices()),
+            }
             let error = match router.run_one(Access::Write, items).await {
                 Ok(Outcome::Reply { reply: Reply::Error(error), .. }) => *error,
                 Ok(_) => return,
                 Err(refusal) => refusal.into(),
             };
-            if error.code() == "BUSY" && !is_in_doubt {
-                // The tag may have remembered this reply.
-                name = tasks::random().to_le_bytes();
+            if error.code() == "BUSY" {
+                // The tag has remembered this reply.
+                name = Some(tasks::random().to_le_bytes());
             }
-            is_in_doubt |= error.code() == "UNKNOWN";
-            let may_retry = PASSING_ERRORS.contains(&error.code());
+            let may_retry = match error.code() {
+                "UNKNOWN" => name.is_some(),
+                // The table of tags is full, so the write goes without one.
+                "ERR" if error.text().starts_with("ERR not run") => name.take().is_some(),
+                code => PASSING_ERRORS.contains(&code),
+            };
             if !may_retry || began.elapsed() > GIVE_BACK_TIMEOUT {
                 break error;
             }
