@@ -1,6 +1,7 @@
 //! Nothing acts for a client that has gone, or for a command that its node has given up.
 #![allow(clippy::unwrap_used)]
 
+use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -245,4 +246,30 @@ fn with_disconnect_a_lost_reply_does_not_cost_the_replies_behind_it() {
     assert_eq!(receive(&mut client, "RPUSH").int(), 1);
     assert!(is_true(receive(&mut client, "GETEX"), "UNKNOWN"));
     assert_eq!(client.line("LLEN jobs").int(), 1);
+}
+
+#[test]
+fn a_job_behind_a_write_that_a_full_leader_has_refused_outlives_that_leader() {
+    let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
+    let (leader, follower) = (rig.cluster.leader(), followers(&mut rig.cluster)[0]);
+    let mut observer = rig.cluster.client();
+    let mut client = rig.cluster.nodes[follower].client();
+    assert_eq!(client.line("RPUSH jobs job").int(), 1);
+    // The follower admits the pipeline while there is room, and sends it again and again as a lone batch.
+    assert!(observer.line("CLIENT PAUSE 600000 WRITE").is_ok());
+    rig.net().unwrap().set_links(|from, to| {
+        if (from, to) == (leader, follower) { Link::with_round_trip(200) } else { Link::UP }
+    });
+    in_one_packet(&mut client, &["SET k v", "BRPOP jobs 0"]);
+    assert_eq!(client.receive(Duration::from_millis(500)), Received::Nothing);
+    assert!(observer.line("CONFIG SET maxmemory 1").is_ok());
+    assert!(observer.line("CLIENT UNPAUSE").is_ok());
+    wait_until("the pop is committed", || observer.line("LLEN jobs").int() == 0);
+    rig.cluster.nodes[leader].kill();
+    let port = rig.cluster.nodes[leader].raft_port.to_string();
+    let space = rig.net().unwrap().space(follower);
+    // The reply is still on its way, and must find its connection closed.
+    let _ = Command::new("ss").args(["--net", &space, "--kill", "--tcp", "dport", &port]).output();
+    assert!(receive(&mut client, "SET").is_error("OOM"));
+    assert_eq!(receive(&mut client, "BRPOP").texts(), ["jobs", "job"]);
 }

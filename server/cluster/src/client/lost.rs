@@ -145,7 +145,7 @@ impl IssuedTicket {
                 let wanted = last.total.saturating_sub(first) as usize;
                 outcomes.drain(..outcomes.len().checked_sub(wanted).ok_or(Refusal::Unknown)?);
             }
-            // The leader has rejected some commands, and only its reply said which.
+            // A leader of 0.3.0 has rejected some commands, and only its reply said which.
             (Some(last), None) if last.total as usize != count => return Err(Refusal::Unknown),
             _ => {}
         }

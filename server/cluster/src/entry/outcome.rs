@@ -106,8 +106,6 @@ pub enum Refusal {
     NotSent,
     /// An earlier batch of its sequence has not run to its end; nothing was proposed.
     SequenceBroken,
-    /// Admission rejects some of its commands, which a sequence cannot tell in the log; nothing was proposed.
-    RejectedInPart,
     /// It cannot run ahead of the log, as a batch of a sequence must; nothing was proposed.
     MustRunAlone,
     /// A read has seen what may never be committed, and must run again.

@@ -108,10 +108,11 @@ impl Leader {
 
         let rejections = admit(&self.env, batch, origin, room)?;
         if batch.items.is_empty() {
-            return Ok(rejections.merge(Vec::new()).into());
+            return Ok(Vec::new().into());
         }
-        let ran =
-            self.run_ahead(batch.ticket, |ahead| ahead.run(batch, &|ready| self.serve(ready)))?;
+        let ran = self.run_ahead(batch.ticket, |ahead| {
+            ahead.run(batch, rejections.as_slice(), &|ready| self.serve(ready))
+        })?;
         let mark = self.mark(&ran, batch, origin);
 
         let count = batch.items.len();
@@ -119,7 +120,7 @@ impl Leader {
             .sequence
             .take()
             .and_then(|state| sequence::advance(state, batch.ticket, &ran, count));
-        Ok(Uncommitted::new(ran, count, rejections, mark))
+        Ok(Uncommitted::new(ran, count, mark))
     }
 
     fn permit(
@@ -267,7 +268,7 @@ impl Leader {
             .expect("Invariant: what is encoded here can be decoded");
         let rejections = admit(env, &mut batch, Origin::Turn, LogRoom::Enough)
             .map_err(|_| waits(self.applied.time(env).checked_add_ms(PAUSED_RETRY_MS)))?;
-        if batch.items.is_empty() {
+        if !rejections.as_slice().is_empty() {
             return Ok(rejections.merge(Vec::new()).into());
         }
         waiter.notify(Progress::Running);
@@ -275,7 +276,7 @@ impl Leader {
             self.log.room().and_then(|_| self.run_ahead(ticket, |ahead| ahead.run_waiter(&batch)));
         let ran = ran.map_err(|_| Attempt::Dismissed)?;
         let mark = self.mark(&ran, &batch, Origin::Turn);
-        let mut ran = Uncommitted::new(ran, 1, rejections, mark);
+        let mut ran = Uncommitted::new(ran, 1, mark);
         ready.extend(ran.take_ready_keys());
         let Some(wait) = ran.wait() else { return Ok(ran) };
         waiter.notify(Progress::StillWaiting);

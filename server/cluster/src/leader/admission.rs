@@ -27,11 +27,22 @@ pub(crate) enum LogRoom {
     Reserve,
 }
 
-/// The commands that were taken out of a batch, each with its place and its error.
+/// The commands of a batch that must not run, each with its place and its error.
 #[derive(Debug, Default)]
 pub(super) struct Rejections(Vec<(usize, CommandError)>);
 
 impl Rejections {
+    pub(super) fn as_slice(&self) -> &[(usize, CommandError)] {
+        &self.0
+    }
+
+    /// Takes them out of a batch that every member runs.
+    pub(super) fn remove_from(&self, batch: &mut DecodedBatch<'_>) {
+        let mut places = 0..;
+        let mut next = self.0.iter().map(|(nth, _)| *nth).peekable();
+        batch.items.retain(|_| places.next().is_some_and(|nth| next.next_if_eq(&nth).is_none()));
+    }
+
     /// The outcomes of the whole batch, from those of its admitted commands.
     pub(super) fn merge(self, mut outcomes: Vec<Outcome>) -> Vec<Outcome> {
         self.0.into_iter().for_each(|(nth, error)| outcomes.insert(nth, error.into()));
@@ -51,7 +62,7 @@ pub fn may_write(row: &Command) -> bool {
         || matches!(row.handler, Handler::Script(_)) && !row.flags.has(Flags::READONLY)
 }
 
-/// Takes the commands that must not run out of a batch, and tells the others whether they must queue for a lock,
+/// Finds the commands of a batch that must not run, and tells the others whether they must queue for a lock,
 /// and whether memory is full.
 ///
 /// # Errors
@@ -113,14 +124,6 @@ pub(super) fn admit(
         item.seen.is_full |= memory >= Memory::Exhausted;
     }
     tracing::debug!(target: REQUEST_TARGET, commands = batch.items.len(), rejected = rejected.len(), ticket = batch.ticket.map(|ticket| ticket.number), "admitted");
-    if !rejected.is_empty() {
-        if batch.sequence.is_some() {
-            // The outcomes in the log would have wrong positions. Its node sends it again, alone.
-            return Err(Refusal::RejectedInPart);
-        }
-        let (mut places, mut next) = (0.., rejected.iter().map(|(nth, _)| *nth).peekable());
-        batch.items.retain(|_| places.next().is_some_and(|nth| next.next_if_eq(&nth).is_none()));
-    }
     Ok(Rejections(rejected))
 }
 
@@ -189,8 +192,9 @@ mod tests {
 
     fn admitted(env: &Environment, items: &Items) -> Result<(Items, Rejections), Refusal> {
         let mut batch = DecodedBatch::new(items.bytes(), None).map_err(malformed)?;
-        admit(env, &mut batch, Origin::Client, LogRoom::Enough)
-            .map(|rejections| (batch.encode(), rejections))
+        let rejections = admit(env, &mut batch, Origin::Client, LogRoom::Enough)?;
+        rejections.remove_from(&mut batch);
+        Ok((batch.encode(), rejections))
     }
 
     #[test]

@@ -247,6 +247,7 @@ impl Executor {
             return Ok(None);
         }
         let rejections = admit(env, batch, origin, self.replica.room()?)?;
+        rejections.remove_from(batch);
         if batch.items.is_empty() && origin != Origin::Leader {
             return Ok(Some(rejections.merge(Vec::new())));
         }

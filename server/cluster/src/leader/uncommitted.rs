@@ -12,7 +12,6 @@ use futures_util::future::BoxFuture;
 use holdfast_blocking::Key;
 use holdfast_engine::effects::Wait;
 
-use super::admission::Rejections;
 use super::log::Confirmation;
 use super::taken::Taken;
 use crate::REQUEST_TARGET;
@@ -42,9 +41,8 @@ pub(crate) struct Uncommitted(Box<Held>);
 /// Boxed, because it is moved many times on its way.
 struct Held {
     ran: Ran,
-    /// The number of admitted proposals.
+    /// The number of its proposals.
     count: usize,
-    rejections: Rejections,
     /// `None` once it is passed.
     mark: Option<Mark>,
     woken: Woken,
@@ -85,9 +83,9 @@ impl Drop for Held {
 
 impl Uncommitted {
     #[inline]
-    pub(super) fn new(ran: Ran, count: usize, rejections: Rejections, mark: Option<Mark>) -> Self {
+    pub(super) fn new(ran: Ran, count: usize, mark: Option<Mark>) -> Self {
         assert!(ran.outcomes.len() <= count, "Invariant: a proposal has one outcome");
-        Self(Box::new(Held { ran, count, rejections, mark, woken: None }))
+        Self(Box::new(Held { ran, count, mark, woken: None }))
     }
 
     /// Takes the keys that it has made ready for waiters.
@@ -120,7 +118,7 @@ impl Uncommitted {
 impl From<Vec<Outcome>> for Uncommitted {
     fn from(outcomes: Vec<Outcome>) -> Self {
         let count = outcomes.len();
-        Self::new(Ran { outcomes, ..Ran::default() }, count, Rejections::default(), None)
+        Self::new(Ran { outcomes, ..Ran::default() }, count, None)
     }
 }
 
@@ -151,7 +149,6 @@ impl Future for Uncommitted {
         if let Some(woken) = &mut this.woken {
             ready!(woken.poll_unpin(context));
         }
-        let outcomes = std::mem::take(&mut this.ran.outcomes);
-        Poll::Ready(Ok(std::mem::take(&mut this.rejections).merge(outcomes)))
+        Poll::Ready(Ok(std::mem::take(&mut this.ran.outcomes)))
     }
 }

@@ -195,14 +195,21 @@ impl<'a> Ahead<'a> {
     /// Runs the command of a waiter.
     pub(crate) fn run_waiter(&mut self, batch: &DecodedBatch<'_>) {
         self.is_waiter = true;
-        self.run(batch, &|ready| ready);
+        self.run(batch, &[], &|ready| ready);
     }
 
     /// Runs proposals in order, up to the first one that must be sent again. After each, `serve` gets its ready keys.
-    pub(crate) fn run(&mut self, batch: &DecodedBatch<'_>, serve: Serve<'_>) {
+    ///
+    /// Those at the places in `rejected` get their errors here, so that the log has them for a node that loses the reply.
+    pub(crate) fn run(
+        &mut self,
+        batch: &DecodedBatch<'_>,
+        rejected: &[(usize, CommandError)],
+        serve: Serve<'_>,
+    ) {
         self.ran.outcomes = Vec::with_capacity(batch.items.len());
         let ran = catch_unwind(AssertUnwindSafe(|| {
-            run_copy(batch.len_bytes, || self.run_all(batch, serve));
+            run_copy(batch.len_bytes, || self.run_all(batch, rejected, serve));
         }));
         if ran.is_err() {
             tracing::error!(
@@ -219,13 +226,19 @@ impl<'a> Ahead<'a> {
         self.ran.fatal = Some(Box::new((self.ran.outcomes.len().max(last), error)));
     }
 
-    fn run_all(&mut self, batch: &DecodedBatch<'_>, serve: Serve<'_>) {
+    fn run_all(
+        &mut self,
+        batch: &DecodedBatch<'_>,
+        rejected: &[(usize, CommandError)],
+        serve: Serve<'_>,
+    ) {
         let (node, applied, tenure) = (self.node, self.log.applied, self.log.tenure);
         let mut now_us = self.began_us;
         let seed = tenure.seed;
         let protocol = applied.protocol();
         let mut work = LongWork::new(now_us);
         let mut ticked_us = now_us;
+        let mut rejected = rejected.iter().peekable();
         self.ran.replies_len = batch.sequence.as_ref().map_or(0, |state| state.replies_len);
         for (nth, item) in batch.items.iter().enumerate() {
             if nth.is_multiple_of(PREFETCHED) {
@@ -243,7 +256,9 @@ impl<'a> Ahead<'a> {
             self.effects.want(node.wanted_events());
             let mut notes = Notes::default();
             let row = item.row(node.engine().table());
-            let outcome = match self.refusal(item, row) {
+            let rejection = rejected.next_if(|(place, _)| *place == nth);
+            let refusal = rejection.map(|(_, error)| error.clone().into());
+            let outcome = match refusal.or_else(|| self.refusal(item, row)) {
                 Some(outcome) => outcome,
                 None => self.run_one(item, row, (header, &mut now_us), &mut notes),
             };

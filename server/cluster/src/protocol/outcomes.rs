@@ -34,7 +34,6 @@ impl Wire for Refusal {
             Self::NotLeader
             | Self::NotSent
             | Self::SequenceBroken
-            | Self::RejectedInPart
             | Self::MustRunAlone
             | Self::ReadAgain => out.push(1),
             Self::NoQuorum | Self::Withdrawn => out.push(2),
