@@ -91,7 +91,7 @@ pub(crate) struct Actor {
     is_proxy: bool,
     /// Whether the current connection has carried out a request.
     has_served: bool,
-    /// After this much silence another member is looked for. `None` unless the node is a cluster.
+    /// After this much silence another member is looked for. Only a cluster has one.
     stall_timeout: Option<Duration>,
     /// Doubles with each move that brings no answer, so that a slow cluster gets time for one.
     stall_factor: u32,
@@ -348,9 +348,10 @@ impl Actor {
         }
         if self.config.kind == NodeKind::Cluster {
             // Replies come in order, so the most urgent request in flight sets the limit.
-            let own = failover::stall_timeout(&self.config, &request) * self.stall_factor;
+            let own =
+                failover::stall_timeout(&self.config, &request).map(|own| own * self.stall_factor);
             let earlier = self.stall_timeout.filter(|_| !self.in_flight.is_empty());
-            self.stall_timeout = Some(earlier.map_or(own, |earlier| earlier.min(own)));
+            self.stall_timeout = own.into_iter().chain(earlier).min();
         }
         let dialect = self.dialect;
         let commands = if self.is_proxy {

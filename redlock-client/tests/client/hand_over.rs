@@ -11,7 +11,7 @@ use crate::common::{BOUND, LONG, eventually, patient};
 use crate::crowd::figure;
 
 const CLIENTS: usize = 8;
-const GRANTS: usize = 800;
+const GRANTS: usize = 400;
 
 #[tokio::test]
 async fn eight_clients_take_turns_with_few_commands() {

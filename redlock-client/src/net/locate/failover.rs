@@ -23,17 +23,25 @@ const TTL_DIVISOR: u32 = 16;
 const STALL_MIN: Duration = Duration::from_millis(100);
 /// A load balancer leads to the old leader until its checks fail, so routes are tried repeatedly.
 const ATTEMPTS_MIN: usize = 8;
+/// A member answers this many commands about as fast as one.
+const KEYS_PER_TIMEOUT: usize = 32;
 /// Real owners have another length.
 const NOBODY: &[u8] = b"redlock-probe";
 
 /// How long `request` may go unanswered before the search begins.
-pub(crate) fn stall_timeout(config: &NodeConfig, request: &Request) -> Duration {
+///
+/// Even on a healthy member the probe can overtake a request with a command for each key. So that
+/// gets more time, or causes no search if it would then fail.
+pub(crate) fn stall_timeout(config: &NodeConfig, request: &Request) -> Option<Duration> {
+    if request.claim.by_key && !request.is_repeatable() {
+        return None;
+    }
     let longest = config.silence_timeout / 4;
-    let Some(ttl) = request.verb.ttl() else { return longest };
-    let share = ttl.as_duration() / TTL_DIVISOR;
+    let share = request.verb.ttl().map_or(longest, |ttl| ttl.as_duration() / TTL_DIVISOR);
     // Distance is no stall. But the measure includes the last failover, so its weight is limited.
     let usual = config.round_trip.allowance() / 2;
-    usual.clamp(share, 2 * share).max(STALL_MIN).min(longest)
+    let timeout = usual.clamp(share, 2 * share).max(STALL_MIN).min(longest);
+    Some(timeout * u32::try_from(1 + request.claim.keys.len() / KEYS_PER_TIMEOUT).ok()?)
 }
 
 /// A write that changes nothing, and that needs the same Raft group as the `stalled` request.
