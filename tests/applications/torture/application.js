@@ -130,12 +130,14 @@ async function main() {
   const documents = DOCUMENT_BYTES.flatMap((bytes) => [`document:${bytes}`, 'x'.repeat(bytes)]);
   while (!(await scheduler.redis.mset(documents).catch(() => null))) await pause(200);
   const once = { maxRetriesPerRequest: 0, autoResubscribe: false };
-  await Promise.all([promote(scheduler), ...ROUTES.flatMap((route) => [
+  await Promise.all([promote(scheduler), ...ROUTES.flatMap((route, nth) => [
     produce(new Client('producer', route), ['urgent', 'backlog', 'reliable'], ['plain', 'once', 'transaction', 'shared']),
-    produce(new Client('careful-producer', route), ['urgent'], ['once']),
     produce(new Client('writer', route), ['ledger'], ['plain', 'script', 'transaction', 'pipeline']),
     produce(new Client('tasks', route), ['ledger'], ['shared']),
-    ...BLOCK_S.map((blockS) => pop(route, 'urgent', blockS)),
+    // An inbox has one worker, so that the mishap of another cannot excuse its losses.
+    produce(new Client('sender', route), [`inbox-${ROUTES.at(nth - 1)}`], ['once']),
+    pop(route, `inbox-${route}`, BLOCK_S[1]),
+    pop(route, 'urgent', BLOCK_S[0]),
     pop(route, 'backlog', BLOCK_S[0]),
     move(new Client('reliable-worker', route)),
     publish(new Client('publisher', route, once)),

@@ -7,7 +7,7 @@ const Redis = require('ioredis');
 
 // As docs/connect.md advises.
 const TIMEOUT_MS = 10000;
-const RECONNECT_MS = 400;
+const RECONNECT_MS = 1500;
 const NODES = process.env.NODES.split(',');
 const events = fs.openSync(process.env.EVENTS, 'a');
 
@@ -24,7 +24,7 @@ function connect(route, options) {
     socketTimeout: TIMEOUT_MS,
     maxRetriesPerRequest: null,
     // With the default of up to 5 s, few clients would be back in time for the next fault.
-    retryStrategy: (attempts) => Math.min(attempts * 50, RECONNECT_MS),
+    retryStrategy: (attempts) => Math.min(attempts * 200, RECONNECT_MS) * (0.5 + Math.random()),
     maxLoadingRetryTime: RECONNECT_MS,
     ...options,
   }).on('error', () => {});

@@ -48,6 +48,8 @@ def write(name, host, retries):
             report(f"error {error}")
         except (redis.ConnectionError, redis.TimeoutError) as error:
             report(f"unanswered {error}")
+            # Handshakes must not use up the processor time of an overloaded machine.
+            time.sleep(TIMEOUT_S)
         time.sleep(random.uniform(0, 2 * PAUSE_S))
 
 

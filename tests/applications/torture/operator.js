@@ -8,7 +8,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const { Client, choose, connect, isStopped, pause } = require('./client');
 
 const NODES = [1, 2, 3];
-const KEYS = ['ledger', 'urgent', 'backlog', 'reliable', 'running', 'delayed'];
+const KEYS = ['ledger', 'urgent', 'backlog', 'reliable', 'running', 'delayed', ...['proxy', ...NODES].map((route) => `inbox-${route}`)];
 // Unlike a transaction, it also runs while memory is full.
 const AUDIT = `
   local all = {}
