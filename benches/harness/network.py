@@ -86,18 +86,3 @@ def delayed(stack: ExitStack, scratch: Path, delay_ms: int) -> Network:
         ip(space, *(f"neigh replace {node.address} lladdr 06:{to:02x}:{high:02x}:{low:02x}:00:00 nud permanent dev eth0"
                     for to, node in enumerate(nodes) if to != n))
     return Network(clients, tuple(nodes))
-
-
-@contextmanager
-def powered_off(network: Network, host: Host) -> Iterator[None]:
-    """Takes a host of `delayed` off its network without a FIN or RST. The caller kills its processes.
-
-    It comes back as after a boot, knowing none of its connections. Its own frames are no longer delayed.
-    """
-    n = network.nodes.index(host)
-    hub, space = network.clients.prefix[-1], host.prefix[-1]
-    ip(hub, f"link delete node{n}")
-    yield
-    output(["ip", "netns", "delete", space])
-    output(["ip", "netns", "add", space])
-    plug_in(hub, n, host)
