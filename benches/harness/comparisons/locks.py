@@ -12,14 +12,13 @@ from functools import cache, partial
 from pathlib import Path
 from statistics import median
 
-from .. import libraries, peers
+from .. import charts, libraries, peers
 from ..deployments import Node
 from ..libraries import LISTS, PEERS, cargo, install
 from ..processes import ROOT, TIMEOUT_S, Failure, output, started
 from ..suite import Bench, Row, Suite
-from . import zones
+from . import redlock, zones
 
-SERVERS = 5
 CRATE = "redlock-client"
 # scripts/languages keeps slower builds of the packages in the tree, so these go elsewhere.
 LANGUAGES_TARGET = PEERS / "languages-target"
@@ -54,7 +53,7 @@ def node_comparison() -> list[str]:
 
 def start(bench: Bench) -> list[Node]:
     command = [peers.program("redis-server")] if bench.options.on_redis else bench.ours()
-    return [bench.server(command).leader() for _ in range(SERVERS)]
+    return [bench.server(command).leader() for _ in range(redlock.SERVERS)]
 
 
 def urls(nodes: Sequence[Node]) -> list[str]:
@@ -131,7 +130,8 @@ def measure_zones(bench: Bench) -> None:
         bench.compare(("`SET NX` and a script", CRATE), f"locks per second in three zones, {name}", recipe, rates)
 
 
-SUITE = Suite("locks", "redlock-client beside the lock libraries of Rust, Python and Node.js", [
+SUITE = Suite("locks", "redlock-client beside the lock libraries of Rust, Go, Python and Node.js", [
+    *redlock.ROWS,
     Row("rust", "uncontended locks, beside rslock and npm's redlock", measure_rust, [build_examples, build_rslock, redlock_js]),
     Row("frozen", "the p99 of an acquisition while one server is frozen", measure_frozen, [build_examples]),
     Row("python", "the package for Python, beside redis-py's Lock and pottery",
@@ -141,4 +141,4 @@ SUITE = Suite("locks", "redlock-client beside the lock libraries of Rust, Python
     Row("herd", "up to 1,024 tasks that want one lock, on three servers beside three of Redis", measure_herd,
         [partial(install, "the test of herds", *HERD_TEST, "--no-run")]),
     Row("zones", "64 tasks on a cluster in three zones, beside the SET NX recipe there; needs root", measure_zones, [build_examples]),
-], seconds=3)
+], seconds=3, illustrate=redlock.illustrate, illustration_needs=[charts.install])
