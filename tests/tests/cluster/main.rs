@@ -30,6 +30,7 @@ mod marks;
 mod members;
 mod memory;
 mod messages;
+mod moving_publisher;
 mod notices;
 mod one_address;
 mod order;

@@ -21,11 +21,12 @@ use tokio::time::{Instant, timeout};
 
 use super::liveness::unless_down;
 use super::queue::{Backlog, Outbox, Waiting};
-use super::witness::{self, ReportMissed};
+use super::witness::{self, Gap, ReportMissed};
 use crate::entry::codec::{Wire, wire_struct};
 use crate::entry::outcome::Refusal;
 use crate::groups::gossip::Gossip;
 use crate::groups::table::Groups;
+use crate::host::Missed;
 use crate::peers::links::Target;
 use crate::protocol::message::Publication;
 use crate::protocol::rpc::numbered_requests;
@@ -123,6 +124,35 @@ impl Publisher {
         })
     }
 
+    /// Comes before the first message of a connection. Its client may have published at another node before, so
+    /// subscribers that still lack messages from there are disconnected before they get this one.
+    pub fn report_gaps(self: &Arc<Self>) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let elsewhere = witness::ask_for_gaps(&self.groups).await;
+            for Gap { node, run, age_ms } in elsewhere.into_iter().chain(self.gaps()) {
+                if node == self.groups.id() {
+                    self.groups
+                        .home()
+                        .env()
+                        .disconnect(Missed::Messages(Duration::from_millis(age_ms)));
+                } else if run != Some(self.outbox(node).run) {
+                    self.tell_missed(node, age_ms);
+                }
+            }
+        })
+    }
+
+    /// Answers `GetGaps`.
+    pub(crate) fn gaps(&self) -> Vec<Gap> {
+        let mut gaps = Vec::new();
+        for (&node, outbox) in locked(&self.outboxes).iter() {
+            for arrears in outbox.arrears() {
+                gaps.push(Gap { node, run: arrears.run, age_ms: ms_since(arrears.published_at) });
+            }
+        }
+        gaps
+    }
+
     /// The receivers at a node; `None` if the publisher may go on without its answer.
     async fn wait_for_counts(
         self: Arc<Self>,
@@ -139,6 +169,7 @@ impl Publisher {
         if !matches!(answer, Some(Ok(_)))
             && Box::pin(witness::announce(&self.groups, id, backlog)).await
         {
+            outbox.note_unawaited(backlog.count);
             return Ok(None);
         }
         if answer.is_none() {

@@ -43,8 +43,19 @@ pub(crate) struct Backlog {
 
 wire_struct!(Backlog: from, run, count);
 
+/// Messages that a node may lack, although their publishers have gone on.
+pub(crate) struct Arrears {
+    /// The run of the queue that still has them; `None` if they are lost.
+    pub(crate) run: Option<u64>,
+    pub(crate) published_at: Instant,
+}
+
 #[derive(Default)]
 struct Queue {
+    /// The last element whose publisher has not waited for it, and when that was.
+    unawaited: Option<(u64, Instant)>,
+    /// The missed message that the request under way reports.
+    reporting: Option<Instant>,
     waiting: VecDeque<Waiting>,
     len_bytes: usize,
     /// When the node last missed a message, unless it has been told.
@@ -120,13 +131,37 @@ impl Outbox {
         }
         queue.len_bytes -= len;
         queue.taken = queue.pushed - queue.waiting.len() as u64;
-        (batch, queue.missed_at.take())
+        queue.reporting = queue.missed_at.take();
+        (batch, queue.reporting)
+    }
+
+    /// Lets that request also report a message that another sender has lost.
+    pub(crate) fn note_reporting(&self, missed_at: Option<Instant>) {
+        let mut queue = self.queue();
+        queue.reporting = queue.reporting.max(missed_at);
+    }
+
+    /// Notes that the publisher of the element with this count goes on without the node's answer.
+    pub(crate) fn note_unawaited(&self, count: u64) {
+        let mut queue = self.queue();
+        queue.unawaited = queue.unawaited.max(Some((count, Instant::now())));
+    }
+
+    /// What the node may lack and has not been told of, from this sender or a watched one.
+    pub(crate) fn arrears(&self) -> Vec<Arrears> {
+        let queue = self.queue();
+        let lost = queue.missed_at.max(queue.reporting).map(|at| (None, at));
+        let own = queue.unawaited.filter(|(count, _)| *count > queue.settled);
+        let watched = queue.watched.values().map(|(backlog, at)| (Some(backlog.run), *at));
+        let all = watched.chain(lost).chain(own.map(|(_, at)| (Some(self.run), at)));
+        all.map(|(run, published_at)| Arrears { run, published_at }).collect()
     }
 
     /// Notes that the node has answered that request.
     pub(crate) fn settle(&self) {
         let mut queue = self.queue();
         queue.settled = queue.taken;
+        queue.reporting = None;
     }
 
     /// Answers `GetSettled`.

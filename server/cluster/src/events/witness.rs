@@ -6,15 +6,18 @@
 //!
 //! Invariant: PUBLISH succeeds only once each node has the message, or a majority knows that it may not.
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use holdfast_raft::types::NodeId;
 use tokio::time::Instant;
 
 use super::liveness::{is_majority, unless_down};
 use super::queue::{Backlog, Outbox};
+use crate::entry::codec::{Wire, wire_struct};
 use crate::groups::table::Groups;
 use crate::peers::Peers;
-use crate::protocol::rpc::{RpcError, numbered_requests};
+use crate::protocol::rpc::{EncodedReply, RpcError, numbered_requests};
 
 numbered_requests! {
     /// For any node: tell `node` that it has missed messages, the last one `ms` ago.
@@ -23,6 +26,39 @@ numbered_requests! {
     40 => WatchBacklog { node: NodeId, backlog: Backlog } -> ();
     /// For any node: the run of its queue for `node`, and how many elements of it are settled.
     41 => GetSettled { node: NodeId } -> Vec<u64>;
+    /// For any node: the gaps that it knows of.
+    42 => GetGaps {} -> Vec<Gap>;
+}
+
+/// A node lacks messages whose publishers have gone on, and does not know it.
+pub(crate) struct Gap {
+    pub(super) node: NodeId,
+    /// The run of the queue that may still fill the gap.
+    pub(super) run: Option<u64>,
+    /// The age of its last message.
+    pub(super) age_ms: u64,
+}
+
+wire_struct!(Gap: node, run, age_ms);
+impl EncodedReply for Vec<Gap> {}
+
+/// Asks the other nodes for gaps until a majority has answered, of which one knows of each backlog.
+pub(super) async fn ask_for_gaps(groups: &Groups) -> Vec<Gap> {
+    let peers = groups.peers();
+    let ask = |id| async move { (id, unless_down(peers, id, peers.call(id, &GetGaps {})).await) };
+    let others = groups.nodes().into_keys().filter(|id| *id != groups.id());
+    let mut asked: FuturesUnordered<_> = others.map(ask).collect();
+    let mut answered = Vec::new();
+    let mut gaps = Vec::new();
+    while !is_majority(groups, |id| answered.contains(&id))
+        && let Some((id, answer)) = asked.next().await
+    {
+        if let Some(Ok(known)) = answer {
+            answered.push(id);
+            gaps.extend(known);
+        }
+    }
+    gaps
 }
 
 /// Tells the other nodes of this one's backlog for `node`. Returns whether a majority knows of it.
@@ -52,6 +88,7 @@ pub(super) async fn find_lost(peers: &Peers, node: NodeId, outbox: &Outbox) -> O
             Some(&[run, _]) if run == backlog.run => {}
             _ => lost_at = lost_at.max(Some(announced_at)),
         }
+        outbox.note_reporting(lost_at);
         outbox.unwatch(backlog);
     }
     lost_at
@@ -60,7 +97,6 @@ pub(super) async fn find_lost(peers: &Peers, node: NodeId, outbox: &Outbox) -> O
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry::codec::Wire;
 
     #[test]
     fn requests_are_frozen() {
@@ -68,5 +104,8 @@ mod tests {
         let fields = [1, 2, 3, 4].map(u64::to_le_bytes).concat();
         assert_eq!(WatchBacklog { node: 1, backlog }.encoded(), [&[40], &fields[..]].concat());
         assert_eq!(GetSettled { node: 1 }.encoded(), [&[41], &fields[..8]].concat());
+        assert_eq!(GetGaps {}.encoded(), vec![42]);
+        let gap = Gap { node: 1, run: Some(2), age_ms: 3 };
+        assert_eq!(gap.encoded(), [&fields[..8], &[1], &fields[8..24]].concat());
     }
 }

@@ -13,7 +13,7 @@ use crate::entry::tickets::Ticket;
 use crate::error::refused;
 use crate::events::liveness::GetUptime;
 use crate::events::outbox::Deliver;
-use crate::events::witness::{GetSettled, ReportMissed, WatchBacklog};
+use crate::events::witness::{GetGaps, GetSettled, ReportMissed, WatchBacklog};
 use crate::groups::gossip::{ShareMap, ShareNews};
 use crate::groups::local::LocalGroup;
 use crate::groups::orders::recover::{GetLogEnd, Revive};
@@ -63,6 +63,7 @@ pub(super) async fn answer(
         Deliver { delivery } => cluster.subscribers.receive(delivery).await,
         ReportMissed { node, ms } => cluster.publisher.tell_missed(node, ms),
         WatchBacklog { node, backlog } => cluster.publisher.outbox(node).watch(backlog),
+        GetGaps {} => cluster.publisher.gaps(),
         GetSettled { node } => cluster.publisher.outbox(node).settled(),
         GetUptime {} => groups.peers().started().elapsed().as_millis() as i64,
         GetReport {} => own.operations.report().clone(),

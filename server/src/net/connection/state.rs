@@ -89,6 +89,8 @@ pub struct Connection {
     pub(super) has_dropped_reply: bool,
     /// Whether the reply that is being written must be sent even in an outage, see `outage`.
     pub(super) owes_reply: bool,
+    /// Whether it has sent a message to the other nodes of a cluster.
+    pub(super) has_published: bool,
     /// Whether the last read has found that the client has closed its sending side.
     pub(super) has_input_ended: bool,
     /// Whether it has taken bytes after closing its sending side, without a reset.
@@ -131,6 +133,7 @@ impl Connection {
             is_console: false,
             has_dropped_reply: false,
             owes_reply: false,
+            has_published: false,
             has_input_ended: false,
             is_half_closed: false,
             must_be_durable: 0,

@@ -32,6 +32,9 @@ impl Connection {
             self.refuse_messages(slots, Refusal::NoQuorum);
             return Ok(false);
         }
+        if !std::mem::replace(&mut self.has_published, true) {
+            self.finishing(cluster.publisher.report_gaps()).await?;
+        }
         let began_ns = self.scratch.tally.now_ns(&self.node);
         let behind = self.session.position.take_news();
         let elsewhere =
