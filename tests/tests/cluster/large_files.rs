@@ -89,7 +89,9 @@ fn a_snapshot_is_received_in_steps_and_replaces_the_fragments_of_others() {
     let dir = cluster.nodes[lagging].dir().to_owned();
     fs::write(dir.join("raft/snapshot/receive-7-100-0000abcd.part"), "half").unwrap();
     slow_disk::stall_files(&dir, ".part");
-    (1..3).for_each(|nth| cluster.nodes[(lagging + nth) % 3].start());
+    // Neither is ready alone, because the stalled node cannot help it to commit.
+    cluster.nodes[(lagging + 1) % 3].spawn();
+    cluster.nodes[(lagging + 2) % 3].start();
     assert_one_step(&cluster.nodes[lagging], "raft/snapshot", ".part");
     slow_disk::set_delay(&dir, 0);
     cluster.assert_alike();

@@ -54,7 +54,7 @@ fn clients_that_hang_up_without_a_majority_take_no_jobs() {
         cluster.settle();
         let place = if stays_leader { cluster.leader() } else { followers(&mut cluster)[0] };
         let mut client = cluster.nodes[place].client();
-        assert!(!insist(&mut client, "DEL list set lock").is_any_error());
+        assert!(!insist(&mut client, "DEL list set lock n").is_any_error());
         assert_eq!(client.line("RPUSH list 1 2 3 4 5").int(), 5);
         assert_eq!(client.line("ZADD set 1 job").int(), 1);
         let others = [1, 2].map(|nth| (place + nth) % 3);
@@ -73,8 +73,13 @@ fn clients_that_hang_up_without_a_majority_take_no_jobs() {
         in_one_packet(&mut half_closed, &["SET n 1", "INCR n"]);
         half_closed.finish_sending();
         others.iter().for_each(|other| cluster.nodes[*other].spawn());
-        assert!(receive(&mut half_closed, "SET").is_ok());
-        assert_eq!(receive(&mut half_closed, "INCR").int(), 2);
+        // It looks like a client that has left, so its writes may be dropped. It is told which.
+        let replies = ["SET", "INCR"].map(|name| receive(&mut half_closed, name));
+        let ran = replies.iter().take_while(|reply| !reply.is_any_error()).count();
+        for reply in &replies[ran..] {
+            assert!(reply.text().ends_with("nothing was done"), "{}", reply.text());
+        }
+        assert_eq!(insist(&mut client, "INCRBY n 0").int(), i64::try_from(ran).unwrap());
         wait_until("their connections have ended", || {
             client.info("clients", "connected_clients") == "1"
         });
