@@ -164,6 +164,33 @@ fn what_workers_have_taken_while_all_disks_stall_is_given_back() {
     }
 }
 
+#[test]
+fn a_job_is_given_back_although_a_snapshot_hides_its_pop() {
+    let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
+    let (leader, follower) = (rig.cluster.leader(), followers(&mut rig.cluster)[0]);
+    let mut pusher = rig.cluster.client();
+    let mut worker = rig.cluster.nodes[follower].client();
+    assert_eq!(worker.line("LPUSH jobs job").int(), 1);
+    rig.wait_served(follower);
+    rig.net().unwrap().set_links(|_, to| if to == follower { Link::CUT } else { Link::UP });
+    assert!(worker.line("BRPOP jobs 1").is_any_error());
+    // On a busy machine the follower may notice the cut first, and send nothing.
+    println!("jobs left during the cut: {}", pusher.line("LLEN jobs").int());
+    // More entries than the leader keeps behind a snapshot.
+    (0..1_500).for_each(|_| assert!(pusher.line("SET padding x").is_ok()));
+    assert!(!pusher.line("BGREWRITEAOF").is_any_error());
+    wait_until("the leader has purged its log", || {
+        rig.cluster.nodes[leader].number("raft_log_entries") < 1_400
+    });
+    // Old packets must not bring it the entry.
+    rig.net().unwrap().forget_connections(follower);
+    rig.net().unwrap().heal();
+    wait_until("it has a snapshot", || {
+        rig.cluster.nodes[follower].number("raft_snapshot_index") > 1_500
+    });
+    wait_until("the job is back", || insist(&mut pusher, "LRANGE jobs 0 -1").texts() == ["job"]);
+}
+
 /// Longer than a load balancer needs to drop a node, and shorter than `raft-wait-timeout`.
 const PARTITION: Duration = Duration::from_millis(2500);
 

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use holdfast_blocking::BlockingCommand;
-use holdfast_engine::Reply;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::sim::executor::{self, on};
@@ -54,48 +53,6 @@ fn after_all_disks_have_stalled() {
             waiter.leave(Leave::TimesOut);
             sleep(OUTAGE).await;
             assert_all_return(&three).await;
-        });
-    }
-}
-
-#[test]
-fn after_its_node_has_caught_up_by_a_snapshot() {
-    for after_leader in [0, 1] {
-        play(move |three| async move {
-            let id = (three.leader + after_leader - 1) % 3 + 1;
-            let others = [id % 3 + 1, (id + 1) % 3 + 1];
-            three.run(id, "rpush k <job1> <job2>").await;
-            let mut waiter = three.block(id, "blpop awaited 0").await;
-            network::with(|network| network.cut.extend(others.map(|other| (other, id))));
-            pop_twice(&three, id);
-            let node = three.nodes.node(id);
-            on(id, async move {
-                node.router.run_one(Access::Write, batch(&["rpush awaited <job3>"])).await
-            });
-            sleep(4 * ONE_WAY).await;
-            waiter.leave(Leave::TimesOut);
-            sleep(OUTAGE).await;
-            assert_eq!(three.run(others[0], "exists k awaited").await, Reply::Integer(0));
-            for other in others {
-                three.run(other, "incr more").await;
-                let node = three.nodes.node(other);
-                let purged = on(other, async move {
-                    node.home().snapshots.begin_snapshot().await.expect("a snapshot");
-                    sleep(Duration::from_secs(2)).await;
-                    let running = node.home().running().expect("a member");
-                    running.raft.trigger().purge_log(running.snapshot_index()).await
-                });
-                purged.await.expect("no crash").expect("Raft runs");
-            }
-            // Old packets must not bring it the entries.
-            others.iter().for_each(|other| {
-                three.nodes.node(*other).groups.peers().reach().renew_connections(id)
-            });
-            let installed =
-                || *three.nodes.node(id).home().applied().installed.lock().expect("a lock");
-            let before = installed();
-            assert_all_return(&three).await;
-            assert_ne!(installed(), before, "it has needed no snapshot");
         });
     }
 }
