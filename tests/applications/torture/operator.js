@@ -18,7 +18,7 @@ const AUDIT = `
 const PROBE_INTERVAL_MS = 250;
 const PROBE = "#!lua flags=allow-oom\nreturn redis.call('RPUSH', KEYS[1], ARGV[1])";
 const BALLAST_BYTES = 260000;
-const ROOM_BYTES = { full: 5000000, 'half-full': 10000000 };
+const ROOM_BYTES = 5000000;
 // A snapshot leaves the last 1,000 entries in the log.
 const OUTRUN_ENTRIES = 1100;
 const once = { maxRetriesPerRequest: 0 };
@@ -43,12 +43,12 @@ async function probe(node) {
 }
 
 // Adds or removes ballast, so that about this much memory is free.
-async function leaveRoom(redis, bytes) {
+async function leaveRoom(redis, bytes, level) {
   const info = await redis.info('memory');
   const field = (name) => Number(info.match(new RegExp(`^${name}:(\\d+)`, 'm'))[1]);
   const free = field('maxmemory') - field('used_memory') + field('mem_not_counted_for_evict');
   const count = Math.trunc((free - bytes) / BALLAST_BYTES);
-  const most = field('maxmemory') / BALLAST_BYTES;
+  const most = field('maxmemory') / BALLAST_BYTES / (level === 'full' ? 1 : 2.5);
   const wanted = Math.max(0, Math.min(ballast + count, Math.floor(most)));
   for (; ballast > wanted; ballast--) await redis.del(`ballast:${ballast}`);
   for (; ballast < wanted; ballast++) await redis.set(`ballast:${ballast + 1}`, Buffer.alloc(BALLAST_BYTES));
@@ -61,7 +61,7 @@ async function fill(nodes, level) {
     // Only the leader's figure is current.
     for (const redis of nodes.filter(({ status }) => status === 'ready')) {
       await redis.info('raft')
-        .then((info) => /raft_role:leader/.test(info) && leaveRoom(redis, isFull ? -BALLAST_BYTES : ROOM_BYTES[level]))
+        .then((info) => /raft_role:leader/.test(info) && leaveRoom(redis, isFull ? -BALLAST_BYTES : ROOM_BYTES, level))
         .catch(() => {});
     }
   }
