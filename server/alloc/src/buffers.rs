@@ -19,7 +19,7 @@ pub enum Buffer {
     Replicas,
     /// Changes that wait for the backup.
     Backup,
-    /// Old values that a running snapshot needs.
+    /// Old values that a running snapshot needs, and the bytes of a snapshot on their way to or from its file.
     Snapshot,
     /// The Lua interpreters between scripts, with compiled code and garbage.
     Lua,
@@ -60,7 +60,7 @@ impl Buffer {
     }
 
     #[inline]
-    fn resize(self, from: usize, to: usize) {
+    pub(crate) fn resize(self, from: usize, to: usize) {
         if from != to {
             // The difference may be negative. The counter wraps, so the sum is still correct.
             BYTES[self as usize].fetch_add(to.wrapping_sub(from), Relaxed);

@@ -13,6 +13,7 @@
 #![allow(unsafe_code)]
 
 pub mod buffers;
+pub mod cow;
 pub mod defrag;
 
 use std::alloc::{GlobalAlloc, Layout};

@@ -54,11 +54,11 @@ fn array<R: Read>(source: &mut Source<R>) -> [u8; 8] {
 }
 
 fn chunk(snapshot: &mut Snapshot<'_>) -> Option<(DbIndex, Vec<u8>)> {
-    snapshot.next_chunk().map(|chunk| {
-        let mut out = Sink::plain();
-        chunk.write(&mut out);
-        (chunk.db, out.bytes)
-    })
+    let run = snapshot.next_run()?;
+    let db = run.db();
+    let mut bytes = Vec::new();
+    run.write(|piece| std::io::Write::write_all(&mut bytes, piece)).unwrap();
+    Some((db, bytes))
 }
 
 fn fill(bench: &mut Bench, keys: usize) {
@@ -179,6 +179,9 @@ fn changes_during_a_snapshot_do_not_show() {
         bench.line("SADD bigset another");
         bench.line("LPOP biglist");
         bench.line("HSET bighash another field");
+        bench.line(&format!("HSET bighash m{step} w"));
+        bench.line(&format!("ZINCRBY bigzset 1 m{step}"));
+        bench.line("LSET biglist -1 changed");
         bench.line("ZREM bigzset m1");
         bench.line("SREM bigset m1");
         bench.line("XADD queue * another entry");

@@ -5,7 +5,7 @@
 
 use super::compact::{self, ListpackWriter};
 use super::kind::{self, NODE_PACKED, NODE_PLAIN};
-use super::sink::Sink;
+use super::sink::{Drain, Sink};
 use crate::record::{Record, Value};
 use crate::time::UnixMillis;
 use crate::value::Object;
@@ -48,7 +48,7 @@ fn not_a_value() -> ! {
 }
 
 /// Writes a record's value, without its type.
-pub fn encode(record: &Record, sink: &mut Sink) {
+pub fn encode(record: &Record, sink: &mut Sink<impl Drain>) {
     match record.value() {
         Value::Integer(number) => sink.integer(number),
         Value::String(text) => sink.string(text),
@@ -56,14 +56,14 @@ pub fn encode(record: &Record, sink: &mut Sink) {
     }
 }
 
-fn push_entry(entry: Entry<'_>, sink: &mut Sink) {
+fn push_entry(entry: Entry<'_>, sink: &mut Sink<impl Drain>) {
     match entry {
         Entry::Bytes(text) => sink.string(text),
         Entry::Integer(number) => sink.integer(number),
     }
 }
 
-fn encode_object(object: &Object, sink: &mut Sink) {
+fn encode_object(object: &Object, sink: &mut Sink<impl Drain>) {
     match object {
         Object::String(text) => sink.string(text),
         Object::Hash(hash) if hash.is_compact() => {
@@ -121,7 +121,7 @@ fn push_score(score: f64, writer: &mut ListpackWriter) {
     }
 }
 
-fn encode_list(list: &List, sink: &mut Sink) {
+fn encode_list(list: &List, sink: &mut Sink<impl Drain>) {
     sink.len(list.nodes().count() as u64);
     for node in list.nodes() {
         match (node.len(), node.first()) {
@@ -140,7 +140,11 @@ fn encode_list(list: &List, sink: &mut Sink) {
 }
 
 /// Encodes a hash with the expiries of its fields, as Redis 7.4 does.
-pub(super) fn encode_hash_with_expiries(hash: &Hash, earliest: UnixMillis, sink: &mut Sink) {
+pub(super) fn encode_hash_with_expiries(
+    hash: &Hash,
+    earliest: UnixMillis,
+    sink: &mut Sink<impl Drain>,
+) {
     sink.raw(&earliest.0.to_le_bytes());
     sink.len(hash.stored_len() as u64);
     hash.each_stored(|field, value| {

@@ -27,7 +27,7 @@ pub use crc64::crc64;
 pub use decode::{decode, known};
 pub use encode::encode;
 pub use form::{Decoded, Fit, Form};
-pub use sink::Sink;
+pub use sink::{Closed, Drain, Sink};
 pub use source::{DumpError, Source, Writer};
 pub use template::read_template;
 

@@ -8,7 +8,7 @@ use std::io::Read;
 
 use super::encode::{encode, kind_of};
 use super::form::{Decoded, Form};
-use super::sink::Sink;
+use super::sink::{Drain, Sink};
 use super::source::{DumpError, Source};
 use super::stream;
 use crate::record::{Record, Value, feed_of};
@@ -121,43 +121,36 @@ impl Chunk {
         self.keys.bytes.len()
     }
 
+    pub(crate) fn is_compressed(&self) -> bool {
+        self.keys.compresses()
+    }
+
     /// Adds a key.
     pub fn push(&mut self, record: &Record) {
-        if let Value::Object(object) = record.value()
-            && let Some(lock) = Lock::of(object)
-        {
-            self.push_lock(record, lock);
+        self.count(record);
+        write_record(record, &mut self.keys);
+    }
+
+    /// Notes what the run's AUX field says about a key.
+    fn count(&mut self, record: &Record) {
+        if lock_of(record).is_some() {
+            self.locks += 1;
             return;
         }
         self.forms.push(Form::of_record(record) as u8);
         if self.detail == Detail::Replica {
             self.versions.extend_from_slice(&record.version().to_le_bytes()[..VERSION_LEN]);
         }
-        if let Value::Object(Object::Stream(stream)) = record.value()
-            && let Some(times) = stream::active_times(stream)
-        {
-            push_aux(AUX_ACTIVE_TIMES, &times, &mut self.keys);
-        }
-        push_extras(record, NotDue::Included, &mut self.keys);
-        if let Some((_, rule)) = feed_of(record) {
-            push_aux(AUX_FEED, &rule.encode(), &mut self.keys);
-        }
-        if let Some(UnixMillis(ms)) = record.own_expiry() {
-            self.keys.byte(opcode::EXPIRE_MS);
-            self.keys.raw(&ms.to_le_bytes());
-        }
-        self.keys.byte(kind_of(record));
-        self.keys.string(record.key());
-        encode(record, &mut self.keys);
     }
 
-    fn push_lock(&mut self, record: &Record, lock: Lock<'_>) {
-        let mut told = record.version().to_le_bytes().to_vec();
-        told.extend_from_slice(&(record.key().len() as u32).to_le_bytes());
-        told.extend_from_slice(record.key());
-        codec::encode(lock, record.expires_at().unwrap_or(UnixMillis(i64::MAX)), &mut told);
-        self.locks += 1;
-        push_aux(AUX_LOCK, &told, &mut self.keys);
+    /// Gives `put` the bytes of [`Chunk::write`], with `last` as one more key. That key is never in memory as a whole.
+    pub(crate) fn stream(&mut self, last: Option<&Record>, put: &mut dyn FnMut(&[u8])) {
+        last.inspect(|record| self.count(record));
+        Sink::plain().stream(put, |out| self.write_aux(out));
+        put(&self.keys.bytes);
+        if let Some(record) = last {
+            self.keys.stream(put, |out| write_record(record, out));
+        }
     }
 
     /// Adds the keys of another run from the same database.
@@ -178,14 +171,16 @@ impl Chunk {
     /// Writes the run to `out`: the AUX field, then the keys. The field contains the number of keys
     /// without locks, a form for each, and for replicas a version of 6 bytes for each.
     pub fn write(&self, out: &mut Sink) {
+        self.write_aux(out);
+        out.raw(&self.keys.bytes);
+    }
+
+    fn write_aux(&self, out: &mut Sink<impl Drain>) {
         let mut told = Sink::plain();
         told.len(self.forms.len() as u64);
         told.raw(&self.forms);
         told.raw(&self.versions);
-        out.byte(opcode::AUX);
-        out.string(AUX_KEYS);
-        out.string(&told.bytes);
-        out.raw(&self.keys.bytes);
+        push_aux(AUX_KEYS, &told.bytes, out);
     }
 
     /// Removes the keys but keeps the memory.
@@ -198,6 +193,38 @@ impl Chunk {
     }
 }
 
+fn lock_of(record: &Record) -> Option<Lock<'_>> {
+    let Value::Object(object) = record.value() else { return None };
+    Lock::of(object)
+}
+
+/// Writes a key with its value, its expiry and the AUX fields that precede it.
+fn write_record(record: &Record, out: &mut Sink<impl Drain>) {
+    if let Some(lock) = lock_of(record) {
+        let mut told = record.version().to_le_bytes().to_vec();
+        told.extend_from_slice(&(record.key().len() as u32).to_le_bytes());
+        told.extend_from_slice(record.key());
+        codec::encode(lock, record.expires_at().unwrap_or(UnixMillis(i64::MAX)), &mut told);
+        return push_aux(AUX_LOCK, &told, out);
+    }
+    if let Value::Object(Object::Stream(stream)) = record.value()
+        && let Some(times) = stream::active_times(stream)
+    {
+        push_aux(AUX_ACTIVE_TIMES, &times, out);
+    }
+    push_extras(record, NotDue::Included, out);
+    if let Some((_, rule)) = feed_of(record) {
+        push_aux(AUX_FEED, &rule.encode(), out);
+    }
+    if let Some(UnixMillis(ms)) = record.own_expiry() {
+        out.byte(opcode::EXPIRE_MS);
+        out.raw(&ms.to_le_bytes());
+    }
+    out.byte(kind_of(record));
+    out.string(record.key());
+    encode(record, out);
+}
+
 /// Whether the delayed messages of a stream are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NotDue {
@@ -207,7 +234,7 @@ pub(super) enum NotDue {
 }
 
 /// Writes an AUX field with what Redis 7.0 does not know of a value, if there is anything.
-pub(super) fn push_extras(record: &Record, not_due: NotDue, out: &mut Sink) {
+pub(super) fn push_extras(record: &Record, not_due: NotDue, out: &mut Sink<impl Drain>) {
     match record.value() {
         Value::Object(Object::Hash(hash)) => {
             if let Some(expiries) = hash.expiries() {
@@ -224,8 +251,9 @@ pub(super) fn push_extras(record: &Record, not_due: NotDue, out: &mut Sink) {
         }
         Value::Object(Object::Stream(stream)) => {
             let delayed = stream.delayed.as_deref().filter(|_| not_due == NotDue::Included);
-            if let Some(extras) = stream::extras(stream, delayed) {
-                push_aux(AUX_STREAM, &extras, out);
+            if stream::has_extras(stream, delayed) {
+                begin_aux(AUX_STREAM, out);
+                out.string_from(|field| stream::write_extras(stream, delayed, field));
             }
         }
         _ => {}
@@ -236,25 +264,30 @@ pub(super) fn push_extras(record: &Record, not_due: NotDue, out: &mut Sink) {
 fn push_expiries(
     name: &[u8],
     count: usize,
-    out: &mut Sink,
-    each: impl FnOnce(&mut dyn FnMut(&[u8], UnixMillis)),
+    out: &mut Sink<impl Drain>,
+    each: impl Fn(&mut dyn FnMut(&[u8], UnixMillis)),
 ) {
     if count == 0 {
         return;
     }
-    let mut field = Sink::plain();
-    field.len(count as u64);
-    each(&mut |name, at| {
-        field.len(name.len() as u64);
-        field.raw(name);
-        field.raw(&at.0.to_le_bytes());
+    begin_aux(name, out);
+    out.string_from(|field| {
+        field.len(count as u64);
+        each(&mut |name, at| {
+            field.len(name.len() as u64);
+            field.raw(name);
+            field.raw(&at.0.to_le_bytes());
+        });
     });
-    push_aux(name, &field.bytes, out);
 }
 
-fn push_aux(name: &[u8], value: &[u8], out: &mut Sink) {
+fn begin_aux(name: &[u8], out: &mut Sink<impl Drain>) {
     out.byte(opcode::AUX);
     out.string(name);
+}
+
+fn push_aux(name: &[u8], value: &[u8], out: &mut Sink<impl Drain>) {
+    begin_aux(name, out);
     out.string(value);
 }
 

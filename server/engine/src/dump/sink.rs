@@ -7,12 +7,49 @@ const COMPRESS_FROM: usize = 21;
 /// Longest text of an integer that RDB stores in binary: `-2147483648`.
 const INTEGER_TEXT_MAX: usize = 11;
 
-/// Encodes RDB data into memory.
+/// Where a [`Sink`] passes its bytes on.
+pub trait Drain {
+    /// The sink keeps at most about this many bytes.
+    const KEPT_LEN_MAX: usize;
+    /// A longer string is not compressed, because all of the result must be in memory before its length is known.
+    const COMPRESSED_LEN_MAX: usize;
+
+    /// Takes the next bytes.
+    fn put(&mut self, bytes: &[u8]);
+}
+
+/// The drain of a sink that keeps everything.
 #[derive(Debug, Default)]
-pub struct Sink {
-    /// The encoded data.
+pub struct Closed;
+
+impl Drain for Closed {
+    const KEPT_LEN_MAX: usize = usize::MAX;
+    const COMPRESSED_LEN_MAX: usize = usize::MAX;
+
+    fn put(&mut self, _: &[u8]) {
+        unreachable!("Invariant: no length exceeds `usize::MAX`")
+    }
+}
+
+impl Drain for &mut dyn FnMut(&[u8]) {
+    const KEPT_LEN_MAX: usize = 64 << 10;
+    const COMPRESSED_LEN_MAX: usize = 16 << 20;
+
+    fn put(&mut self, bytes: &[u8]) {
+        bytes.chunks(Self::KEPT_LEN_MAX).for_each(self);
+    }
+}
+
+/// A sink that passes its bytes to a function, and so needs little memory for a value of any size.
+pub(crate) type Streaming<'a> = Sink<&'a mut dyn FnMut(&[u8])>;
+
+/// Encodes RDB data, by default into memory.
+#[derive(Debug, Default)]
+pub struct Sink<D = Closed> {
+    /// The encoded data that has not gone to the drain.
     pub bytes: Vec<u8>,
     lzf: Option<Compressor>,
+    drain: D,
 }
 
 impl Sink {
@@ -25,7 +62,49 @@ impl Sink {
     /// A sink that compresses long strings if that saves space.
     #[must_use]
     pub fn compressing() -> Self {
-        Self { bytes: Vec::new(), lzf: Some(Compressor::default()) }
+        Self { lzf: Some(Compressor::default()), ..Self::default() }
+    }
+
+    pub(super) fn compresses(&self) -> bool {
+        self.lzf.is_some()
+    }
+
+    /// Gives `put` what `write` writes, piece by piece, and compressed as this sink would.
+    pub(crate) fn stream(
+        &mut self,
+        put: &mut dyn FnMut(&[u8]),
+        write: impl FnOnce(&mut Streaming<'_>),
+    ) {
+        let mut sink: Streaming<'_> = Sink { bytes: Vec::new(), lzf: self.lzf.take(), drain: put };
+        write(&mut sink);
+        sink.flush();
+        self.lzf = sink.lzf;
+    }
+}
+
+impl<D: Drain> Sink<D> {
+    fn flush(&mut self) {
+        self.drain.put(&self.bytes);
+        self.bytes.clear();
+    }
+
+    /// Writes a string whose bytes come from `write`. A long one is written twice, first only to learn its length.
+    pub(super) fn string_from(&mut self, write: impl Fn(&mut Streaming<'_>)) {
+        let mut text = Vec::new();
+        let mut len = 0;
+        let mut measure = |piece: &[u8]| {
+            len += piece.len();
+            if len <= D::KEPT_LEN_MAX {
+                text.extend_from_slice(piece);
+            }
+        };
+        Sink::plain().stream(&mut measure, &write);
+        if text.len() == len {
+            return self.string(&text);
+        }
+        drop(text);
+        self.len(len as u64);
+        Sink::plain().stream(&mut |piece| self.raw(piece), &write);
     }
 
     /// Writes a byte.
@@ -37,6 +116,10 @@ impl Sink {
     /// Writes bytes unchanged.
     #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
+        if self.bytes.len() + bytes.len() > D::KEPT_LEN_MAX {
+            self.flush();
+            return self.drain.put(bytes);
+        }
         self.bytes.extend_from_slice(bytes);
     }
 
@@ -67,7 +150,10 @@ impl Sink {
         {
             return;
         }
-        if text.len() >= COMPRESS_FROM && self.compressed(text) {
+        if (COMPRESS_FROM..=D::COMPRESSED_LEN_MAX).contains(&text.len()) && self.compressed(text) {
+            if self.bytes.len() > D::KEPT_LEN_MAX {
+                self.flush();
+            }
             return;
         }
         self.len(text.len() as u64);
@@ -118,7 +204,7 @@ impl Sink {
             self.bytes.truncate(begin);
             return false;
         }
-        let mut frame = Self::plain();
+        let mut frame = Sink::plain();
         frame.byte(0xc3);
         frame.len(body as u64);
         frame.len(text.len() as u64);

@@ -10,7 +10,7 @@ use std::io::Read;
 
 use super::compact;
 use super::kind;
-use super::sink::Sink;
+use super::sink::{Drain, Sink, Streaming};
 use super::source::{DumpError, Source};
 use crate::time::UnixMillis;
 use crate::value::stream::block::{Ascending, Block};
@@ -26,7 +26,7 @@ pub(super) const BAD_EXTRAS: DumpError =
 /// Written if the number of entries that a group has read is unknown.
 const UNKNOWN: u64 = u64::MAX;
 
-fn push_id(id: StreamId, sink: &mut Sink) {
+fn push_id(id: StreamId, sink: &mut Sink<impl Drain>) {
     sink.len(id.ms);
     sink.len(id.seq);
 }
@@ -40,7 +40,7 @@ fn read_time<R: Read>(source: &mut Source<R>) -> Result<UnixMillis, DumpError> {
 }
 
 /// Writes a stream.
-pub(super) fn encode(stream: &Stream, sink: &mut Sink) {
+pub(super) fn encode(stream: &Stream, sink: &mut Sink<impl Drain>) {
     let entries = &stream.entries;
     sink.len(entries.blocks().len() as u64);
     for (first, block) in entries.blocks() {
@@ -260,19 +260,22 @@ pub(super) fn set_active_times(stream: &mut Stream, told: &[u8]) -> bool {
     true
 }
 
-/// What type 19 cannot express; `None` if there is nothing. Four lists, each after its length: the
+/// Whether [`write_extras`] has anything to write.
+pub(super) fn has_extras(stream: &Stream, delayed: Option<&Delayed>) -> bool {
+    delayed.is_some()
+        || stream.producers.is_some()
+        || stream.groups.values().any(|group| group.dead_letters.is_some())
+}
+
+/// Writes what type 19 cannot express. Four lists, each after its length: the
 /// delayed messages, the entries that have two ids, the groups with dead letters, and, after four
 /// numbers, the messages that producers may send again.
-pub(super) fn extras(stream: &Stream, delayed: Option<&Delayed>) -> Option<Vec<u8>> {
+pub(super) fn write_extras(stream: &Stream, delayed: Option<&Delayed>, told: &mut Streaming<'_>) {
     let letters = || {
         let groups = stream.groups.iter();
         groups.filter_map(|(name, group)| Some((name, group.dead_letters.as_ref()?)))
     };
-    if delayed.is_none() && stream.producers.is_none() && letters().next().is_none() {
-        return None;
-    }
-    let mut told = Sink::plain();
-    let text = |text: &[u8], told: &mut Sink| {
+    let text = |text: &[u8], told: &mut Streaming<'_>| {
         told.len(text.len() as u64);
         told.raw(text);
     };
@@ -282,7 +285,7 @@ pub(super) fn extras(stream: &Stream, delayed: Option<&Delayed>) -> Option<Vec<u
     for (due_ms, id, packed) in delayed.iter() {
         told.raw(&due_ms.to_le_bytes());
         told.raw(&id.to_bytes());
-        text(packed, &mut told);
+        text(packed, told);
     }
     told.len(delayed.renamed().len() as u64);
     for (answered, id) in delayed.renamed() {
@@ -291,8 +294,8 @@ pub(super) fn extras(stream: &Stream, delayed: Option<&Delayed>) -> Option<Vec<u
     }
     told.len(letters().count() as u64);
     for (name, letters) in letters() {
-        text(name, &mut told);
-        text(&letters.stream, &mut told);
+        text(name, told);
+        text(&letters.stream, told);
         told.len(letters.deliveries_max);
     }
     if let Some(producers) = &stream.producers {
@@ -302,16 +305,15 @@ pub(super) fn extras(stream: &Stream, delayed: Option<&Delayed>) -> Option<Vec<u
         }
         told.len(producers.messages_len() as u64);
         for (producer, message, at, entry) in producers.iter() {
-            text(producer, &mut told);
-            text(message, &mut told);
+            text(producer, told);
+            text(message, told);
             told.raw(&at.0.to_le_bytes());
             told.raw(&entry.to_bytes());
         }
     }
-    Some(told.bytes)
 }
 
-/// Sets the result of [`extras`].
+/// Sets the result of [`write_extras`].
 ///
 /// # Errors
 /// If it is damaged or does not belong to this stream.
@@ -326,7 +328,7 @@ pub(super) fn set_extras(stream: &mut Stream, told: &[u8]) -> Result<(), DumpErr
         let id = StreamId::from_bytes(source.array()?);
         let packed = text(&mut source)?;
         let delayed = stream.delayed.get_or_insert_default();
-        if unpack(&packed).is_none() || !delayed.restore(due_ms, id, packed.into()) {
+        if unpack(&packed).is_none() || !delayed.restore(due_ms, id, &packed) {
             return Err(BAD_EXTRAS);
         }
     }

@@ -1,6 +1,7 @@
 //! What a shard has yet to contribute to a snapshot.
 
 use holdfast_alloc::buffers::{Buffer, Charge};
+use holdfast_alloc::cow;
 
 use crate::collections::FixedMap;
 use crate::dump::Sink;
@@ -24,7 +25,7 @@ pub(super) struct Capture {
     charge: Charge,
 }
 
-/// The copy of a large record.
+/// A large record as it was at the cut. It has indexes of its own, and shares its elements with the live value.
 pub(super) struct Copied {
     pub(super) record: Record,
     _charge: Charge,
@@ -32,10 +33,16 @@ pub(super) struct Copied {
 
 impl Copied {
     pub(super) fn of(record: &Record) -> Self {
+        holdfast_alloc::settle();
         let growing = Buffer::Snapshot.growing();
-        let record = record.copy_under(record.key());
-        let len = if let Value::Object(object) = record.value() { object.memory_len() } else { 0 };
-        Self { record, _charge: Buffer::Snapshot.charge(len.max(growing.bytes())) }
+        let record = cow::for_snapshot(|| record.copy_under(record.key()));
+        holdfast_alloc::settle();
+        // A string does not notice when its key lets go of it, so it is paid for in advance.
+        let shared_len = match record.value() {
+            Value::Object(string @ Object::String(_)) => string.memory_len(),
+            _ => 0,
+        };
+        Self { record, _charge: Buffer::Snapshot.charge(shared_len + growing.bytes()) }
     }
 }
 
@@ -45,12 +52,18 @@ pub(super) struct Orphan {
     pub(super) table: Table,
 }
 
-/// Whether a record is copied under the lock, and written after it is released.
+/// Whether a record is kept as a [`Copied`] under the lock, and written after it is released.
 pub(super) fn is_large(record: &Record) -> bool {
+    const LEN_MAX: usize = 128 << 10;
+    has_many_parts(record)
+        || matches!(record.value(), Value::Object(object) if object.memory_len() > LEN_MAX)
+}
+
+/// Whether a record is a long string, or a collection of many allocations.
+pub(super) fn has_many_parts(record: &Record) -> bool {
     const STEPS: usize = 512;
     const NODES: usize = 16;
     match record.value() {
-        // The bytes are shared, so a copy costs nothing.
         Value::Object(Object::String(_)) => true,
         Value::Object(Object::List(list)) => list.free_effort() > NODES,
         Value::Object(object) => object.free_effort() > STEPS,

@@ -1,6 +1,6 @@
 //! Copies of the records that a script changes, by which it can be undone.
 
-use super::capture::{each_of_hash, is_large};
+use super::capture::{each_of_hash, has_many_parts};
 use super::databases::Keyspace;
 use super::lock::HeldShard;
 use crate::collections::FixedMap;
@@ -65,6 +65,6 @@ fn is_small(record: &Record) -> bool {
     const STRING_LEN_MAX: usize = 128 << 10;
     match record.value() {
         Value::Object(Object::String(text)) => text.len() <= STRING_LEN_MAX,
-        _ => !is_large(record),
+        _ => !has_many_parts(record),
     }
 }

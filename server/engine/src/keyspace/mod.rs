@@ -50,7 +50,7 @@ pub use newer::Newer;
 pub use place::{LockMode, Plan, ShardId};
 pub use priority::Priority;
 pub use scan_index::{SCAN_CURSOR_BITS, ScanCursor};
-pub use snapshot::{Marks, SizeAtCut, Snapshot, SnapshotError};
+pub use snapshot::{KeyRun, Marks, SizeAtCut, Snapshot, SnapshotError};
 pub use told::{ReplicaSink, Told};
 pub use view::{Edit, LONG_STEPS, Lookups, View};
 pub use walk::Walk;

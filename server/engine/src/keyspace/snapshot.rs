@@ -4,7 +4,7 @@
 //! before or entirely after it. Each shard with keys then gets a [`Capture`]. A walk visits the
 //! shards and takes a few keys per lock. A command that is about to change a key not yet visited
 //! first saves the old record in the shard's capture: a small record as bytes, a large one as a
-//! copy. FLUSHALL hands over whole tables; SWAPDB moves the captures with the databases.
+//! copy-on-write clone. FLUSHALL hands over whole tables; SWAPDB moves the captures with the databases.
 //!
 //! Invariant: each key of the cut is emitted exactly once: by the walk, by its first change, or
 //! with the table of a flushed shard.
@@ -108,6 +108,42 @@ pub struct Snapshot<'k> {
     chunk: Chunk,
     /// For `chunk`.
     charge: Charge,
+}
+
+/// Some small keys of one database, or a large one. No shard is locked while it is written.
+pub struct KeyRun<'s> {
+    chunk: &'s mut Chunk,
+    large: Option<Copied>,
+}
+
+impl KeyRun<'_> {
+    /// The database of its keys.
+    #[must_use]
+    pub fn db(&self) -> DbIndex {
+        self.chunk.db
+    }
+
+    /// The number of its keys.
+    #[must_use]
+    pub fn key_count(&self) -> usize {
+        self.chunk.len() + usize::from(self.large.is_some())
+    }
+
+    /// Gives `put` the keys in RDB's format, piece by piece.
+    ///
+    /// # Errors
+    /// The first error of `put`, which gets nothing after that.
+    pub fn write<E>(self, mut put: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        // Compressing a long element takes a buffer of its length.
+        let _growing = self.chunk.is_compressed().then(|| Buffer::Snapshot.growing());
+        let mut result = Ok(());
+        self.chunk.stream(self.large.as_ref().map(|large| &large.record), &mut |piece| {
+            if result.is_ok() {
+                result = put(piece);
+            }
+        });
+        result
+    }
 }
 
 impl Keyspace {
@@ -223,14 +259,11 @@ impl Snapshot<'_> {
     }
 
     /// The next run of keys; `None` after the last.
-    pub fn next_chunk(&mut self) -> Option<&Chunk> {
+    pub fn next_run(&mut self) -> Option<KeyRun<'_>> {
         loop {
             if let Some((db, copied)) = self.large.pop() {
-                let _growing = Buffer::Snapshot.growing();
                 self.chunk.clear(db);
-                self.chunk.push(&copied.record);
-                self.charge.set(Buffer::Snapshot, self.chunk.memory_len());
-                return Some(&self.chunk);
+                return Some(KeyRun { chunk: &mut self.chunk, large: Some(copied) });
             }
             if self.left == 0 {
                 return None;
@@ -241,7 +274,8 @@ impl Snapshot<'_> {
                 None => self.visit(),
             }
             if !self.chunk.is_empty() {
-                return Some(&self.chunk);
+                self.charge.set(Buffer::Snapshot, self.chunk.memory_len());
+                return Some(KeyRun { chunk: &mut self.chunk, large: None });
             }
         }
     }
@@ -311,7 +345,12 @@ impl Snapshot<'_> {
     fn emit_orphan(&mut self, Orphan { capture, table }: Orphan) {
         self.chunk.clear(capture.origin);
         for record in iterate(&table) {
-            if !capture.seen.contains_key(&self.keyspace.hash(record.key())) {
+            if capture.seen.contains_key(&self.keyspace.hash(record.key())) {
+                continue;
+            }
+            if is_large(record) {
+                self.large.push((capture.origin, Copied::of(record)));
+            } else {
                 self.chunk.push(record);
             }
         }

@@ -14,6 +14,7 @@ mod iter;
 mod pairs;
 pub(crate) mod room;
 
+use holdfast_alloc::cow::HeapLen;
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 use entry::{BODY_LEN, LONG, decode, len_at, len_before};
@@ -587,6 +588,12 @@ impl Eq for Listpack {}
 impl std::fmt::Debug for Listpack {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+impl HeapLen for Listpack {
+    fn heap_len(&self) -> usize {
+        self.memory_len()
     }
 }
 

@@ -98,22 +98,23 @@ pub fn write<W: Write>(
     out.flush_sink(&mut sink)?;
     let sizes = snapshot.sizes().to_vec();
     let (mut keys, mut selected, mut sized) = (0u64, None, BTreeSet::new());
-    while let Some(chunk) = snapshot.next_chunk() {
-        if selected != Some(chunk.db) {
-            selected = Some(chunk.db);
+    while let Some(run) = snapshot.next_run() {
+        if selected != Some(run.db()) {
+            selected = Some(run.db());
             sink.byte(opcode::SELECT_DB);
-            sink.len(chunk.db.0.into());
-            if sized.insert(chunk.db)
-                && let Some(size) = sizes.iter().find(|size| size.db == chunk.db)
+            sink.len(run.db().0.into());
+            if sized.insert(run.db())
+                && let Some(size) = sizes.iter().find(|size| size.db == run.db())
             {
                 sink.byte(opcode::RESIZE_DB);
                 sink.len(size.keys as u64);
                 sink.len(size.expires as u64);
             }
         }
-        chunk.write(&mut sink);
-        keys += chunk.len() as u64;
         out.flush_sink(&mut sink)?;
+        let count = run.key_count() as u64;
+        run.write(|piece| out.put(piece).and_then(|()| progress(keys)))?;
+        keys += count;
         progress(keys)?;
     }
     Ok(Written { len: out.end()?, keys })
@@ -155,14 +156,17 @@ pub fn write_part<E>(
         sink.byte(opcode::RESIZE_DB);
         [size.keys, size.expires].into_iter().for_each(|count| sink.len(count as u64));
     }
-    while let Some(chunk) = snapshot.next_chunk() {
+    while let Some(run) = snapshot.next_run() {
         sink.byte(opcode::SELECT_DB);
-        sink.len(chunk.db.0.into());
-        chunk.write(&mut sink);
-        if sink.bytes.len() >= piece_len {
-            put(&sink.bytes)?;
-            sink.bytes.clear();
-        }
+        sink.len(run.db().0.into());
+        run.write(|piece| {
+            sink.raw(piece);
+            if sink.bytes.len() >= piece_len {
+                put(&sink.bytes)?;
+                sink.bytes.clear();
+            }
+            Ok(())
+        })?;
     }
     drop(snapshot);
     put(&sink.bytes)

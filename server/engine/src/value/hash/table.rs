@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 
 use hashbrown::raw::RawTable;
 
+use holdfast_alloc::cow::CowBytes;
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 use super::field_set::FieldSet;
@@ -34,7 +35,7 @@ fn whole(half: u32) -> u64 {
 
 /// A field and its value: length of the field (7 bits per byte, lowest first), field, value.
 #[derive(Clone)]
-struct Pair(Box<[u8]>);
+struct Pair(CowBytes);
 
 impl Pair {
     fn new(field: &[u8], value: &[u8]) -> Self {
@@ -50,21 +51,22 @@ impl Pair {
                 break;
             }
         }
-        Self([&prefix[..prefix_len], field, value].concat().into())
+        Self(CowBytes::concat(&[&prefix[..prefix_len], field, value]))
     }
 
     #[inline]
     fn split(&self) -> (&[u8], &[u8]) {
+        let bytes: &[u8] = &self.0;
         let (mut len, mut at) = (0usize, 0);
         loop {
-            let byte = self.0[at];
+            let byte = bytes[at];
             len |= usize::from(byte & 0x7f) << (7 * at);
             at += 1;
             if byte < 0x80 {
                 break;
             }
         }
-        self.0[at..].split_at(len)
+        bytes[at..].split_at(len)
     }
 
     #[inline]
@@ -84,13 +86,19 @@ struct Position {
 pub struct Table {
     places: RawTable<Position>,
     pairs: Vec<Pair>,
+    /// The bytes that the pairs have allocated. Adding them up would read each one.
+    pairs_len: usize,
 }
 
 impl Table {
     /// An empty table with room for `fields` fields.
     #[must_use]
     pub fn with_capacity(fields: usize) -> Self {
-        Self { places: RawTable::with_capacity(fields), pairs: Vec::with_capacity(fields) }
+        Self {
+            places: RawTable::with_capacity(fields),
+            pairs: Vec::with_capacity(fields),
+            pairs_len: 0,
+        }
     }
 
     /// Number of pairs.
@@ -131,7 +139,7 @@ impl Table {
             SearchStep::Element => {
                 likeliest().into_iter().for_each(|pair| add(std::ptr::from_ref(pair).cast()));
             }
-            SearchStep::Bytes => likeliest().into_iter().for_each(|pair| add(pair.0.as_ptr())),
+            SearchStep::Bytes => likeliest().into_iter().for_each(|pair| add(pair.0.address())),
         }
     }
 
@@ -159,7 +167,9 @@ impl Table {
             };
             let hash_of = |place: &Position| whole(place.half_hash);
             self.places.insert(whole(half_hash), Position { pair, half_hash }, hash_of);
-            self.pairs.push(Pair::new(field, value));
+            let pair = Pair::new(field, value);
+            self.pairs_len += pair.0.heap_len();
+            self.pairs.push(pair);
             return FieldSet::Created;
         };
         let pair = &mut self.pairs[at as usize];
@@ -168,6 +178,7 @@ impl Table {
             let at = pair.0.len() - old;
             pair.0[at..].copy_from_slice(value);
         } else {
+            self.pairs_len = self.pairs_len - old + value.len();
             *pair = Pair::new(field, value);
         }
         FieldSet::Replaced
@@ -178,7 +189,7 @@ impl Table {
         let half_hash = half_hash(field);
         let Some(hole) = self.place_of(field, half_hash) else { return false };
         self.places.erase_entry(whole(half_hash), |place| place.pair == hole);
-        self.pairs.swap_remove(hole as usize);
+        self.pairs_len -= self.pairs.swap_remove(hole as usize).0.heap_len();
         if let Some(moved) = self.pairs.get(hole as usize) {
             let half_hash = self::half_hash(moved.field());
             let from = self.pairs.len() as u32;
@@ -205,7 +216,7 @@ impl Table {
     pub fn memory_len(&self) -> usize {
         self.pairs.capacity() * size_of::<Pair>()
             + self.places.capacity() * 8 / 7 * (size_of::<Position>() + 1)
-            + self.pairs.iter().map(|pair| pair.0.len()).sum::<usize>()
+            + self.pairs_len
     }
 }
 

@@ -1,10 +1,11 @@
 //! The bytes of members, in cells of a few sizes, named by 32-bit handles.
 //!
 //! A cell is `[length: u8 | H bytes of the collection | member]`, rounded up to a multiple of 8
-//! bytes. Cells of one size fill pages of 1,024. So a member costs no allocation and no pointer,
-//! and dropping a million members frees a thousand pages. Longer members have an allocation each. A
+//! bytes. Cells of one size fill pages of up to 1,024. So a member costs no allocation and no pointer,
+//! and dropping a million members frees only pages. Longer members have an allocation each. A
 //! freed cell holds the index of the next free cell of its page. An empty page is freed.
 
+use holdfast_alloc::cow::{CowBox, CowBytes};
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 /// Names a cell; never zero.
@@ -17,13 +18,23 @@ const STEP: usize = 8;
 const CLASSES: usize = 1 << (32 - INDEX_BITS);
 /// Bits of a handle that are the index within its class.
 const INDEX_BITS: u32 = 27;
-/// Cells per page.
-const PAGE_CELLS: usize = 1 << PAGE_BITS;
-const PAGE_BITS: u32 = 10;
-/// Maximum number of pages of a class.
-const PAGES_MAX: usize = 1 << (INDEX_BITS - PAGE_BITS);
 /// Ends the list of a page's free cells.
 const NO_CELL: u16 = u16::MAX;
+const IN_USE: &str = "Invariant: a handle names a member";
+
+/// The binary logarithm of the cells in a page. A page has at most 32 KiB, because a write during a snapshot
+/// copies it.
+#[inline]
+fn page_bits(size: usize) -> u32 {
+    15 - (usize::BITS - ((size - 1) | 31).leading_zeros())
+}
+
+/// The page of a cell, and its place there.
+#[inline]
+fn locate(index: usize, size: usize) -> (usize, usize) {
+    let bits = page_bits(size);
+    (index >> bits, index & ((1 << bits) - 1))
+}
 
 impl Handle {
     /// The handle of no cell.
@@ -60,7 +71,7 @@ pub(crate) struct Cells<const H: usize> {
     /// By cell size in steps; index 0 stays empty.
     classes: Vec<Class>,
     /// `[H bytes of the collection | member]` of members too long for a cell; index 0 is unused.
-    long: Vec<Box<[u8]>>,
+    long: Vec<Option<CowBytes>>,
     long_free: Vec<u32>,
     long_len: usize,
 }
@@ -75,14 +86,14 @@ struct Class {
 
 #[derive(Debug, Clone)]
 struct Page {
-    bytes: Vec<u8>,
+    bytes: CowBox<Vec<u8>>,
     live: u16,
     free: u16,
 }
 
 impl Page {
     fn is_open(&self, size: usize) -> bool {
-        self.free != NO_CELL || self.bytes.len() < PAGE_CELLS * size
+        self.free != NO_CELL || self.bytes.len() < size << page_bits(size)
     }
 }
 
@@ -108,34 +119,34 @@ impl Class {
         if !page.is_open(size) {
             self.open.pop();
         }
-        Some(number << PAGE_BITS | cell)
+        Some(number << page_bits(size) | cell)
     }
 
     #[cold]
     fn add_page(&mut self, size: usize) -> Option<usize> {
         let number = self.pages.len();
-        if number == PAGES_MAX {
+        if number == 1 << (INDEX_BITS - page_bits(size)) {
             return None;
         }
         let mut bytes = Vec::new();
         if number > 0 {
             // Only the first page grows as needed, because many sets are small.
-            bytes.reserve_exact(PAGE_CELLS * size);
+            bytes.reserve_exact(size << page_bits(size));
         }
-        self.pages.push(Page { bytes, live: 0, free: NO_CELL });
+        self.pages.push(Page { bytes: CowBox::new(bytes), live: 0, free: NO_CELL });
         self.open.push(number as u32);
         Some(number)
     }
 
     fn give_back(&mut self, index: usize, size: usize) {
-        let (number, cell) = (index >> PAGE_BITS, index % PAGE_CELLS);
+        let (number, cell) = locate(index, size);
         let page = &mut self.pages[number];
         if !page.is_open(size) {
             self.open.push(number as u32);
         }
         page.live -= 1;
         if page.live == 0 {
-            page.bytes = Vec::new();
+            page.bytes = CowBox::default();
             page.free = NO_CELL;
             return;
         }
@@ -146,11 +157,13 @@ impl Class {
 
     #[inline]
     fn cell(&self, index: usize, size: usize) -> &[u8] {
-        &self.pages[index >> PAGE_BITS].bytes[index % PAGE_CELLS * size..][..size]
+        let (page, cell) = locate(index, size);
+        &self.pages[page].bytes[cell * size..][..size]
     }
 
     fn cell_mut(&mut self, index: usize, size: usize) -> &mut [u8] {
-        &mut self.pages[index >> PAGE_BITS].bytes[index % PAGE_CELLS * size..][..size]
+        let (page, cell) = locate(index, size);
+        &mut self.pages[page].bytes[cell * size..][..size]
     }
 }
 
@@ -177,23 +190,21 @@ impl<const H: usize> Cells<H> {
 
     #[cold]
     fn insert_long(&mut self, member: &[u8], owned: [u8; H]) -> Handle {
-        let mut bytes = Vec::with_capacity(H + member.len());
-        bytes.extend_from_slice(&owned);
-        bytes.extend_from_slice(member);
-        self.long_len += bytes.len();
+        let bytes = CowBytes::concat(&[&owned, member]);
+        self.long_len += bytes.heap_len();
         if let Some(index) = self.long_free.pop() {
-            self.long[index as usize] = bytes.into();
+            self.long[index as usize] = Some(bytes);
             return Handle::new(0, index as usize);
         }
         if self.long.is_empty() {
-            self.long.push(Box::default());
+            self.long.push(None);
         }
         let index = self.long.len();
         assert!(
             index < 1 << INDEX_BITS,
             "Invariant: fewer than 2^27 members are longer than a cell"
         );
-        self.long.push(bytes.into());
+        self.long.push(Some(bytes));
         Handle::new(0, index)
     }
 
@@ -201,8 +212,7 @@ impl<const H: usize> Cells<H> {
     pub(super) fn remove(&mut self, handle: Handle) {
         let (class, index) = (handle.class(), handle.index());
         if class == 0 {
-            self.long_len -= self.long[index].len();
-            self.long[index] = Box::default();
+            self.long_len -= self.long[index].take().expect(IN_USE).heap_len();
             self.long_free.push(index as u32);
         } else {
             self.classes[class].give_back(index, class * STEP);
@@ -214,7 +224,7 @@ impl<const H: usize> Cells<H> {
     pub(super) fn member(&self, handle: Handle) -> &[u8] {
         let class = handle.class();
         if class == 0 {
-            return &self.long[handle.index()][H..];
+            return &self.long[handle.index()].as_ref().expect(IN_USE)[H..];
         }
         let cell = self.classes[class].cell(handle.index(), class * STEP);
         &cell[1 + H..][..usize::from(cell[0])]
@@ -235,7 +245,7 @@ impl<const H: usize> Cells<H> {
     pub(super) fn owned(&self, handle: Handle) -> [u8; H] {
         let class = handle.class();
         let bytes = if class == 0 {
-            &self.long[handle.index()][..H]
+            &self.long[handle.index()].as_ref().expect(IN_USE)[..H]
         } else {
             &self.classes[class].cell(handle.index(), class * STEP)[1..=H]
         };
@@ -248,7 +258,7 @@ impl<const H: usize> Cells<H> {
     pub(super) fn set_owned(&mut self, handle: Handle, owned: [u8; H]) {
         let class = handle.class();
         let bytes = if class == 0 {
-            &mut self.long[handle.index()][..H]
+            &mut self.long[handle.index()].as_mut().expect(IN_USE)[..H]
         } else {
             &mut self.classes[class].cell_mut(handle.index(), class * STEP)[1..=H]
         };
@@ -267,7 +277,7 @@ impl<const H: usize> Cells<H> {
             .sum();
         pages
             + self.classes.capacity() * size_of::<Class>()
-            + self.long.capacity() * size_of::<Box<[u8]>>()
+            + self.long.capacity() * size_of::<CowBytes>()
             + self.long_len
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_alloc::cow::CowBytes;
+
 use super::id::StreamId;
 
 /// The messages of a stream that are not due yet.
@@ -11,7 +13,7 @@ use super::id::StreamId;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Delayed {
     /// Fields and values, packed, by the time in ms at which they are due, then by id.
-    pub(super) messages: BTreeMap<(u64, StreamId), Box<[u8]>>,
+    pub(super) messages: BTreeMap<(u64, StreamId), CowBytes>,
     /// When a message with an id of the client's choice is due. For others that is the id's `ms`.
     pub(super) chosen: BTreeMap<StreamId, u64>,
     /// The ids of entries that could not keep the id that was answered, by that id.
@@ -43,11 +45,11 @@ impl Delayed {
     }
 
     /// Restores a message from a file. Returns whether its id is new.
-    pub fn restore(&mut self, due_ms: u64, id: StreamId, packed: Box<[u8]>) -> bool {
+    pub fn restore(&mut self, due_ms: u64, id: StreamId, packed: &[u8]) -> bool {
         if id.ms != due_ms {
             self.chosen.insert(id, due_ms);
         }
-        self.messages.insert((due_ms, id), packed).is_none()
+        self.messages.insert((due_ms, id), CowBytes::concat(&[packed])).is_none()
     }
 
     /// Restores the two ids of an entry from a file.
@@ -98,9 +100,9 @@ impl Delayed {
     #[must_use]
     pub fn memory_len(&self) -> usize {
         /// A message in the tree, and the overhead of its allocation.
-        const MESSAGE: usize = size_of::<(u64, StreamId)>() + size_of::<Box<[u8]>>() + 16;
+        const MESSAGE: usize = size_of::<(u64, StreamId)>() + size_of::<CowBytes>() + 16;
         const PAIR: usize = 2 * size_of::<StreamId>();
-        let packed: usize = self.messages.values().map(|packed| packed.len()).sum();
+        let packed: usize = self.messages.values().map(CowBytes::heap_len).sum();
         let trees = self.messages.len() * MESSAGE + (self.chosen.len() + self.renamed.len()) * PAIR;
         // The nodes of a tree are 2/3 full.
         size_of::<Self>() + packed + trees * 3 / 2
@@ -108,13 +110,13 @@ impl Delayed {
 }
 
 /// Packs texts: for each its length as u32 LE, then its bytes.
-pub(super) fn pack(texts: &[&[u8]]) -> Box<[u8]> {
+pub(super) fn pack(texts: &[&[u8]]) -> Vec<u8> {
     let mut packed = Vec::with_capacity(texts.iter().map(|text| text.len() + 4).sum());
     for text in texts {
         packed.extend_from_slice(&(text.len() as u32).to_le_bytes());
         packed.extend_from_slice(text);
     }
-    packed.into_boxed_slice()
+    packed
 }
 
 /// The alternating fields and values of a packed message; `None` if it is damaged.

@@ -50,7 +50,7 @@ impl Stream {
             None => self.free_id(due_ms)?,
         };
         let delayed = self.delayed.get_or_insert_default();
-        delayed.restore(due_ms, id, pack(texts));
+        delayed.restore(due_ms, id, &pack(texts));
         Some(id)
     }
 
