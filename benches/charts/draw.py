@@ -1,4 +1,4 @@
-"""Draws the bar chart of scripts/bench: `draw.py FILE`, with the arguments of `bars` as JSON on standard input."""
+"""Draws a chart of scripts/bench: `draw.py FILE`, with its `kind` and its arguments as JSON on standard input."""
 
 from __future__ import annotations
 
@@ -29,5 +29,22 @@ def bars(title: str, panels: dict[str, dict[str, float]], sides: list[str]) -> F
     return figure
 
 
+def lines(title: str, panels: dict[str, dict[str, list[float]]]) -> Figure:
+    """One panel for each set-up, with a figure for each second and a line for each side."""
+    figure = Figure(figsize=(10, 0.5 + 2.4 * len(panels)), layout="constrained")
+    figure.suptitle(title, x=0.01, horizontalalignment="left", fontweight="bold")
+    for nth, (name, sides) in enumerate(panels.items(), 1):
+        axes = figure.add_subplot(len(panels), 1, nth)
+        for colour, (side, values) in zip(COLOURS[1:], sides.items(), strict=False):
+            axes.plot(values, color=colour, label=side)
+        axes.set(yscale="log", xlabel="seconds", xmargin=0, ylim=(1, None))
+        axes.yaxis.set_major_formatter("{x:,g}")
+        axes.set_title(name, loc="left", fontsize=11)
+        axes.legend(loc="lower right", bbox_to_anchor=(1, 1), ncols=2, frameon=False, borderaxespad=0)
+        axes.spines[["top", "right"]].set_visible(False)
+    return figure
+
+
 if __name__ == "__main__":
-    bars(**json.load(sys.stdin)).savefig(sys.argv[1], dpi=110)
+    arguments = json.load(sys.stdin)
+    (lines(**arguments) if arguments.pop("kind", "bars") == "lines" else bars(**arguments)).savefig(sys.argv[1], dpi=110)

@@ -1,12 +1,12 @@
 """All suites, by name, and the suites that replace those of earlier releases."""
 
-from .comparisons import builds, etcd, feed, locks, loopback, migration, server, zones
-from .costs import fragmentation, groups, soak, stalls
+from .comparisons import builds, etcd, feed, fixed_rate, locks, loopback, migration, server, zones
+from .costs import fragmentation, groups, sizing, soak, stalls
 from .counts import instructions, round_trips
 
 SUITES = {module.SUITE.name: module.SUITE for module in (
-    zones, loopback, round_trips, instructions, server, etcd, feed, groups, locks, migration, stalls, fragmentation, soak,
-    builds)}
+    zones, loopback, fixed_rate, round_trips, instructions, server, etcd, feed, groups, locks, migration, stalls, fragmentation,
+    sizing, soak, builds)}
 
 # For each former suite, the suite and the rows that come nearest to it.
 SUCCESSORS = {

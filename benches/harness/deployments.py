@@ -103,6 +103,11 @@ class Node:
         words = Path(f"/proc/{self.process.pid}/status").read_text().split()
         return int(words[words.index(f"{field}:") + 1]) * 1024
 
+    def written_bytes(self) -> int:
+        """Returns what it and its ended children have sent to the disk."""
+        words = Path(f"/proc/{self.process.pid}/io").read_text().split()
+        return int(words[words.index("write_bytes:") + 1])
+
     def context_switches(self) -> tuple[int, int]:
         """Returns how often its threads have slept, and how often they were preempted."""
         sleeps = preemptions = 0
@@ -194,11 +199,19 @@ class Cluster(Deployment):
         raft = [*SYNCED, "--raft", "yes", "--raft-secret", secrets.token_hex(16)]
         super().__init__([Node(site, host, [*(overrides or {}).get(nth, command), *raft, "--raft-port", free_port()])
                           for nth, host in enumerate(site.network.nodes)])
+        self.command = [*command, *raft]
         first, *others = self.nodes
         first.ask("RAFT.CLUSTER", "INIT", "GROUPS", str(groups))
         for node in others:
             node.ask("RAFT.CLUSTER", "JOIN", first.address)
         self.wait_until_caught_up()
+
+    def add(self, site: Site) -> Node:
+        """Starts one more node on loopback, and has it join."""
+        node = Node(site, Host(), [*self.command, "--raft-port", free_port()])
+        node.ask("RAFT.CLUSTER", "JOIN", self.leader().address)
+        self.nodes = [*self.nodes, node]
+        return node
 
     def wait_until_caught_up(self) -> None:
         wait_until("all nodes have caught up",
@@ -237,12 +250,17 @@ def one_server(site: Site, command: Sequence[str]) -> Deployment:
     return Deployment([Node(site, site.network.nodes[0], command)])
 
 
+def set_sync_delay(scratch: Path, delay_ms: int) -> Path:
+    """Changes the delay of `slow_syncs`, also for running servers. Returns the file that holds it."""
+    (path := scratch / "sync-delay").write_text(str(delay_ms))
+    return path
+
+
 def slow_syncs(scratch: Path, delay_ms: int) -> list[str]:
     """Returns the words before a server's command that make each of its syncs take `delay_ms` longer."""
-    library, delay = scratch / "slow_disk.so", scratch / "sync-delay"
+    library = scratch / "slow_disk.so"
     output(["cc", "-O2", "-shared", "-fPIC", "-o", str(library), str(ROOT / "tests/src/slow_disk.c"), "-ldl"])
-    delay.write_text(str(delay_ms))
-    return ["env", f"LD_PRELOAD={library}", f"HOLDFAST_SLOW_DISK={delay}"]
+    return ["env", f"LD_PRELOAD={library}", f"HOLDFAST_SLOW_DISK={set_sync_delay(scratch, delay_ms)}"]
 
 
 def has_lease_reads(server: str) -> bool:

@@ -74,7 +74,7 @@ def describe(run: Run, results: Results, build: Build) -> str:
 
 def write(page: Page, run: Run, results: Results, build: Build) -> None:
     assert run.block
-    picture = [run.suite.illustrate(results.tables, page.path.parent)] if run.suite.illustrate else []
+    picture = [run.suite.illustrate(results, page.path.parent)] if run.suite.illustrate else []
     page.write(run.block, "\n\n".join([*picture, markdown(results.tables), describe(run, results, build)]))
 
 
@@ -101,7 +101,7 @@ def execute(given: Namespace, runs: Sequence[Run], page: Page) -> list[str]:
             print(f"\n{markdown(results.tables)}\n\n{describe(run, results, build)}", flush=True)
             tables = [[dict(zip(columns, line)) for line in lines] for columns, lines in results.tables.items()]
             dump.append({"command": run.command, "profile": build.profile, "commit": build.commit, "tables": tables,
-                         "rounds": results.rounds})
+                         "rounds": results.rounds, "series": results.series})
             if given.json:
                 Path(given.json).write_text(json.dumps(dump, indent=1))
         if results.failed:

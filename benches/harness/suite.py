@@ -49,8 +49,8 @@ class Suite:
     has_peer: bool = False
     # Its figures are meaningless unless a sync reaches a disk.
     needs_disk: bool = False
-    # Draws a picture from its tables, and returns the Markdown that shows it on the page in that directory.
-    illustrate: Callable[[Tables, Path], str] | None = None
+    # Draws a picture from its results, and returns the Markdown that shows it on the page in that directory.
+    illustrate: Callable[[Results, Path], str] | None = None
     illustration_needs: Sequence[Callable[[], object]] = ()
 
 
@@ -61,6 +61,8 @@ class Results:
     tables: Tables = field(default_factory=dict)
     # The figures of each turn, for --json.
     rounds: list[dict[str, Any]] = field(default_factory=list)
+    # Figures over time, by panel and by side.
+    series: dict[str, dict[str, list[float]]] = field(default_factory=dict)
     releases: set[str] = field(default_factory=set)
     failed: list[str] = field(default_factory=list)
     disturbance: str = ""

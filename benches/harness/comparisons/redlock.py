@@ -18,8 +18,8 @@ from .. import charts
 from ..deployments import Node
 from ..libraries import PEERS, cargo, install
 from ..processes import ROOT, Failure, output
-from ..suite import Bench, Row
-from ..table import Tables, middle, value_of
+from ..suite import Bench, Results, Row
+from ..table import middle, value_of
 
 SERVERS = 5
 LIBRARIES = ["rslock", "redsync", "redlock-client"]
@@ -101,9 +101,9 @@ def measure(load: Load, bench: Bench) -> None:
         bench.report(COLUMNS, bench.row.title, name, middle(rates, "/s"), *cells)
 
 
-def illustrate(tables: Tables, directory: Path) -> str:
+def illustrate(results: Results, directory: Path) -> str:
     panels: dict[str, dict[str, float]] = {}
-    for title, library, rate, *_ in tables[COLUMNS]:
+    for title, library, rate, *_ in results.tables[COLUMNS]:
         panels.setdefault(title, {})[library] = value_of(rate)
     charts.draw(directory / CHART, panels=panels, sides=LIBRARIES,
                 title="RedLock on five servers: grants per second, each load on its own scale")

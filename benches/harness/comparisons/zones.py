@@ -9,8 +9,8 @@ from pathlib import Path
 from .. import charts, libraries
 from ..deployments import LEASE_READS, has_lease_reads, primary_with_replicas
 from ..loads import Program, Sample, noting_elections, turn
-from ..suite import Bench, Row, Suite
-from ..table import Tables, middle, ratio, value_of
+from ..suite import Bench, Results, Row, Suite
+from ..table import middle, ratio, value_of
 
 TASKS = 64
 LINK_DELAY_MS = 1
@@ -54,10 +54,10 @@ def measure(client: Client, peers: Sequence[str], bench: Bench) -> None:
                      *(ratio(rates[through], rates[peer]) if peer in rates else "" for peer in PEERS))
 
 
-def illustrate(tables: Tables, directory: Path) -> str:
+def illustrate(results: Results, directory: Path) -> str:
     peers = ["Redis", "Redis with WAITAOF"]
     panels: dict[str, dict[str, float]] = {}
-    for title, through, *cells in tables[COLUMNS]:
+    for title, through, *cells in results.tables[COLUMNS]:
         # A note of elections may follow the name.
         rates = zip([*peers, f"Holdfast, {through.partition(' (')[0]}"], cells)
         panels.setdefault(title, {}).update((side, value_of(cell)) for side, cell in rates if cell)

@@ -8,6 +8,9 @@ use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use crate::pacing::Pacer;
+use crate::reclaim;
+
 /// Makes the creation, renaming and removal of files in a directory durable.
 ///
 /// # Errors
@@ -68,7 +71,7 @@ pub fn replace<T>(path: &Path, write: impl FnOnce(&mut File) -> io::Result<T>) -
     let written = create(&temporary).and_then(|mut file| {
         let done = write(&mut file)?;
         file.sync_all()?;
-        fs::rename(&temporary, path)?;
+        reclaim::unlink(path, || fs::rename(&temporary, path))?;
         sync_dir(&dir_of(path))?;
         Ok(done)
     });
@@ -85,7 +88,7 @@ pub fn replace<T>(path: &Path, write: impl FnOnce(&mut File) -> io::Result<T>) -
 pub fn write_zeros(file: &File, part: Range<u64>) -> io::Result<()> {
     // In small pieces: the kernel caches a file in units as large as its writes, and each sync of
     // a few bytes walks through their whole unit.
-    static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
+    static ZEROS: [u8; 4 << 10] = [0; 4 << 10];
     let len_at = |at: u64| (part.end - at).min(ZEROS.len() as u64) as usize;
     part.clone().step_by(ZEROS.len()).try_for_each(|at| file.write_all_at(&ZEROS[..len_at(at)], at))
 }
@@ -97,25 +100,26 @@ pub struct InSteps<F> {
     /// The file, or a reference to it.
     pub file: F,
     unsynced: usize,
+    pacer: Pacer,
 }
 
 impl<F> InSteps<F> {
-    const STEP_LEN: usize = 4 << 20;
-
     /// Writes at the file's position.
     pub fn new(file: F) -> Self {
-        Self { file, unsynced: 0 }
+        Self { file, unsynced: 0, pacer: Pacer::default() }
     }
 }
 
 impl<F: Borrow<File>> Write for InSteps<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut file = self.file.borrow();
-        if self.unsynced == Self::STEP_LEN {
+        if self.unsynced == self.pacer.step_len() as usize {
             file.sync_data()?;
+            self.pacer.end_step();
             self.unsynced = 0;
         }
-        let written = file.write(&bytes[..bytes.len().min(Self::STEP_LEN - self.unsynced)])?;
+        let written =
+            file.write(&bytes[..bytes.len().min(self.pacer.step_len() as usize - self.unsynced)])?;
         self.unsynced += written;
         Ok(written)
     }

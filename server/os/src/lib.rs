@@ -8,9 +8,11 @@ pub mod durations;
 pub mod files;
 #[cfg(target_os = "linux")]
 mod linux;
+pub mod pacing;
 #[cfg(any(test, not(target_os = "linux")))]
 #[cfg_attr(target_os = "linux", allow(unreachable_pub))]
 mod portable;
+pub mod reclaim;
 
 pub use cpu::{Cpu, CpuTimes};
 #[cfg(target_os = "linux")]
@@ -37,6 +39,8 @@ mod tests {
         assert!(linux::boot_id().is_some() && portable::boot_id().is_none());
         assert_eq!(portable::memory_limit(), None);
         assert!(portable::disable_huge_pages().is_ok());
+        let file = std::fs::File::open("/dev/null").unwrap();
+        assert!(!portable::is_open_only_here(&file) && portable::clear_file(&file, 1).is_err());
     }
 
     #[test]

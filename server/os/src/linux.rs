@@ -1,5 +1,7 @@
 //! Linux: `/proc`, control groups, the boot clock and abstract sockets.
 
+mod lease;
+
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
 use std::path::Path;
@@ -8,6 +10,15 @@ use std::{fs, io};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::cpu::{Cpu, CpuTimes};
+pub use lease::is_open_only_here;
+
+/// Makes the first `len` bytes of a file read as zeros, without writing or freeing its blocks.
+///
+/// # Errors
+/// If the file system cannot do that.
+pub fn clear_file(file: &fs::File, len: u64) -> io::Result<()> {
+    Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::ZERO_RANGE, 0, len)?)
+}
 
 /// Nanoseconds since the boot, including the time for which the machine was suspended.
 #[must_use]

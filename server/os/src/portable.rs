@@ -1,11 +1,26 @@
 //! Other Unix systems: what POSIX and the standard library offer.
 
+use std::fs::File;
 use std::io;
 use std::os::unix::net::SocketAddr;
 
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::cpu::CpuTimes;
+
+/// The other readers of a file are unknown.
+#[must_use]
+pub fn is_open_only_here(_: &File) -> bool {
+    false
+}
+
+/// A file cannot be cleared without writing it.
+///
+/// # Errors
+/// Always.
+pub fn clear_file(_: &File, _: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
 
 /// Nanoseconds of the monotonic clock. On a system where it stops during a suspend, keys and locks
 /// last longer, never shorter.

@@ -289,9 +289,12 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
     }
 }
 
+/// The bytes of an entry before its batch.
+const ENTRY_HEAD_LEN: usize = 29;
+
 /// The bytes of [`put_entry`], without a copy of the batch.
 pub(crate) fn entry_parts(entry: &Entry) -> [Bytes; 2] {
-    let mut head = Vec::new();
+    let mut head = Vec::with_capacity(ENTRY_HEAD_LEN);
     let EntryPayload::Normal(batch) = &entry.payload else {
         put_entry(&mut head, entry);
         return [head.into(), Bytes::new()];
@@ -329,11 +332,10 @@ fn entry_with(
 
 /// Approximate size of a stored entry in bytes.
 pub fn entry_len(entry: &Entry) -> usize {
-    const HEADER_LEN: usize = 29;
     match &entry.payload {
-        EntryPayload::Blank => HEADER_LEN,
-        EntryPayload::Normal(batch) => HEADER_LEN + batch.0.len(),
-        EntryPayload::Membership(membership) => HEADER_LEN + 64 * membership.nodes().count(),
+        EntryPayload::Blank => ENTRY_HEAD_LEN,
+        EntryPayload::Normal(batch) => ENTRY_HEAD_LEN + batch.0.len(),
+        EntryPayload::Membership(membership) => ENTRY_HEAD_LEN + 64 * membership.nodes().count(),
     }
 }
 

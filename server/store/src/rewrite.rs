@@ -4,7 +4,6 @@
 //! switches to it. Once the snapshot is on disk, the manifest names the snapshot and the new log
 //! only. Invariant: a crash at any moment leaves a manifest whose files replay to the same state.
 
-use std::fs;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -16,14 +15,14 @@ use super::limits::append_limits;
 use super::persist::{Held, Persist};
 use super::rdb::Written;
 use super::save::SnapshotPath;
-use super::{claim, files};
+use super::{claim, files, reclaim};
 
 /// How long to wait for the writer to switch to the next log when the disk is slow.
 const SWITCH_PATIENCE: Duration = Duration::from_secs(60);
 
 fn remove(location: &Location, name: String) {
     let path = location.dir.join(name);
-    if let Err(error) = fs::remove_file(&path)
+    if let Err(error) = reclaim::remove_file(&path)
         && error.kind() != io::ErrorKind::NotFound
     {
         tracing::warn!("{} could not be removed: {error}", path.display());

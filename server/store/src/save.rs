@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering::Acquire;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use holdfast_alloc::buffers::Buffer;
 use holdfast_engine::dump::Sink;
 use holdfast_engine::dump::record::Detail;
 use holdfast_engine::engine::Engine;
@@ -105,6 +106,7 @@ impl Persist {
             self.cuts.note(began.elapsed());
             let total = snapshot.sizes().iter().map(|size| size.keys as u64).sum();
             self.saving.set(0, total);
+            let _charge = Buffer::Snapshot.charge(BUFFER_LEN);
             let out = BufWriter::with_capacity(BUFFER_LEN, InSteps::new(&*file));
             rdb::write(keyspace, &mut snapshot, &aux, checksum == Checksum::Yes, out, |keys| {
                 self.saving.set(keys, total);

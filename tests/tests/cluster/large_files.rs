@@ -9,16 +9,16 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::slow_disk;
 use holdfast_tests::wait::wait_until;
 
-/// The bytes between two syncs of a large file.
-const STEP_LEN: u64 = 4 << 20;
+/// The bytes of a large file before its first sync.
+const STEP_LEN: u64 = 256 << 10;
 
-fn place() -> Option<Place> {
+pub(super) fn place() -> Option<Place> {
     let place = Place { slow_disk: true, ..Place::default() };
     place.is_possible().then_some(place)
 }
 
 /// Writes keys of one slot, each in an entry of its own.
-fn fill(node: &Node, count: usize, len: usize) {
+pub(super) fn fill(node: &Node, count: usize, len: usize) {
     let (mut client, value) = (node.client(), "x".repeat(len));
     for number in 0..count {
         assert!(client.cmd(&["SET", &format!("{{b}}{number}"), &value]).is_ok());
@@ -26,7 +26,7 @@ fn fill(node: &Node, count: usize, len: usize) {
 }
 
 /// The lengths of the files with this ending in a directory of a node.
-fn lens(node: &Node, dir: &str, ending: &str) -> Vec<u64> {
+pub(super) fn lens(node: &Node, dir: &str, ending: &str) -> Vec<u64> {
     let files = fs::read_dir(node.dir().join(dir)).unwrap().flatten();
     let named = files.filter(|file| file.file_name().to_string_lossy().ends_with(ending));
     named.filter_map(|file| Some(file.metadata().ok()?.len())).collect()
@@ -95,4 +95,55 @@ fn a_snapshot_is_received_in_steps_and_replaces_the_fragments_of_others() {
     assert_one_step(&cluster.nodes[lagging], "raft/snapshot", ".part");
     slow_disk::set_delay(&dir, 0);
     cluster.assert_alike();
+}
+
+#[test]
+fn members_that_start_together_make_their_snapshots_at_different_entries() {
+    let mut cluster = Cluster::new(3, &["--raft-snapshot-log-size", "3mb"]);
+    let leader = cluster.leader();
+    let saved =
+        || cluster.nodes.iter().filter(|node| node.number("raft_snapshot_index") > 0).count();
+    for count in 1..=3 {
+        (0..12).for_each(|_| fill(&cluster.nodes[leader], 1, 100_000));
+        wait_until("one more member has a snapshot", || saved() >= count);
+        assert_eq!(saved(), count);
+    }
+}
+
+#[test]
+fn a_member_waits_for_the_snapshot_of_another_until_its_log_is_too_long() {
+    let Some(place) = place() else { return };
+    let mut cluster = Cluster::at(&vec![place; 2], &["--raft-snapshot-log-size", "8mb"]);
+    let leader = cluster.leader();
+    let write = |count| (0..count).for_each(|_| fill(&cluster.nodes[leader], 1, 1 << 19));
+    let [first, second] = &cluster.nodes[..] else { unreachable!() };
+    slow_disk::stall_files(second.dir(), ".part");
+    write(9);
+    assert_one_step(second, "raft/snapshot", ".part");
+    write(8);
+    sleep(Duration::from_millis(300));
+    assert_eq!(first.number("raft_snapshot_index"), 0);
+    write(4);
+    wait_until("it waits no longer", || first.number("raft_snapshot_index") > 0);
+}
+
+#[test]
+fn a_copy_of_an_rdb_file_stays_whole_while_the_server_replaces_the_file() {
+    let node = Node::new(&["--raft", "no", "--rdbcompression", "no"]);
+    let path = node.dir().join("dump.rdb");
+    let save = || assert!(node.client().line("SAVE").is_ok());
+    fill(&node, 3, 1 << 20);
+    save();
+    let reader = fs::File::open(&path).unwrap();
+    save();
+    fs::hard_link(&path, node.dir().join("link")).unwrap();
+    save();
+    wait_until("the server has closed the old files", || {
+        let files = fs::read_dir(format!("/proc/{}/fd", node.pid())).unwrap().flatten();
+        files
+            .flat_map(|file| fs::read_link(file.path()))
+            .all(|file| !file.ends_with("dump.rdb (deleted)"))
+    });
+    assert!(reader.metadata().unwrap().len() > 3 << 20);
+    assert!(lens(&node, "", "link")[0] > 3 << 20);
 }

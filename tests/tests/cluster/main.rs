@@ -22,6 +22,7 @@ mod going_back;
 mod groups;
 mod held;
 mod large_files;
+mod large_values;
 mod later_servers;
 mod leading;
 mod limits;

@@ -15,7 +15,7 @@ fn number(client: &mut Client, field: &str) -> usize {
     client.info("default", field).parse().unwrap()
 }
 
-fn counted(client: &mut Client) -> usize {
+pub(super) fn counted(client: &mut Client) -> usize {
     let info = client.line("INFO memory").text();
     let field = |name| -> usize {
         info.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap()

@@ -1,7 +1,10 @@
 //! Power failures: every acknowledged write survives, even if the disk loses all unsynced data.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+use std::fs;
 use std::net::SocketAddr;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, OnceLock};
@@ -16,6 +19,8 @@ use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node, Place, SECRET};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::{power, skip};
+
+use crate::large_files::fill;
 
 /// Number of clients that write when the power fails.
 const WRITERS: usize = 4;
@@ -129,6 +134,50 @@ fn a_cluster_whose_power_fails_everywhere_loses_nothing_acknowledged() {
         holds(&mut cluster.client(), &told);
         cluster.assert_alike();
     }
+}
+
+fn last_segment(node: &Node) -> PathBuf {
+    let paths =
+        fs::read_dir(node.dir().join("raft/log")).unwrap().flatten().map(|file| file.path());
+    paths.filter(|path| path.extension().is_some_and(|ending| ending == "log")).max().unwrap()
+}
+
+#[test]
+fn a_reused_segment_brings_no_old_record_back_and_hides_no_damage() {
+    let Some(place) = place() else { return };
+    let mut cluster = Cluster::at(&[place], &["--raft-snapshot-log-size", "4mb"]);
+    let node = &mut cluster.nodes[0];
+    if !holdfast_os::is_open_only_here(&fs::File::create(node.dir().join("probe")).unwrap()) {
+        return skip::unsupported("reusing segments: it needs ext4, XFS or Btrfs");
+    }
+    // A new file can get the number of a deleted one, but not its time of birth.
+    let identity =
+        |path: &PathBuf| fs::metadata(path).map(|file| (file.ino(), file.created().ok())).unwrap();
+    let first = last_segment(node);
+    let first_identity = identity(&first);
+    for round in 0.. {
+        assert!(round < 400, "the first segment is never reused");
+        fill(node, 20, 50_000);
+        if !first.exists() && identity(&last_segment(node)) == first_identity {
+            break;
+        }
+    }
+    assert!(node.client().line("FLUSHALL").is_ok());
+    let addr = node.addr();
+    let told = fail_amid_writes(std::slice::from_mut(node), addr, true);
+    let reused = last_segment(node);
+    assert!(
+        fs::read(&reused).unwrap()[4 << 20..].iter().all(|byte| *byte == 0),
+        "old records remain"
+    );
+    node.start();
+    holds(&mut node.client(), &told);
+    assert!(node.client().line("KEYS {b}*").elements().is_empty());
+
+    node.kill();
+    fs::File::options().write(true).open(reused).unwrap().write_all_at(b"rot", 50).unwrap();
+    node.spawn();
+    node.wait_logged("is damaged");
 }
 
 /// Asks `node` for its vote for the member `candidate` in `term`. Returns whether it votes for it.

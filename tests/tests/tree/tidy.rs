@@ -238,7 +238,8 @@ fn unsafe_code_is_only_in_the_allowed_modules() {
     for source in files(&[".rs"]) {
         let allowed = source.path.starts_with("server/engine/src/record/")
             || source.path.starts_with("server/engine/src/script/bridge/")
-            || source.path.starts_with("server/alloc/");
+            || source.path.starts_with("server/alloc/")
+            || source.path == "server/os/src/linux/lease.rs";
         if allowed {
             continue;
         }
@@ -253,7 +254,7 @@ fn unsafe_code_is_only_in_the_allowed_modules() {
             }
         }
     }
-    none(&found, "unsafe outside records, the Lua bridge and the allocator");
+    none(&found, "unsafe outside records, the Lua bridge, the allocator and file leases");
 }
 
 #[test]

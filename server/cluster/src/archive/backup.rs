@@ -20,13 +20,14 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::captures::{
-    CancelBackup, Capture, Captures, CopySnapshot, FetchPiece, IsSaving, NO_GROUP, STEP_MAX,
+    CancelBackup, Capture, Captures, CopySnapshot, FetchPiece, NO_GROUP, STEP_MAX,
 };
 use crate::entry::batch::Items;
 use crate::error::OperationError;
 use crate::groups::gossip::Gossip;
 use crate::groups::map::{Map, Route};
 use crate::groups::table::Groups;
+use crate::protocol::requests::IsSaving;
 
 /// How often the groups are frozen before the backup fails, and the delay between two tries. A split,
 /// an election or a member's own snapshot can spoil a try.

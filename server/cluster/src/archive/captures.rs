@@ -42,8 +42,6 @@ numbered_requests! {
     6 => FetchPiece { id: u64, group: GroupId } -> Option<Bytes>;
     /// For any node: drop the snapshots of a backup.
     7 => CancelBackup { id: u64 } -> ();
-    /// For a member: whether its replica cannot begin a snapshot now.
-    21 => IsSaving { group: GroupId } -> bool;
     /// As `Capture`, for a snapshot that entries can follow.
     22 => CopySnapshot { id: u64, group: GroupId, next: u64 } -> (u64, u64);
 }

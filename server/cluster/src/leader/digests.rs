@@ -9,8 +9,13 @@ use tokio::time::Instant;
 use super::LeaderHandle;
 use crate::machine::digest::log;
 
-/// How long one step may take. There is one in a second, so this is 1 % of a processor.
-const STEP_US: u64 = 10_000;
+/// A step begins no further shard after this time. All members compare at the same entry, so they cannot take turns,
+/// and a step must be too short to show in their latency.
+const STEP_US: u64 = 400;
+/// Steps take one part of the time in this many.
+const DUTY_PARTS: u64 = 100;
+/// A step that took long because the process was paused must not hold up the round.
+const PAUSE_MAX_US: u64 = 1_000_000;
 
 /// A leader's way through all shards. A cluster whose data does not change needs no further round.
 #[derive(Debug)]
@@ -20,14 +25,20 @@ pub(crate) struct Rounds {
     sequence: u64,
     /// The shards that remain, last first.
     left: Vec<ShardId>,
+    /// The monotonic time before which no step begins.
+    resume_us: u64,
 }
 
 impl Rounds {
     pub(crate) fn new() -> Self {
-        Self { began: Instant::now(), sequence: 0, left: Vec::new() }
+        Self { began: Instant::now(), sequence: 0, left: Vec::new(), resume_us: 0 }
     }
 
-    /// Logs the next digests, if any are due. To be called once in a second.
+    pub(crate) fn is_under_way(&self) -> bool {
+        !self.left.is_empty()
+    }
+
+    /// Logs the next digests, if any are due. To be called once in a second, and often during a round.
     pub(crate) async fn step(&mut self, leader: &LeaderHandle) {
         let around = leader.replica.env();
         let (interval, sequence) =
@@ -49,20 +60,24 @@ impl Rounds {
         {
             let mut left: Vec<ShardId> = around.engine().keyspace().used_shards().collect();
             left.reverse();
-            *self = Self { began: Instant::now(), sequence, left };
+            *self = Self { began: Instant::now(), sequence, left, resume_us: 0 };
         }
-        if self.left.is_empty() {
+        if self.left.is_empty() || around.monotonic_us() < self.resume_us {
             return;
         }
         leader.executor.prepare_tenure().await;
-        let until_us = around.monotonic_us() + STEP_US;
+        let began_us = around.monotonic_us();
         leader.try_run_ahead(|ahead| {
             while let Some(place) = self.left.last()
-                && around.monotonic_us() < until_us
                 && log(ahead, around.engine(), *place).is_ok()
             {
                 self.left.pop();
+                if around.monotonic_us() - began_us >= STEP_US {
+                    break;
+                }
             }
         });
+        self.resume_us =
+            began_us + PAUSE_MAX_US.min((around.monotonic_us() - began_us) * DUTY_PARTS);
     }
 }

@@ -2,7 +2,7 @@
 
 use holdfast_raft::wire::Malformed;
 
-use crate::archive::captures::{CancelBackup, Capture, CopySnapshot, FetchPiece, IsSaving};
+use crate::archive::captures::{CancelBackup, Capture, CopySnapshot, FetchPiece};
 use crate::archive::collect::{GetEntries, GetHead};
 use crate::autopilot::pilot::GetReport;
 use crate::autopilot::weight::GetOutgrown;
@@ -25,7 +25,9 @@ use crate::multi::events::{GetEvents, RecordChanges};
 use crate::multi::program::drive::IsDriving;
 use crate::protocol::message::Response;
 use crate::protocol::read_point::GetReadPoint;
-use crate::protocol::requests::{Evict, GetLastRecord, GetReceipts, GetWriteOutcome, Query};
+use crate::protocol::requests::{
+    Evict, GetLastRecord, GetReceipts, GetWriteOutcome, IsSaving, Query,
+};
 use crate::protocol::rpc::{RpcError, respond};
 
 /// Answers the content of a `Request::Groups`.
@@ -99,7 +101,8 @@ mod tests {
     use super::*;
     use crate::protocol::message::Request;
     use crate::protocol::requests::{
-        BatchState, GetBatchState, GetSnapshotPart, ReplicaHealth, SnapshotPart, SubmitBlocking,
+        BatchState, GetBatchState, GetSnapshotPart, IsSaving, ReplicaHealth, SnapshotPart,
+        SubmitBlocking,
     };
     use crate::protocol::rpc::{Completion, Rpc, RpcReply};
 

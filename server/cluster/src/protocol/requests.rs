@@ -5,7 +5,7 @@ use holdfast_engine::Reply;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::contacts::{Own, Report};
-use holdfast_raft::types::NodeId;
+use holdfast_raft::types::{GroupId, NodeId};
 
 use super::held_lock::HeldLock;
 use super::message::{Listeners, Publication, Request, Response, SequencedBatch};
@@ -55,6 +55,8 @@ requests! {
 }
 
 numbered_requests! {
+    /// For a member: whether its replica cannot begin a snapshot now.
+    21 => IsSaving { group: GroupId } -> bool;
     /// For the leader: run these reads, if the group owns exactly `slots`.
     1 => Query { slots: SlotRange, items: Bytes } -> Executed;
     /// As `SubmitNext`, for a sequence that begins with one blocking command of this user. If that must wait, the request

@@ -246,7 +246,7 @@ impl Replica {
     pub fn disk_use(&self) -> Option<(u64, u64)> {
         let running = self.running()?;
         let (files, len) = running.log.segments();
-        Some((files * len, running.snapshots.current_len()))
+        Some((files * len + running.log.room().retired_bytes(), running.snapshots.current_len()))
     }
 
     /// The time since the snapshot was written; `None` if there is none.

@@ -14,16 +14,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use holdfast_alloc::buffers::Buffer;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::versions::{FIRST, OURS};
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::runtime::threads::close_deleted;
 use holdfast_raft::snapshot::{SnapshotFile, bad, verify};
 use holdfast_raft::types::{LeaderId, LogId, Membership, SnapshotMeta, Types};
 use holdfast_raft::wire::{self, Malformed, Reader};
 use holdfast_store::durations::Durations;
 use holdfast_store::files::{self, InSteps};
+use holdfast_store::reclaim;
 use openraft::storage::{RaftSnapshotBuilder, Snapshot};
 use tokio::sync::{oneshot, watch};
 
@@ -40,6 +41,8 @@ const MAGIC: &[u8; 7] = b"HFSNAP\x00";
 /// the last release read snapshots too, so a later layout is written only once
 /// [`Position::protocol`] says that all know it.
 const VERSION: u8 = 2;
+/// A file is written and read in parts of this many bytes.
+const BUFFER_LEN: usize = 256 << 10;
 /// The name of a snapshot while it is being written.
 const BUILT: &str = "build";
 /// Maximum length of the position, which takes a few hundred bytes. A longer one is damaged.
@@ -212,7 +215,7 @@ pub(crate) fn read_checked(
     engine: &Engine,
     accept: impl FnOnce(&Position) -> io::Result<()>,
 ) -> io::Result<Loaded> {
-    let mut from = BufReader::with_capacity(1 << 20, from);
+    let mut from = BufReader::with_capacity(BUFFER_LEN, from);
     let (version, position) = read_head(&mut from, path)?;
     let (once, shared) = read_tables(&mut from, path, (version, &position))?;
     accept(&position)?;
@@ -373,7 +376,8 @@ impl Store {
         path: &Path,
         at_cut: impl FnOnce(),
     ) -> io::Result<()> {
-        let file = BufWriter::with_capacity(1 << 20, InSteps::new(files::create(path)?));
+        let _charge = Buffer::Snapshot.charge(BUFFER_LEN + replies.len());
+        let file = BufWriter::with_capacity(BUFFER_LEN, InSteps::new(files::create(path)?));
         let mut out = Summing { inner: file, hasher: crc32fast::Hasher::new() };
         let mut bytes = Vec::new();
         put_position(&mut bytes, position);
@@ -409,17 +413,15 @@ impl Store {
             fs::rename(path, &name)?;
         }
         File::open(&self.dir)?.sync_all()?;
-        let (mut older, names) = (Vec::new(), self.names());
+        let names = self.names();
         for entry in fs::read_dir(&self.dir)? {
             let other = entry?.path();
             // A newer one may have been installed while this one was written.
             if other < name && other.extension().is_some_and(|extension| extension == "snap") {
-                older.extend(File::open(&other));
-                fs::remove_file(other)?;
+                reclaim::remove_file(&other)?;
             }
         }
         drop(names);
-        close_deleted(older);
         self.len.store(len, Relaxed);
         Ok(SnapshotFile { path: name, len })
     }

@@ -3,4 +3,5 @@
 pub mod held;
 pub(crate) mod periodic;
 pub(crate) mod repair;
+mod schedule;
 pub mod snapshots;

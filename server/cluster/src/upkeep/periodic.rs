@@ -9,6 +9,7 @@ use holdfast_raft::peers::pulses::RESTING_HEARTBEAT;
 use holdfast_raft::runtime::tasks;
 use tokio::time::Instant;
 
+use super::schedule::{Schedule, interval_len};
 use super::snapshots::Snapshotter;
 use crate::election::hand_over::Succession;
 use crate::leader::digests::Rounds;
@@ -22,9 +23,6 @@ const TICK_EVERY: Duration = Duration::from_millis(50);
 /// How often a member looks how fast its disk is, and the leader checks for unfinished changes of
 /// members and whether it is fit to lead.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A snapshot is due once the log has grown by this many times the length of the last one, if that
-/// is more than the operator's setting. A small change must not cause a rewrite of large data.
-const SNAPSHOTS_PER_LEN: u64 = 2;
 /// Additional log segments for members that lag a little. If there are more, the log is purged.
 const SPARE_SEGMENTS: u64 = 4;
 
@@ -62,7 +60,8 @@ impl Upkeep {
         let node = &*self.replica;
         let Some(running) = node.running() else { return };
         let mut ticks = node.peers().ticks(TICK_EVERY);
-        let (mut written_at_snapshot, mut is_untried) = (0, true);
+        let mut schedule = Schedule::default();
+        let mut is_untried = true;
         let mut tried_for_room = None;
         let mut digests = Rounds::new();
         let mut slow_ticks = node.peers().ticks(RESTING_HEARTBEAT);
@@ -91,8 +90,10 @@ impl Upkeep {
                     running.log.shrink_cache();
                 }
             }
-            if is_look && node.leads() {
+            if (is_look || digests.is_under_way()) && node.leads() {
                 digests.step(&self.leader).await;
+            }
+            if is_look && node.leads() {
                 let upkeep = Arc::clone(&self);
                 tasks::spawn(async move {
                     upkeep.changes.finish_change().await;
@@ -121,9 +122,6 @@ impl Upkeep {
             if node.disks().is_own_full() {
                 self.make_room(running, &mut tried_for_room).await;
             }
-            let written = running.log.written_len();
-            let last_len = running.snapshots.current_len();
-            let due = node.peers().options().snapshot_log_len.max(last_len * SNAPSHOTS_PER_LEN);
             let is_free = can_snapshot(node, running);
             // After a split, the last snapshot has keys that a restart or a new member need not load.
             let was_split =
@@ -135,12 +133,11 @@ impl Upkeep {
                 && (is_look || std::mem::take(&mut is_untried));
             let is_damaged = is_look && running.network.has_bad_snapshot.swap(false, Relaxed);
             if was_split
-                || is_free
-                    && (is_new || is_damaged || written.saturating_sub(written_at_snapshot) > due)
+                || is_free && (is_new || is_damaged || schedule.is_due(node, running).await)
             {
                 // It fails while a script runs for long, or nothing is committed.
                 if self.snapshots.begin_snapshot().await.is_ok() {
-                    written_at_snapshot = written;
+                    schedule.note_snapshot(running);
                 }
             }
         }
@@ -152,7 +149,7 @@ impl Upkeep {
     async fn free_segments(&self, running: &Running) {
         let node = &*self.replica;
         let snapshots_len = running.log.note_snapshot_len(running.snapshots.current_len());
-        let due = node.peers().options().snapshot_log_len.max(snapshots_len * SNAPSHOTS_PER_LEN);
+        let due = interval_len(node, snapshots_len);
         let (segments, segment_len) = running.log.segments();
         let excess = segments.saturating_sub(due / segment_len + SPARE_SEGMENTS);
         if running.log.place_among_holding().is_none_or(|place| place as u64 >= excess) {

@@ -11,11 +11,13 @@
 mod activity;
 mod error;
 mod found;
+mod frame;
 mod index;
 pub mod pace;
 mod queue;
 mod record;
 mod recover;
+mod retired;
 pub mod room;
 mod segment;
 mod shared;

@@ -9,8 +9,6 @@
 //! All replicas of a node share the segments. The records of a frame belong to the log of group 0,
 //! until a [`Record::Of`] names another log.
 
-use std::ops::Range;
-
 use crate::types::{Entry, LogId, Vote};
 use crate::wire::{self, Malformed, Reader};
 
@@ -58,25 +56,16 @@ pub(super) enum Record {
     Discard,
 }
 
-/// Starts a frame: reserves space for its header.
-pub(super) fn begin_frame(out: &mut Vec<u8>) {
-    out.clear();
-    out.resize(FRAME_HEADER_LEN, 0);
+/// Appends what precedes the `len` bytes of an entry.
+pub(super) fn put_entry_prefix(out: &mut Vec<u8>, len: u32) {
+    out.push(ENTRY);
+    wire::put_u32(out, len);
 }
 
-/// Appends a record. For an entry, returns the range of its bytes in `out`.
-pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> Option<Range<usize>> {
+/// Appends a record that is no entry.
+pub(super) fn put(out: &mut Vec<u8>, record: &Record) {
     match record {
-        Record::Entry(entry) => {
-            out.push(ENTRY);
-            let len_at = out.len();
-            wire::put_u32(out, 0);
-            let from = out.len();
-            wire::put_entry(out, entry);
-            let len = (out.len() - from) as u32;
-            out[len_at..from].copy_from_slice(&len.to_le_bytes());
-            return Some(from..out.len());
-        }
+        Record::Entry(_) => unreachable!("Invariant: a frame writes entries in their parts"),
         Record::Vote(vote) => {
             out.push(VOTE);
             wire::put_vote(out, *vote);
@@ -106,22 +95,24 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> Option<Range<usize>> {
             }
         }
     }
-    None
 }
 
-fn checksum(len: u32, number: u64, records: &[u8]) -> u32 {
+/// The checksum of a frame, before its records.
+pub(super) fn begin_checksum(len: u32, number: u64) -> crc32fast::Hasher {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&len.to_le_bytes());
     hasher.update(&number.to_le_bytes());
+    hasher
+}
+
+fn checksum(len: u32, number: u64, records: &[u8]) -> u32 {
+    let mut hasher = begin_checksum(len, number);
     hasher.update(records);
     hasher.finalize()
 }
 
-/// Fills in the header of a frame. Its records follow the header in `out`.
-pub(super) fn end_frame(out: &mut [u8], number: u64) {
-    let (header, records) = out.split_at_mut(FRAME_HEADER_LEN);
-    let len = records.len() as u32;
-    let crc = checksum(len, number, records);
+/// Fills in the header of a frame whose records have `len` bytes.
+pub(super) fn put_header(header: &mut [u8], len: u32, number: u64, crc: u32) {
     header[..4].copy_from_slice(&FRAME_MAGIC.to_le_bytes());
     header[4..8].copy_from_slice(&len.to_le_bytes());
     header[8..16].copy_from_slice(&number.to_le_bytes());

@@ -35,6 +35,7 @@ pub struct Room {
     /// Whether the last allocation of a segment has failed.
     is_refused: AtomicBool,
     has_reserve: AtomicBool,
+    retired_bytes: AtomicU64,
 }
 
 impl Room {
@@ -44,6 +45,7 @@ impl Room {
             free_bytes: AtomicU64::new(u64::MAX),
             is_refused: AtomicBool::new(false),
             has_reserve: AtomicBool::new(false),
+            retired_bytes: AtomicU64::new(0),
         }
     }
 
@@ -52,6 +54,15 @@ impl Room {
         let free = self.free_bytes.load(Relaxed);
         // A quota need not show in the figures of the file system.
         if self.is_refused.load(Relaxed) && !is_full(free) { 0 } else { free }
+    }
+
+    /// The bytes of purged segments that are kept for reuse.
+    pub fn retired_bytes(&self) -> u64 {
+        self.retired_bytes.load(Relaxed)
+    }
+
+    pub(super) fn note_retired(&self, bytes: u64) {
+        self.retired_bytes.store(bytes, Relaxed);
     }
 
     /// Whether the log is down to its reserve.

@@ -10,29 +10,37 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use holdfast_os::files;
+use holdfast_os::pacing::Pacer;
 
+use super::retired::{self, Pool, Retired};
 use super::room::{Room, lacks_room};
 use super::segment::{SEGMENT_LEN, create, full_len, header, path, reserve, spare_path, sync_dir};
 use crate::runtime::tasks;
 
-/// Zeros are synced in steps of this many bytes.
-const FILL_STEP: usize = 1 << 20;
 /// How often the disk is measured.
 const MEASURE_EVERY: Duration = Duration::from_millis(200);
 
 /// A file of a segment's length, and up to where zeros were written in it.
 type Spare = (File, u64);
 
-/// Allocates a segment. Writes and syncs zeros up to `zeros_end`, because later syncs are cheapest if they only overwrite.
-fn prepare(path: &Path, zeros_end: u64, room: &Room) -> io::Result<Spare> {
-    let allocated = create(path).and_then(|file| reserve(&file, SEGMENT_LEN).map(|()| file));
+/// Reuses or allocates a segment. Writes and syncs zeros up to `zeros_end`, because later syncs are cheapest if they only overwrite.
+fn prepare(path: &Path, zeros_end: u64, room: &Room, pool: &mut Pool) -> io::Result<Spare> {
+    let allocated = match pool.take_spare() {
+        Some(reused) => Ok(reused),
+        None => create(path).and_then(|file| reserve(&file, SEGMENT_LEN).map(|()| file)),
+    };
     room.note_allocation(&allocated);
     let file = allocated?;
-    for at in (0..zeros_end).step_by(FILL_STEP) {
-        files::write_zeros(&file, at..at + FILL_STEP as u64)?;
+    let mut pacer = Pacer::default();
+    let mut at = 0;
+    while at < zeros_end {
+        let end = zeros_end.min(at + pacer.step_len());
+        files::write_zeros(&file, at..end)?;
         // A sync of the log waits for what the disk is writing. Behind a whole segment it could
         // take long enough for the leader to lose its majority.
         file.sync_data()?;
+        pacer.end_step();
+        at = end;
     }
     file.sync_all()?;
     Ok((file, zeros_end))
@@ -42,6 +50,8 @@ fn prepare(path: &Path, zeros_end: u64, room: &Room) -> io::Result<Spare> {
 fn run(
     dir: &Path,
     room: &Room,
+    mut pool: Pool,
+    retired: &mpsc::Receiver<Retired>,
     orders: &mpsc::Receiver<u64>,
     made: &mpsc::SyncSender<io::Result<Spare>>,
 ) {
@@ -53,10 +63,12 @@ fn run(
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
+        pool.update(retired.try_iter(), room.free_bytes());
+        room.note_retired(pool.len());
         if room.measure()
             && let Some(zeros_end) = order
         {
-            let spare = prepare(&spare_path(dir), zeros_end, room);
+            let spare = prepare(&spare_path(dir), zeros_end, room, &mut pool);
             if spare.is_err() {
                 // The file would take room that others need.
                 let _ = fs::remove_file(spare_path(dir));
@@ -85,6 +97,7 @@ pub(super) struct Spares {
     dir: PathBuf,
     orders: mpsc::SyncSender<u64>,
     ready: mpsc::Receiver<io::Result<Spare>>,
+    retired: mpsc::Sender<Retired>,
     is_ordered: Cell<bool>,
 }
 
@@ -93,13 +106,24 @@ impl Spares {
     pub(super) fn start(dir: &Path, room: Arc<Room>) -> io::Result<Self> {
         let (orders, ordered) = mpsc::sync_channel(1);
         let (made, ready) = mpsc::sync_channel(1);
+        let (retired, to_reuse) = mpsc::channel();
         if !tasks::is_simulated() {
             room.measure();
+            let pool = Pool::open(dir);
             let dir = dir.to_owned();
             let thread = std::thread::Builder::new().name("raft-log-spare".into());
-            thread.spawn(move || run(&dir, &room, &ordered, &made))?;
+            thread.spawn(move || run(&dir, &room, pool, &to_reuse, &ordered, &made))?;
         }
-        Ok(Self { dir: dir.to_owned(), orders, ready, is_ordered: Cell::new(false) })
+        Ok(Self { dir: dir.to_owned(), orders, ready, retired, is_ordered: Cell::new(false) })
+    }
+
+    /// Takes a segment out of the log, and keeps its file for a later one.
+    pub(super) fn retire(&self, first_frame: u64, file: Arc<File>) -> io::Result<()> {
+        let old = path(&self.dir, first_frame);
+        let path = old.with_extension(retired::EXTENSION);
+        fs::rename(old, &path)?;
+        // A simulation has no thread to send it to.
+        self.retired.send(Retired { path, file }).or_else(|unsent| fs::remove_file(unsent.0.path))
     }
 
     /// Has the next segment prepared, with zeros up to `zeros_end`, once the current one, which has `len` bytes, is a

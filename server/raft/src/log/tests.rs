@@ -257,3 +257,22 @@ async fn an_entry_that_the_disk_has_changed_since_the_start_is_not_read() {
     std::os::unix::fs::FileExt::write_all_at(&file, b"rot", 500).expect("written");
     assert!(log.read(0, 1).is_err_and(|error| error.to_string().contains("corrupt")));
 }
+
+#[tokio::test]
+async fn one_frame_holds_large_and_small_entries() {
+    let dir = TempDir::new();
+    let lens = [10, 3 << 20, 100 << 10, 10, 3 << 20];
+    let entries: Vec<Entry> = (0..).zip(lens).map(|(at, len)| entry(at, len)).collect();
+    let assert_all = |log: &LogStore| {
+        for (at, written) in (0..).zip(&entries) {
+            let read = log.read(at, at + 1).expect("its checksum is right").remove(0);
+            assert!(crate::wire::entry_parts(&read) == crate::wire::entry_parts(written), "{at}");
+        }
+    };
+    let mut log = LogStore::open(dir.path()).expect("opens");
+    append(&mut log, entries.clone()).await;
+    log.shrink_cache();
+    assert_all(&log);
+    settle(log);
+    assert_all(&LogStore::open(dir.path()).expect("opens again"));
+}

@@ -7,25 +7,22 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use holdfast_alloc::buffers::Buffer;
 use holdfast_os::durations::Durations;
-use holdfast_os::files;
+use holdfast_os::{files, pacing};
 
 use super::activity::Activity;
+use super::frame::Frame;
 use super::index::{EntryPlace, Greatest, Segments, locked};
-use super::record::{self, LogNumber, Record, SEGMENT_HEADER_LEN, State};
+use super::record::{LogNumber, Record, SEGMENT_HEADER_LEN, State};
 use super::recover;
 use super::room::lacks_room;
 use super::segment;
 use super::spares::Spares;
-use crate::runtime::threads::close_deleted;
 use crate::types::LogId;
 
 /// A frame takes no more orders once it has this many bytes.
@@ -33,8 +30,6 @@ const FRAME_LEN_MAX: usize = 16 << 20;
 /// After a frame of at most this many bytes, zeros are written ahead: so many at a time.
 const SMALL_FRAME_MAX: u64 = 16 << 10;
 const ZEROS_STEP: u64 = 256 << 10;
-/// More than the headers of a frame and of a record take.
-const HEADERS_LEN_MAX: usize = 64;
 /// Maximum delay of records that need no sync.
 const LAZY_AFTER: Duration = Duration::from_millis(200);
 /// Delay before a full disk is tried again.
@@ -203,51 +198,46 @@ impl Writer {
         if self.offset >= segment::full_len() {
             self.rotate()?;
         }
-        let lens =
-            group.iter().flat_map(|order| &order.records).map(|of| len_of(of) + HEADERS_LEN_MAX);
-        let len = lens.sum();
-        let _charge = Buffer::RaftInFlight.charge(len);
-        let mut buffer = Vec::with_capacity(len);
-        record::begin_frame(&mut buffer);
-        let mut entries: Vec<(LogNumber, LogId, Range<usize>)> = Vec::new();
+        let mut frame = Frame::new();
+        let mut entries = Vec::new();
         let mut of = 0;
         let mut sync = false;
         for order in group {
             sync |= !order.is_lazy();
             if std::mem::replace(&mut of, order.log) != of {
-                record::put(&mut buffer, &Record::Of(of));
+                frame.push(&Record::Of(of));
             }
             for item in &order.records {
-                let bytes = record::put(&mut buffer, item);
                 self.note(of, item);
-                if let (Record::Entry(entry), Some(bytes)) = (item, bytes) {
-                    entries.push((of, entry.log_id, bytes));
+                match item {
+                    Record::Entry(entry) => {
+                        let place = frame.push_entry(entry, self.segment, self.offset);
+                        entries.push((of, entry.log_id, place));
+                    }
+                    other => frame.push(other),
                 }
             }
         }
-        self.put_frame(&mut buffer, sync)?;
-        let start = self.offset - buffer.len() as u64;
-        for (of, id, bytes) in entries {
-            let (offset, len) = (start + bytes.start as u64, bytes.len() as u32);
-            let sum = crc32fast::hash(&buffer[bytes]);
-            self.note_place(of, id, EntryPlace { segment: self.segment, offset, len, sum });
+        self.put_frame(frame, sync)?;
+        for (of, id, place) in entries {
+            self.note_place(of, id, place);
         }
-        Ok(self.delete_purged()?)
+        Ok(self.retire_purged()?)
     }
 
-    /// Writes the frame in `buffer` and, if asked to, syncs it.
-    fn put_frame(&mut self, buffer: &mut [u8], sync: bool) -> Result<(), Trouble> {
-        record::end_frame(buffer, self.next_frame);
-        self.file.write_all_at(buffer, self.offset).map_err(unless_full)?;
+    /// Writes a frame and, if asked to, syncs it.
+    fn put_frame(&mut self, mut frame: Frame, sync: bool) -> Result<(), Trouble> {
+        frame.write(self.next_frame, &self.file, self.offset).map_err(unless_full)?;
         if sync {
-            self.write_zeros_ahead(buffer.len() as u64);
+            self.write_zeros_ahead(frame.len());
+            pacing::note_logged(frame.len());
             let began = Instant::now();
             self.file.sync_data()?;
             self.syncs.note(began.elapsed());
             recover::write_tail(&self.tail, self.next_frame)?;
             self.activity.note_synced(self.next_frame + 1);
         }
-        self.offset += buffer.len() as u64;
+        self.offset += frame.len();
         self.next_frame += 1;
         // For large frames, zeros would only double what is written.
         let frame_len = self.offset / (self.next_frame - self.segment).max(1);
@@ -300,18 +290,17 @@ impl Writer {
         self.file.sync_data()?;
         let (file, zeros_end) = self.spares.open(self.next_frame).map_err(unless_full)?;
         let file = Arc::new(file);
-        let mut buffer = Vec::new();
-        record::begin_frame(&mut buffer);
+        let mut frame = Frame::new();
         for (of, state) in &self.states {
             if *of != 0 {
-                record::put(&mut buffer, &Record::Of(*of));
+                frame.push(&Record::Of(*of));
             }
-            record::put(&mut buffer, &Record::State(*state));
+            frame.push(&Record::State(*state));
         }
         let before = (std::mem::replace(&mut self.file, Arc::clone(&file)), self.offset);
         (self.offset, self.zeros_end) = (SEGMENT_HEADER_LEN as u64, zeros_end);
         let segment = self.next_frame;
-        if let Err(trouble) = self.put_frame(&mut buffer, true) {
+        if let Err(trouble) = self.put_frame(frame, true) {
             (self.file, self.offset) = before;
             return Err(trouble);
         }
@@ -321,9 +310,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Deletes the oldest segments whose entries are all purged.
-    fn delete_purged(&mut self) -> io::Result<()> {
-        let mut deleted = Vec::new();
+    /// Retires the oldest segments whose entries are all purged.
+    fn retire_purged(&mut self) -> io::Result<()> {
         while let Some((oldest, greatest)) = self.greatest.first_key_value()
             && *oldest != self.segment
         {
@@ -340,11 +328,10 @@ impl Writer {
             drop(segments);
 
             let oldest = *oldest;
-            std::fs::remove_file(segment::path(&self.dir, oldest))?;
             self.greatest.remove(&oldest);
-            deleted.extend(locked(&self.segments).files.remove(&oldest));
+            let file = locked(&self.segments).files.remove(&oldest);
+            self.spares.retire(oldest, file.expect("Invariant: every segment is open"))?;
         }
-        close_deleted(deleted);
         Ok(())
     }
 }

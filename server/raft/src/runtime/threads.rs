@@ -1,8 +1,6 @@
 //! Work that takes long on a thread that other clients' tasks share. The server uses this, too; it is
 //! here because this is the lowest package that runs tasks.
 
-use std::borrow::Borrow;
-use std::fs::File;
 use std::time::Duration;
 
 /// Copying this many bytes takes less time than handing tasks over to another thread. A task that
@@ -20,14 +18,6 @@ pub fn run_long<T>(work: impl FnOnce() -> T) -> T {
 /// Runs `work`, which copies `len` bytes or so. This takes long if they are many.
 pub fn run_copy<T>(len: usize, work: impl FnOnce() -> T) -> T {
     if len > SHORT_COPY_MAX { run_long(work) } else { work() }
-}
-
-/// Closes deleted files on another thread. Only closing frees their blocks, which can take 100 ms for each.
-pub fn close_deleted(files: Vec<impl Borrow<File> + Send + 'static>) {
-    if !files.is_empty() && !super::tasks::is_simulated() {
-        // Without a thread they are closed here.
-        let _ = std::thread::Builder::new().name("raft-free".into()).spawn(move || drop(files));
-    }
 }
 
 /// Whether this may be a worker thread, whose tasks other threads can take over.

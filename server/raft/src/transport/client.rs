@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
+use holdfast_alloc::buffers::Buffer;
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -28,7 +29,7 @@ use crate::types::{LeaderId, Member, Membership, NodeId, Vote};
 use crate::wire;
 
 /// A snapshot is sent in parts of this many bytes.
-const SNAPSHOT_STEP: usize = 1 << 20;
+const SNAPSHOT_STEP: usize = 256 << 10;
 /// Timeout for each part, and for the answer to the announcement.
 pub const SNAPSHOT_STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A transfer whose step takes longer than this lets another one begin, because its receiver may hang.
@@ -169,6 +170,7 @@ impl Peer {
         tracing::info!("sending a snapshot of {len} bytes to node {} from {at} on", self.target);
         let mut told = Instant::now();
         let mut buffer = vec![0; len.min(SNAPSHOT_STEP as u64) as usize];
+        let _charge = Buffer::Snapshot.charge(buffer.len());
         while at < len {
             let step = SNAPSHOT_STEP.min(usize::try_from(len - at).unwrap_or(SNAPSHOT_STEP));
             file.read_exact_at(&mut buffer[..step], at)?;

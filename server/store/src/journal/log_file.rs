@@ -119,6 +119,9 @@ impl LogFile {
             self.cut()?;
             return Err(error);
         }
+        if synced_at_once {
+            holdfast_os::pacing::note_logged(frames.len() as u64);
+        }
         self.len += frames.len() as u64;
         self.room_end = self.room_end.max(self.len);
         self.next = next;

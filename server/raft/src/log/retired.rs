@@ -1,0 +1,114 @@
+//! Purged segments, which wait as `*.free` to become new ones. Reuse spares the disk from freeing their blocks.
+//!
+//! Invariant: a reused segment holds no old record. It is cleared only once its old name is durably gone, and gets
+//! its new name only once it is durably cleared.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_os::reclaim;
+
+use super::segment::{SEGMENT_LEN, spare_path, sync_dir};
+
+pub(super) const EXTENSION: &str = "free";
+/// While the log needs no new segment, one is freed after each such time.
+const UNUSED_MAX: Duration = Duration::from_secs(60);
+
+/// A segment that has left the log.
+#[derive(Debug)]
+pub(super) struct Retired {
+    pub(super) path: PathBuf,
+    /// A backup may go on reading purged entries through a clone of this.
+    pub(super) file: Arc<File>,
+}
+
+impl Retired {
+    fn is_being_read(&self) -> bool {
+        Arc::strong_count(&self.file) > 1
+    }
+
+    /// An operator's copy or hard link must keep its content, and a huge entry's room must not stay taken.
+    fn is_reusable(&self) -> bool {
+        self.file.metadata().is_ok_and(|file| file.nlink() == 1 && file.len() < 2 * SEGMENT_LEN)
+            && holdfast_os::is_open_only_here(&self.file)
+    }
+
+    fn free(self) {
+        drop(self.file);
+        // If this fails, the next start finds the file again.
+        let _ = reclaim::remove_file(&self.path);
+    }
+
+    /// Clears it, and renames it to the spare. The caller must sync it.
+    fn become_spare(&self, dir: &Path) -> std::io::Result<()> {
+        sync_dir(dir)?;
+        holdfast_os::clear_file(&self.file, self.file.metadata()?.len().max(SEGMENT_LEN))?;
+        fs::rename(&self.path, spare_path(dir))
+    }
+}
+
+/// The retired segments of one log.
+#[derive(Debug)]
+pub(super) struct Pool {
+    dir: PathBuf,
+    /// Those that this process still reads.
+    in_use: Vec<Retired>,
+    ready: VecDeque<Retired>,
+    changed: Instant,
+}
+
+impl Pool {
+    /// Begins with the files that an earlier process has left.
+    pub(super) fn open(dir: &Path) -> Self {
+        let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+        let left = paths.filter(|path| path.extension().is_some_and(|found| found == EXTENSION));
+        let open = |path| {
+            let file = File::options().read(true).write(true).open(&path).ok()?;
+            Some(Retired { path, file: Arc::new(file) })
+        };
+        let in_use = left.filter_map(open).collect();
+        Self { dir: dir.to_owned(), in_use, ready: VecDeque::new(), changed: Instant::now() }
+    }
+
+    /// Their room on the disk, in bytes.
+    pub(super) fn len(&self) -> u64 {
+        (self.in_use.len() + self.ready.len()) as u64 * SEGMENT_LEN
+    }
+
+    /// Adds segments, and frees those that the log does not need or the disk cannot spare.
+    pub(super) fn update(&mut self, added: impl Iterator<Item = Retired>, free_bytes: u64) {
+        self.in_use.extend(added);
+        for segment in self.in_use.extract_if(.., |segment| !segment.is_being_read()) {
+            if segment.is_reusable() {
+                self.ready.push_back(segment);
+                self.changed = Instant::now();
+            } else {
+                segment.free();
+            }
+        }
+        // The purged log was about two snapshots long, so this leaves room for a snapshot and a BGSAVE.
+        if free_bytes < self.len() + 4 * SEGMENT_LEN {
+            self.ready.drain(..).for_each(Retired::free);
+        } else if self.changed.elapsed() > UNUSED_MAX
+            && let Some(unused) = self.ready.pop_front()
+        {
+            unused.free();
+            self.changed = Instant::now();
+        }
+    }
+
+    /// Makes one of them the spare, which the caller must sync; `None` if a new file is needed.
+    pub(super) fn take_spare(&mut self) -> Option<File> {
+        let segment = self.ready.pop_front()?;
+        self.changed = Instant::now();
+        if segment.is_reusable() && segment.become_spare(&self.dir).is_ok() {
+            return Arc::into_inner(segment.file);
+        }
+        segment.free();
+        None
+    }
+}
