@@ -26,7 +26,6 @@ x-member: &member
     timeout: 3s
   restart: unless-stopped
   stop_grace_period: 2m
-  user: "6379:6379"
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

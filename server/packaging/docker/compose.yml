@@ -21,7 +21,6 @@ services:
     restart: unless-stopped
     # Time to save the data.
     stop_grace_period: 5m
-    user: "6379:6379"
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]

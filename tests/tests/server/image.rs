@@ -7,15 +7,16 @@ use chroot::{Chroot, Service};
 use holdfast_tests::client::Client;
 
 const REDIS_SAVE_RULES: &str = "3600 1 300 100 60 10000";
-/// Options of `setpriv` that stand for the `user`, `cap_drop` and `cap_add` of a service.
+/// Options of `setpriv` that stand for the `cap_drop` and `cap_add` of a service.
 const NO_CAPABILITIES: &str = "--bounding-set -all --no-new-privs";
 const NO_CHOWN: &str = "--bounding-set -all,+setuid,+setgid,+dac_override";
-const AS_REDIS: &str = "--reuid redis --regid 999 --clear-groups --bounding-set -all";
-const AS_HOLDFAST: &str =
-    "--reuid 6379 --regid 6379 --clear-groups --bounding-set -all --no-new-privs";
 
 fn service(command: &str) -> Service<'_> {
     Service { command, environment: "ALLOW_EMPTY_PASSWORD=yes", ..Service::default() }
+}
+
+fn as_root(command: &str) -> Service<'_> {
+    Service { user: Some("0:0"), ..service(command) }
 }
 
 fn save_rules(client: &mut Client) -> String {
@@ -44,8 +45,8 @@ fn a_service_keeps_its_data_on_a_new_volume_and_on_that_of_redis() {
         (service("--save 60 1 --loglevel warning"), 6379),
         (service("redis-server /etc/redis.conf"), 6379),
         (service("sh -c 'exec valkey-server --appendonly yes --requirepass sesame'"), 6379),
-        (service("sh -ec 'echo requirepass sesame >/own.conf; exec redis-server /own.conf'"), 6379),
-        (Service { limits: AS_REDIS, ..service("") }, 999),
+        (as_root("sh -ec 'echo requirepass sesame >/own.conf; exec redis-server /own.conf'"), 6379),
+        (Service { user: Some("redis:999"), limits: NO_CAPABILITIES, ..service("") }, 999),
     ] {
         image.new_volume();
         assert_keeps_data(&mut image, service, 0, uid);
@@ -58,13 +59,24 @@ fn a_service_keeps_its_data_on_a_new_volume_and_on_that_of_redis() {
 fn what_cannot_be_taken_over_is_used_as_its_owner() {
     let Some(mut image) = Chroot::new() else { return };
     image.volume_of_redis("/data");
-    assert_keeps_data(&mut image, Service { limits: NO_CHOWN, ..service("") }, 10, 999);
+    assert_keeps_data(&mut image, Service { limits: NO_CHOWN, ..as_root("") }, 10, 999);
 
     image.run("umask 077; echo 'hz 20' >/private.conf; chown 999 /private.conf");
-    assert_keeps_data(&mut image, service("/private.conf"), 12, 999);
+    let log = image.fail(service("/private.conf"));
+    assert!(log.contains(r#"cannot read /private.conf. Add user: "999:0""#), "{log}");
+    assert_keeps_data(&mut image, as_root("/private.conf"), 12, 999);
 
     image.new_volume();
-    assert_keeps_data(&mut image, Service { limits: NO_CAPABILITIES, ..service("") }, 0, 0);
+    assert_keeps_data(&mut image, Service { limits: NO_CAPABILITIES, ..as_root("") }, 0, 0);
+}
+
+#[test]
+fn taking_a_volume_over_changes_nothing_outside_it() {
+    let Some(mut image) = Chroot::new() else { return };
+    image.volume_of_redis("/data");
+    image.run("ln -s /etc /data/folder; ln -s /etc/passwd /data/soft; ln /etc/group /data/hard");
+    assert_keeps_data(&mut image, service(""), 10, 6379);
+    image.run(r#"[ -z "$(find /etc ! -user 0)" ]"#);
 }
 
 #[test]
@@ -74,7 +86,7 @@ fn a_volume_in_another_place_keeps_its_data() {
     for command in ["--dir '/my store'", "/etc/redis.conf"] {
         image.volume_of_redis("/my store");
         let mounts = "mount --bind 'my store' 'my store'";
-        assert_keeps_data(&mut image, Service { mounts, ..service(command) }, 10, 6379);
+        assert_keeps_data(&mut image, Service { mounts, ..as_root(command) }, 10, 6379);
     }
     image.volume_of_redis("/bitnami/redis/data");
     image.run("rm /bitnami/redis/data/dump.rdb");
@@ -85,12 +97,13 @@ fn a_volume_in_another_place_keeps_its_data() {
 fn a_volume_of_the_released_image_opens() {
     let Some(mut image) = Chroot::new() else { return };
     image.run("chmod 750 /data");
+    // Our released Compose files drop all capabilities, and name no user.
     let journal = service("--appendonly yes");
-    assert_keeps_data(&mut image, Service { limits: AS_HOLDFAST, ..journal }, 0, 6379);
+    assert_keeps_data(&mut image, Service { limits: NO_CAPABILITIES, ..journal }, 0, 6379);
     assert_keeps_data(&mut image, journal, 2, 6379);
 
     // Root without capabilities can neither read it nor become its owner, and must not start empty.
-    let log = image.fail(Service { limits: NO_CAPABILITIES, ..journal });
+    let log = image.fail(Service { user: Some("0:0"), limits: NO_CAPABILITIES, ..journal });
     assert!(log.contains(r#"user: "6379:6379""#), "{log}");
 }
 
@@ -118,7 +131,7 @@ fn where_it_cannot_save_it_says_so_and_still_serves_and_stops() {
     for service in [
         Service { mounts: "mount --bind -o ro data data", ..service("") },
         Service { mounts: "mount --bind data/dump.rdb data/dump.rdb", ..service("") },
-        Service { limits: AS_HOLDFAST, ..service("") },
+        Service { limits: NO_CAPABILITIES, ..service("") },
     ] {
         image.volume_of_redis("/data");
         image.run("chmod -R go+rX /data");

@@ -84,8 +84,6 @@ fn compose_files_fit_server_and_image() {
         for (service, about) in files[0]["services"].as_object().unwrap() {
             let place = format!("{name}, {service}");
             let config = accepted(&place, &strings(&about["command"]));
-            // Without capabilities, root could not open the volume.
-            assert_eq!(about["user"], "6379:6379", "{place}");
             let port = value(&config, "port");
             for published in strings(&about["ports"]) {
                 assert!(published.ends_with(&format!(":{port}")), "{place}: {published}");

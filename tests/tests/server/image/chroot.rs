@@ -22,6 +22,7 @@ mkdir -p bin dev etc proc usr/bin usr/local/bin
 cp "$(command -v busybox)" "$(command -v install)" bin/
 cp "$(command -v setpriv)" usr/bin/
 cp "$SERVER" usr/bin/holdfast-server
+cp "${SERVER%/*}/holdfast-take-volume" usr/bin/
 ldd bin/* usr/bin/* | grep -o '[[:space:]]/[^ ]*' | sort -u | xargs cp -L --parents -t .
 for name in $(busybox --list); do [ -e "bin/$name" ] || ln -s busybox "bin/$name"; done
 printf '#!/bin/sh\n' >usr/bin/apk
@@ -37,6 +38,8 @@ touch dev/null
 pub(super) struct Service<'a> {
     pub(super) command: &'a str,
     pub(super) environment: &'a str,
+    /// Replaces the `USER` of the Dockerfile.
+    pub(super) user: Option<&'a str>,
     /// Options of `setpriv`.
     pub(super) limits: &'a str,
     /// Commands that run in the root directory, before the container enters it.
@@ -79,7 +82,6 @@ impl Chroot {
         let mut base = Command::new("sh");
         base.args(["-ec", BASE]).env("SOURCES", SOURCES).env("SERVER", server);
         succeeded(&base.current_dir(image.root()).output().unwrap());
-        assert_eq!(instruction("USER"), None, "services start as root here");
         image.run(&instruction("RUN").unwrap());
         image.run("cp -a /data /new-volume");
         Some(image)
@@ -112,16 +114,20 @@ impl Chroot {
     }
 
     fn spawn(&mut self, namespaces: &[&str], service: Service<'_>, variable: &str) {
-        let Service { command, environment, limits, mounts } = service;
+        let Service { command, environment, user, limits, mounts } = service;
+        let default_user = instruction("USER").unwrap_or("0:0".into());
+        let (uid, gid) = user.unwrap_or(&default_user).split_once(':').unwrap();
         let dir = instruction("WORKDIR").unwrap();
         let entrypoint = instruction("ENTRYPOINT").unwrap().replace(['[', ']', ','], "");
         // Invariant: only the container sees these mounts, so deleting the directory never reaches into them.
         let script = format!(
             "mount -t proc proc proc
             mount --bind /dev/null dev/null
+            mount --bind usr/bin usr/bin
+            mount -o remount,bind,suid usr/bin
             {mounts}
             exec env -i PATH={PATH} {environment} {variable} unshare --root . --wd {dir} \
-                setpriv {limits} {entrypoint} {command}"
+                setpriv --reuid {uid} --regid {gid} --clear-groups {limits} {entrypoint} {command}"
         );
         let mut unshare = Command::new("unshare");
         unshare.args(namespaces).args(["sh", "-ec", &script]).current_dir(self.root());
