@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 
 from ..comparisons.fixed_rate import Load, generator
@@ -58,6 +59,9 @@ def measure_return(bench: Bench) -> None:
     # A snapshot leaves the last 1,000 entries in the log.
     leader.benchmark(["-c", "1", "-n", "2000", "INCR", "entries"], leader.clients)
     snapshot(leader)
+    wait_until("the log is purged", lambda: int(leader.info("raft")["raft_log_entries"]) < 2000)
+    # The member must also catch up with the log that follows the snapshot.
+    replace(load, keys=load.keys // 2).generate(leader)
     late.start()
     cluster.settle()
     wait_until("the member has received a snapshot", lambda: "receiving a snapshot" in late.log.read_text())

@@ -40,7 +40,7 @@ mod tests {
         assert_eq!(portable::memory_limit(), None);
         assert!(portable::disable_huge_pages().is_ok());
         let file = std::fs::File::open("/dev/null").unwrap();
-        assert!(!portable::is_open_only_here(&file) && portable::clear_file(&file, 1).is_err());
+        assert!(!portable::is_open_only_here(&file) && portable::clear_file(&file, 0..1).is_err());
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 mod lease;
 
+use std::ops::Range;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
 use std::path::Path;
@@ -12,12 +13,17 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::cpu::{Cpu, CpuTimes};
 pub use lease::is_open_only_here;
 
-/// Makes the first `len` bytes of a file read as zeros, without writing or freeing its blocks.
+/// Makes a part of a file read as zeros, without writing or freeing its blocks.
 ///
 /// # Errors
 /// If the file system cannot do that.
-pub fn clear_file(file: &fs::File, len: u64) -> io::Result<()> {
-    Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::ZERO_RANGE, 0, len)?)
+pub fn clear_file(file: &fs::File, part: Range<u64>) -> io::Result<()> {
+    Ok(rustix::fs::fallocate(
+        file,
+        rustix::fs::FallocateFlags::ZERO_RANGE,
+        part.start,
+        part.end - part.start,
+    )?)
 }
 
 /// Nanoseconds since the boot, including the time for which the machine was suspended.

@@ -23,7 +23,7 @@ pub fn note_logged(len: u64) {
     LOGGED.fetch_add(len, Relaxed);
 }
 
-/// Divides one job into steps, each of which ends with a sync.
+/// Divides one job into steps.
 #[derive(Debug)]
 pub struct Pacer {
     step_len: u64,

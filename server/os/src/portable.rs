@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::net::SocketAddr;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -18,7 +19,7 @@ pub fn is_open_only_here(_: &File) -> bool {
 ///
 /// # Errors
 /// Always.
-pub fn clear_file(_: &File, _: u64) -> io::Result<()> {
+pub fn clear_file(_: &File, _: Range<u64>) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

@@ -147,3 +147,23 @@ fn a_copy_of_an_rdb_file_stays_whole_while_the_server_replaces_the_file() {
     assert!(reader.metadata().unwrap().len() > 3 << 20);
     assert!(lens(&node, "", "link")[0] > 3 << 20);
 }
+
+#[test]
+fn a_member_that_catches_up_does_not_hold_the_log_in_memory_while_its_disk_is_slow() {
+    let Some(place) = place() else { return };
+    let args = ["--maxmemory", "100mb", "--raft-snapshot-log-size", "1gb"];
+    let mut cluster = Cluster::at(&vec![place; 3], &args);
+    let leader = cluster.leader();
+    let late = (leader + 1) % 3;
+    cluster.nodes[late].kill();
+    (0..300).for_each(|_| fill(&cluster.nodes[leader], 1, 200_000));
+    slow_disk::set_delay(cluster.nodes[late].dir(), 200);
+    cluster.nodes[late].spawn();
+    let last = cluster.nodes[leader].number("raft_last_index");
+    let mut peak = 0;
+    wait_until("it has caught up", || {
+        peak = peak.max(cluster.nodes[late].number("raft_log_cached_bytes"));
+        cluster.nodes[late].number("raft_applied_index") >= last
+    });
+    assert!((1 << 20..16 << 20).contains(&peak), "{peak} bytes of the log were in memory");
+}

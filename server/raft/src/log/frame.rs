@@ -29,15 +29,20 @@ pub(super) struct Frame {
     own: Vec<u8>,
     shared: Vec<SharedBatch>,
     shared_len: usize,
-    charge: Charge,
+    _charge: Charge,
 }
 
 impl Frame {
-    pub(super) fn new() -> Self {
-        const USUAL_LEN: usize = 8 << 10;
-        let mut own = Vec::with_capacity(USUAL_LEN);
+    /// An empty frame for records of about these lengths.
+    pub(super) fn with_room_for(lens: impl IntoIterator<Item = usize>) -> Self {
+        /// More than the headers of a frame and of a record take.
+        const HEADERS_LEN_MAX: usize = 64;
+        let copied = |len| if len <= COPIED_LEN_MAX + HEADERS_LEN_MAX { len } else { 0 };
+        let room = lens.into_iter().map(|len| HEADERS_LEN_MAX + copied(len)).sum();
+        let charge = Buffer::RaftInFlight.charge(room);
+        let mut own = Vec::with_capacity(room);
         own.resize(FRAME_HEADER_LEN, 0);
-        Self { own, shared: Vec::new(), shared_len: 0, charge: Charge::default() }
+        Self { own, shared: Vec::new(), shared_len: 0, _charge: charge }
     }
 
     pub(super) fn len(&self) -> u64 {
@@ -61,7 +66,6 @@ impl Frame {
         if batch.len() <= COPIED_LEN_MAX {
             entry_sum.update(&batch);
             self.own.extend_from_slice(&batch);
-            self.charge.set_roughly(Buffer::RaftInFlight, self.own.capacity());
         } else {
             let mut sum = Hasher::new();
             sum.update(&batch);

@@ -57,8 +57,10 @@ use crate::runtime::threads::run_copy;
 use crate::types::{Batch, Entry, LogId, Types, Vote};
 use crate::wire;
 
-/// Approximate maximum length of one append to a follower, in bytes.
-const APPEND_LEN_MAX: usize = 4 << 20;
+/// Approximate maximum length of one append to a follower, in bytes. The allocator reuses larger buffers poorly.
+const APPEND_LEN_MAX: usize = 256 << 10;
+/// The same for the entries that are read from the disk at a time.
+const READ_LEN_MAX: usize = 4 << 20;
 
 /// Limit on [`LogStore::append_offline`], whose writer would wait for room on a full disk.
 const OFFLINE_PATIENCE: Duration = Duration::from_secs(30);
@@ -109,7 +111,7 @@ impl LogStore {
         let (segment, file, offset) = match files.last_key_value() {
             Some((number, file)) => (*number, Arc::clone(file), found.end),
             None => {
-                let file = Arc::new(spares.open(found.next_frame).map_err(io)?.0);
+                let file = Arc::new(spares.open(found.next_frame).map_err(io)?);
                 files.insert(found.next_frame, Arc::clone(&file));
                 greatest.insert(found.next_frame, Greatest::new());
                 (found.next_frame, file, record::SEGMENT_HEADER_LEN as u64)
@@ -334,7 +336,7 @@ impl LogStore {
     /// # Errors
     /// I/O errors.
     pub fn read(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
-        self.entries(from, to, APPEND_LEN_MAX)
+        self.entries(from, to, READ_LEN_MAX)
     }
 
     /// An entry that openraft has given to the state machine, with its content.
@@ -359,7 +361,7 @@ impl LogStore {
         if entries.first().is_some_and(|first| first.log_id.index == from) {
             return Ok(entries);
         }
-        let found = locked(&self.purged).find(from, to, APPEND_LEN_MAX);
+        let found = locked(&self.purged).find(from, to, READ_LEN_MAX);
         found.into_iter().map(Found::load).collect()
     }
 
@@ -392,7 +394,7 @@ impl LogStore {
 
     /// Returns the entries of a range, at least one, until they reach `len_max` bytes.
     ///
-    /// openraft reads any number of entries before it applies the first. So beyond [`APPEND_LEN_MAX`] bytes from the
+    /// openraft reads any number of entries before it applies the first. So beyond [`READ_LEN_MAX`] bytes from the
     /// disk they lack their content, until [`Self::loaded`] reads it again.
     fn entries(&self, from: u64, to: u64, len_max: usize) -> io::Result<Vec<Entry>> {
         let mut found = Vec::new();
@@ -421,7 +423,7 @@ impl LogStore {
             if matches!(found, Found::Here(_)) {
                 return found.load();
             }
-            let has_room = loaded_len < APPEND_LEN_MAX;
+            let has_room = loaded_len < READ_LEN_MAX;
             loaded_len += found.len();
             let mut entry = found.load()?;
             if !has_room && let EntryPayload::Normal(batch) = &mut entry.payload {

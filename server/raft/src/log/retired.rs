@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_os::pacing::Pacer;
 use holdfast_os::reclaim;
 
 use super::segment::{SEGMENT_LEN, spare_path, sync_dir};
@@ -46,7 +47,16 @@ impl Retired {
     /// Clears it, and renames it to the spare. The caller must sync it.
     fn become_spare(&self, dir: &Path) -> std::io::Result<()> {
         sync_dir(dir)?;
-        holdfast_os::clear_file(&self.file, self.file.metadata()?.len().max(SEGMENT_LEN))?;
+        let len = self.file.metadata()?.len().max(SEGMENT_LEN);
+        // Clearing drops the file's cached pages, which would take a processor for 50 ms if it came at once.
+        let mut pacer = Pacer::default();
+        let mut at = 0;
+        while at < len {
+            let end = len.min(at + pacer.step_len());
+            holdfast_os::clear_file(&self.file, at..end)?;
+            pacer.end_step();
+            at = end;
+        }
         fs::rename(&self.path, spare_path(dir))
     }
 }

@@ -9,9 +9,6 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use holdfast_os::files;
-use holdfast_os::pacing::Pacer;
-
 use super::retired::{self, Pool, Retired};
 use super::room::{Room, lacks_room};
 use super::segment::{SEGMENT_LEN, create, full_len, header, path, reserve, spare_path, sync_dir};
@@ -20,30 +17,16 @@ use crate::runtime::tasks;
 /// How often the disk is measured.
 const MEASURE_EVERY: Duration = Duration::from_millis(200);
 
-/// A file of a segment's length, and up to where zeros were written in it.
-type Spare = (File, u64);
-
-/// Reuses or allocates a segment. Writes and syncs zeros up to `zeros_end`, because later syncs are cheapest if they only overwrite.
-fn prepare(path: &Path, zeros_end: u64, room: &Room, pool: &mut Pool) -> io::Result<Spare> {
+/// Reuses or allocates a file of a segment's length, which reads as zeros.
+fn prepare(path: &Path, room: &Room, pool: &mut Pool) -> io::Result<File> {
     let allocated = match pool.take_spare() {
         Some(reused) => Ok(reused),
         None => create(path).and_then(|file| reserve(&file, SEGMENT_LEN).map(|()| file)),
     };
     room.note_allocation(&allocated);
     let file = allocated?;
-    let mut pacer = Pacer::default();
-    let mut at = 0;
-    while at < zeros_end {
-        let end = zeros_end.min(at + pacer.step_len());
-        files::write_zeros(&file, at..end)?;
-        // A sync of the log waits for what the disk is writing. Behind a whole segment it could
-        // take long enough for the leader to lose its majority.
-        file.sync_data()?;
-        pacer.end_step();
-        at = end;
-    }
     file.sync_all()?;
-    Ok((file, zeros_end))
+    Ok(file)
 }
 
 /// Runs until the log is dropped. An order stays open while the disk is full.
@@ -52,29 +35,27 @@ fn run(
     room: &Room,
     mut pool: Pool,
     retired: &mpsc::Receiver<Retired>,
-    orders: &mpsc::Receiver<u64>,
-    made: &mpsc::SyncSender<io::Result<Spare>>,
+    orders: &mpsc::Receiver<()>,
+    made: &mpsc::SyncSender<io::Result<File>>,
 ) {
-    let mut order = None;
+    let mut is_ordered = false;
     let mut was_full = false;
     loop {
         match orders.recv_timeout(MEASURE_EVERY) {
-            Ok(zeros_end) => order = Some(zeros_end),
+            Ok(()) => is_ordered = true,
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
         pool.update(retired.try_iter(), room.free_bytes());
         room.note_retired(pool.len());
-        if room.measure()
-            && let Some(zeros_end) = order
-        {
-            let spare = prepare(&spare_path(dir), zeros_end, room, &mut pool);
+        if room.measure() && is_ordered {
+            let spare = prepare(&spare_path(dir), room, &mut pool);
             if spare.is_err() {
                 // The file would take room that others need.
                 let _ = fs::remove_file(spare_path(dir));
             }
             if !spare.as_ref().is_err_and(lacks_room) {
-                order = None;
+                is_ordered = false;
                 let _ = made.send(spare);
             }
         }
@@ -95,8 +76,8 @@ fn run(
 #[derive(Debug)]
 pub(super) struct Spares {
     dir: PathBuf,
-    orders: mpsc::SyncSender<u64>,
-    ready: mpsc::Receiver<io::Result<Spare>>,
+    orders: mpsc::SyncSender<()>,
+    ready: mpsc::Receiver<io::Result<File>>,
     retired: mpsc::Sender<Retired>,
     is_ordered: Cell<bool>,
 }
@@ -126,20 +107,18 @@ impl Spares {
         self.retired.send(Retired { path, file }).or_else(|unsent| fs::remove_file(unsent.0.path))
     }
 
-    /// Has the next segment prepared, with zeros up to `zeros_end`, once the current one, which has `len` bytes, is a
+    /// Has the next segment prepared once the current one, which has `len` bytes, is a
     /// quarter full. Not earlier, because a node that has just started needs its disk to catch up.
-    pub(super) fn prepare_in_time(&self, len: u64, zeros_end: u64) {
+    pub(super) fn prepare_in_time(&self, len: u64) {
         if len >= SEGMENT_LEN / 4 && !self.is_ordered.replace(true) {
-            let _ = self.orders.try_send(zeros_end);
+            let _ = self.orders.try_send(());
         }
     }
 
-    /// Creates a segment with its header, synced. Uses the spare file if it is ready. Also returns
-    /// up to where zeros were written in it.
-    pub(super) fn open(&self, first_frame: u64) -> io::Result<(File, u64)> {
+    /// Creates a segment with its header, synced. Uses the spare file if it is ready.
+    pub(super) fn open(&self, first_frame: u64) -> io::Result<File> {
         let path = path(&self.dir, first_frame);
-        let (file, zeros_end) = match self.ready.try_recv().inspect(|_| self.is_ordered.set(false))
-        {
+        let file = match self.ready.try_recv().inspect(|_| self.is_ordered.set(false)) {
             Ok(Ok(spare)) => {
                 fs::rename(spare_path(&self.dir), &path)?;
                 spare
@@ -148,12 +127,12 @@ impl Spares {
             _ => {
                 let file = create(&path)?;
                 reserve(&file, full_len())?;
-                (file, 0)
+                file
             }
         };
         file.write_all_at(&header(first_frame), 0)?;
         file.sync_all()?;
         sync_dir(&self.dir)?;
-        Ok((file, zeros_end))
+        Ok(file)
     }
 }

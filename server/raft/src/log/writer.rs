@@ -198,7 +198,8 @@ impl Writer {
         if self.offset >= segment::full_len() {
             self.rotate()?;
         }
-        let mut frame = Frame::new();
+        let mut frame =
+            Frame::with_room_for(group.iter().flat_map(|order| &order.records).map(len_of));
         let mut entries = Vec::new();
         let mut of = 0;
         let mut sync = false;
@@ -239,15 +240,12 @@ impl Writer {
         }
         self.offset += frame.len();
         self.next_frame += 1;
-        // For large frames, zeros would only double what is written.
-        let frame_len = self.offset / (self.next_frame - self.segment).max(1);
-        let zeros_end = if frame_len <= SMALL_FRAME_MAX { segment::SEGMENT_LEN } else { 0 };
-        self.spares.prepare_in_time(self.offset, zeros_end);
+        self.spares.prepare_in_time(self.offset);
         Ok(())
     }
 
-    /// Writes zeros behind the frame at `offset`, in a segment that was not prepared, such as the
-    /// first. A sync that reaches a block for the first time must also write the file's metadata.
+    /// Writes zeros behind the frame at `offset`, because a sync that reaches a block for the first time must also
+    /// write the file's metadata. For large frames, zeros would only double what is written.
     fn write_zeros_ahead(&mut self, frame_len: u64) {
         let end = self.offset + frame_len;
         if frame_len <= SMALL_FRAME_MAX && end > self.zeros_end {
@@ -288,9 +286,8 @@ impl Writer {
     fn rotate(&mut self) -> Result<(), Trouble> {
         // The last frame may not be synced yet, but a closed segment must be complete on disk.
         self.file.sync_data()?;
-        let (file, zeros_end) = self.spares.open(self.next_frame).map_err(unless_full)?;
-        let file = Arc::new(file);
-        let mut frame = Frame::new();
+        let file = Arc::new(self.spares.open(self.next_frame).map_err(unless_full)?);
+        let mut frame = Frame::with_room_for([]);
         for (of, state) in &self.states {
             if *of != 0 {
                 frame.push(&Record::Of(*of));
@@ -298,7 +295,7 @@ impl Writer {
             frame.push(&Record::State(*state));
         }
         let before = (std::mem::replace(&mut self.file, Arc::clone(&file)), self.offset);
-        (self.offset, self.zeros_end) = (SEGMENT_HEADER_LEN as u64, zeros_end);
+        (self.offset, self.zeros_end) = (SEGMENT_HEADER_LEN as u64, 0);
         let segment = self.next_frame;
         if let Err(trouble) = self.put_frame(frame, true) {
             (self.file, self.offset) = before;

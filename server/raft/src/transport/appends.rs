@@ -31,6 +31,9 @@ pub const ACK_DEADLINE: Duration = Duration::from_secs(2);
 const COMMIT_DELAY_MAX: Duration = Duration::from_millis(1);
 /// Maximum number of appends in flight.
 const WINDOW: usize = 32;
+/// No further append is sent while this many bytes are in flight, because the member holds them in memory until they
+/// are on its disk. It is twice what a leader leaves uncommitted, so a member that lags still catches up.
+const WINDOW_LEN: usize = 8 << 20;
 
 /// An unanswered append.
 struct Pending {
@@ -119,7 +122,7 @@ where
         }
         let len: usize = request.entries.iter().map(wire::entry_len).sum();
         // The appends before this one take their time, too.
-        let under_way = len + self.pending.iter().map(|sent| sent.len).sum::<usize>();
+        let under_way = len + self.pending_len();
         let deadline = Instant::now() + ACK_DEADLINE + extra_time(under_way);
         let writer = &mut connection.writer;
         let sent = async {
@@ -149,7 +152,11 @@ where
 
     /// Whether more requests can come, and could be sent.
     fn has_room(&self) -> bool {
-        !self.input_ended && self.pending.len() < WINDOW
+        !self.input_ended && self.pending.len() < WINDOW && self.pending_len() < WINDOW_LEN
+    }
+
+    fn pending_len(&self) -> usize {
+        self.pending.iter().map(|sent| sent.len).sum()
     }
 
     /// Whether a request only announces a commit, which an entry is about to do as well.
