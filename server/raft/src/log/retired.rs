@@ -16,6 +16,8 @@ use holdfast_os::reclaim;
 use super::segment::{SEGMENT_LEN, spare_path, sync_dir};
 
 pub(super) const EXTENSION: &str = "free";
+/// This many stay beyond those of the last purge, because the intervals between purges vary.
+const SURPLUS_MAX: usize = 2;
 /// While the log needs no new segment, one is freed after each such time.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 
@@ -92,6 +94,12 @@ impl Pool {
     /// Adds segments, and frees those that the log does not need or the disk cannot spare.
     pub(super) fn update(&mut self, added: impl Iterator<Item = Retired>, free_bytes: u64) {
         self.in_use.extend(added);
+        if self.in_use.iter().any(|segment| !segment.is_being_read()) {
+            // The log has not needed these since its last purge.
+            self.ready
+                .drain(..self.ready.len().saturating_sub(SURPLUS_MAX))
+                .for_each(Retired::free);
+        }
         for segment in self.in_use.extract_if(.., |segment| !segment.is_being_read()) {
             if segment.is_reusable() {
                 self.ready.push_back(segment);
@@ -120,5 +128,34 @@ impl Pool {
         }
         segment.free();
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::segment::create;
+    use crate::sim::TempDir;
+
+    fn retired(dir: &TempDir, number: usize) -> Retired {
+        let path = dir.path().join(format!("{number}.{EXTENSION}"));
+        Retired { file: Arc::new(create(&path).unwrap()), path }
+    }
+
+    #[test]
+    fn a_surplus_is_freed_but_never_a_segment_that_is_being_read() {
+        let dir = TempDir::new();
+        let count = || fs::read_dir(dir.path()).unwrap().count();
+        let mut pool = Pool::open(dir.path());
+        pool.ready.extend((0..10).map(|number| retired(&dir, number)));
+        let read = retired(&dir, 10);
+        let _backup = Arc::clone(&read.file);
+        pool.update([read].into_iter(), u64::MAX);
+        assert_eq!(count(), 11);
+        pool.update([retired(&dir, 11)].into_iter(), u64::MAX);
+        assert!(count() <= SURPLUS_MAX + 2, "{}", count());
+        pool.update(std::iter::empty(), SEGMENT_LEN);
+        assert_eq!(count(), 1);
+        assert!(pool.take_spare().is_none());
     }
 }
