@@ -125,4 +125,4 @@ SUITE = Suite("fixed-rate", "latency, writes and processor time at a fixed rate,
     Row("ZONES", "three zones", lambda bench: compare(in_zones(bench), part(bench, 4)), [generator]),
     Row("TMPFS", "loopback, tmpfs", measure_in_memory, [generator]),
     Row("SLOW_DISK", "one slow disk of three", measure_slow_disk, [generator]),
-], rounds=1, seconds=210, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
+], seconds=210, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])

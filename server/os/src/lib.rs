@@ -39,7 +39,7 @@ mod tests {
         assert!(linux::boot_id().is_some() && portable::boot_id().is_none());
         assert_eq!(portable::memory_limit(), None);
         assert!(portable::disable_huge_pages().is_ok());
-        let file = std::fs::File::open("/dev/null").unwrap();
+        let file = std::fs::File::open("/dev/null").expect("a file");
         assert!(!portable::is_open_only_here(&file) && portable::clear_file(&file, 0..1).is_err());
     }
 

@@ -1,11 +1,11 @@
 //! The bytes of members, in cells of a few sizes, named by 32-bit handles.
 //!
 //! A cell is `[length: u8 | H bytes of the collection | member]`, rounded up to a multiple of 8
-//! bytes. Cells of one size fill pages of up to 1,024. So a member costs no allocation and no pointer,
-//! and dropping a million members frees only pages. Longer members have an allocation each. A
+//! bytes. Cells of one size fill pages of 1,024. So a member costs no allocation and no pointer,
+//! and dropping a million members frees a thousand pages. Longer members have an allocation each. A
 //! freed cell holds the index of the next free cell of its page. An empty page is freed.
 
-use holdfast_alloc::cow::{CowBox, CowBytes};
+use holdfast_alloc::cow::CowBytes;
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 /// Names a cell; never zero.
@@ -18,23 +18,14 @@ const STEP: usize = 8;
 const CLASSES: usize = 1 << (32 - INDEX_BITS);
 /// Bits of a handle that are the index within its class.
 const INDEX_BITS: u32 = 27;
+/// Cells per page.
+const PAGE_CELLS: usize = 1 << PAGE_BITS;
+const PAGE_BITS: u32 = 10;
+/// Maximum number of pages of a class.
+const PAGES_MAX: usize = 1 << (INDEX_BITS - PAGE_BITS);
 /// Ends the list of a page's free cells.
 const NO_CELL: u16 = u16::MAX;
 const IN_USE: &str = "Invariant: a handle names a member";
-
-/// The binary logarithm of the cells in a page. A page has at most 32 KiB, because a write during a snapshot
-/// copies it.
-#[inline]
-fn page_bits(size: usize) -> u32 {
-    15 - (usize::BITS - ((size - 1) | 31).leading_zeros())
-}
-
-/// The page of a cell, and its place there.
-#[inline]
-fn locate(index: usize, size: usize) -> (usize, usize) {
-    let bits = page_bits(size);
-    (index >> bits, index & ((1 << bits) - 1))
-}
 
 impl Handle {
     /// The handle of no cell.
@@ -86,14 +77,14 @@ struct Class {
 
 #[derive(Debug, Clone)]
 struct Page {
-    bytes: CowBox<Vec<u8>>,
+    bytes: Vec<u8>,
     live: u16,
     free: u16,
 }
 
 impl Page {
     fn is_open(&self, size: usize) -> bool {
-        self.free != NO_CELL || self.bytes.len() < size << page_bits(size)
+        self.free != NO_CELL || self.bytes.len() < PAGE_CELLS * size
     }
 }
 
@@ -119,34 +110,34 @@ impl Class {
         if !page.is_open(size) {
             self.open.pop();
         }
-        Some(number << page_bits(size) | cell)
+        Some(number << PAGE_BITS | cell)
     }
 
     #[cold]
     fn add_page(&mut self, size: usize) -> Option<usize> {
         let number = self.pages.len();
-        if number == 1 << (INDEX_BITS - page_bits(size)) {
+        if number == PAGES_MAX {
             return None;
         }
         let mut bytes = Vec::new();
         if number > 0 {
             // Only the first page grows as needed, because many sets are small.
-            bytes.reserve_exact(size << page_bits(size));
+            bytes.reserve_exact(PAGE_CELLS * size);
         }
-        self.pages.push(Page { bytes: CowBox::new(bytes), live: 0, free: NO_CELL });
+        self.pages.push(Page { bytes, live: 0, free: NO_CELL });
         self.open.push(number as u32);
         Some(number)
     }
 
     fn give_back(&mut self, index: usize, size: usize) {
-        let (number, cell) = locate(index, size);
+        let (number, cell) = (index >> PAGE_BITS, index % PAGE_CELLS);
         let page = &mut self.pages[number];
         if !page.is_open(size) {
             self.open.push(number as u32);
         }
         page.live -= 1;
         if page.live == 0 {
-            page.bytes = CowBox::default();
+            page.bytes = Vec::new();
             page.free = NO_CELL;
             return;
         }
@@ -157,13 +148,11 @@ impl Class {
 
     #[inline]
     fn cell(&self, index: usize, size: usize) -> &[u8] {
-        let (page, cell) = locate(index, size);
-        &self.pages[page].bytes[cell * size..][..size]
+        &self.pages[index >> PAGE_BITS].bytes[index % PAGE_CELLS * size..][..size]
     }
 
     fn cell_mut(&mut self, index: usize, size: usize) -> &mut [u8] {
-        let (page, cell) = locate(index, size);
-        &mut self.pages[page].bytes[cell * size..][..size]
+        &mut self.pages[index >> PAGE_BITS].bytes[index % PAGE_CELLS * size..][..size]
     }
 }
 
