@@ -17,9 +17,9 @@ use holdfast_raft::extra_time;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::liveness::unless_down;
+use super::liveness::{is_majority, unless_down};
 use super::queue::{Backlog, Outbox, Waiting};
 use super::witness::{self, Gap, ReportMissed};
 use crate::entry::codec::{Wire, wire_struct};
@@ -27,9 +27,9 @@ use crate::entry::outcome::Refusal;
 use crate::groups::gossip::Gossip;
 use crate::groups::table::Groups;
 use crate::host::Missed;
-use crate::peers::links::Target;
+use crate::peers::links::{RETRY_AFTER, Target};
 use crate::protocol::message::Publication;
-use crate::protocol::rpc::numbered_requests;
+use crate::protocol::rpc::{RpcError, numbered_requests};
 use crate::replica::Replica;
 use crate::sync::locked;
 
@@ -278,7 +278,21 @@ impl Publisher {
             + extra_time(
                 delivery.messages.iter().map(|one| one.channel.len() + one.payload.len()).sum(),
             );
-        peers.call_within(to, &Deliver { delivery }, limit).await.ok()
+        let request = Deliver { delivery };
+        let began = Instant::now();
+        // Without witnesses its publishers would get UNKNOWN, although the node may only just have joined.
+        let is_worth_waiting = || {
+            !request.delivery.messages.is_empty()
+                && began.elapsed() < LATE_AFTER
+                && !peers.is_down(id)
+                && !is_majority(&self.groups, |other| other != id)
+        };
+        loop {
+            match peers.call_within(to, &request, limit).await {
+                Err(RpcError::NotSent) if is_worth_waiting() => sleep(RETRY_AFTER).await,
+                answer => return answer.ok(),
+            }
+        }
     }
 
     /// Another node may reach the one that has missed messages, and may outlive this one.

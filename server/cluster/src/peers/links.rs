@@ -15,7 +15,7 @@ use crate::protocol::rpc::RpcError;
 use crate::sync::locked;
 
 /// Delay before connecting is tried again after a failure.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// How long a member gets no requests after it has not answered one.
 const SILENCE: Duration = Duration::from_secs(1);
 /// Maximum time for connecting.
