@@ -1,18 +1,19 @@
 //! Copy-on-write parts of large values, which let a snapshot keep a value without a second copy of it.
 //!
-//! Inside [`for_snapshot`], cloning a part shares its memory. Anywhere else it copies, so two keys never share a
+//! Inside [`Frozen::new`], cloning a part shares its memory. Anywhere else it copies, so two keys never share a
 //! part, and deleting a key frees what it seems to hold.
 //!
 //! Invariant: a part that only the snapshot still needs counts as `Buffer::Snapshot`. Otherwise popping or
 //! evicting during a snapshot would free nothing that `maxmemory` can see.
 
-mod boxed;
+mod block;
 mod bytes;
+mod registry;
 mod scope;
 
-pub use boxed::{CowBox, HeapLen};
+pub use block::CowBlock;
 pub use bytes::CowBytes;
-pub use scope::for_snapshot;
+pub use scope::Frozen;
 
 #[cfg(test)]
 mod tests {
@@ -27,7 +28,7 @@ mod tests {
         let address = |part: &P| part.as_ref().as_ptr();
         let mut live = new();
         assert_ne!(address(&live.clone()), address(&live));
-        let kept = for_snapshot(|| live.clone());
+        let kept = Frozen::new(|| live.clone());
         assert_eq!((address(&kept), Buffer::Snapshot.bytes()), (address(&live), 0));
 
         live.as_mut()[0] = 2;
@@ -37,12 +38,12 @@ mod tests {
         assert_eq!(Buffer::Snapshot.bytes(), 0);
 
         let before = address(&live);
-        drop(for_snapshot(|| live.clone()));
+        drop(Frozen::new(|| live.clone()));
         live.as_mut()[0] = 3;
         assert_eq!(address(&live), before, "a part is changed in place once the snapshot is over");
 
         let live: Vec<P> = (0..5000).map(|_| new()).collect();
-        let kept = for_snapshot(|| live.clone());
+        let kept: Vec<_> = live.iter().map(|part| Frozen::new(|| part.clone())).collect();
         std::thread::scope(|scope| {
             scope.spawn(|| drop(live));
             assert!(kept.into_iter().all(|part| part.as_ref()[LEN - 1] == 1));
@@ -50,10 +51,12 @@ mod tests {
         assert_eq!(Buffer::Snapshot.bytes(), 0);
     }
 
-    /// One test has both kinds, because they share the counter.
+    /// One test has all kinds, because they share the counter.
     #[test]
     fn a_snapshot_shares_a_part_until_it_changes_and_then_pays_for_it() {
-        check(|| CowBox::new(vec![1u8; LEN]));
+        check(|| CowBlock::new(vec![1u8; LEN]));
+        check(|| CowBlock::new(vec![1u8; LEN].into_boxed_slice()));
+        assert!(registry::is_empty());
         check(|| CowBytes::concat(&[&[1; LEN - 1], &[], &[1]]));
     }
 }

@@ -10,12 +10,14 @@ use crate::memory::{counted, refused};
 
 const VALUE_LEN: usize = 32 << 20;
 /// The arguments of a call that adds the element `e` with the number `n`, and the length of an element.
-const ADDITIONS: [(&str, usize); 7] = [
+const ADDITIONS: [(&str, usize); 9] = [
     ("'rpush', 'large', e", 4000),
     ("'sadd', 'large', e", 4000),
     ("'zadd', 'large', n, e", 4000),
+    ("'zadd', 'large', n, e", 220),
     ("'zadd', 'large', n, e", 250_000),
     ("'hset', 'large', n, e", 4000),
+    ("'xadd', 'large', '*', 'job', e", 4000),
     ("'xadd', 'large', 'delay', 9000000, '*', 'job', e", 4000),
     ("'setrange', 'large', 32 * 2^20, n", VALUE_LEN / 2),
 ];
@@ -60,7 +62,7 @@ fn assert_saved_in_place(node: &Node, command: &str, dir: &str, ending: &str) {
 }
 
 #[test]
-fn a_large_value_is_saved_whole_without_a_second_copy() {
+fn a_value_of_any_type_is_saved_whole_without_a_second_copy() {
     let Some(place) = place() else { return };
     for addition in ADDITIONS {
         eprintln!("{addition:?}");

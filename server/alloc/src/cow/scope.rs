@@ -1,13 +1,37 @@
-//! Tells the parts of a value that they are cloned for a snapshot, so that the types around them can derive `Clone`.
+//! Tells the parts of a value that a snapshot clones or drops them, so that the types around them need not know.
 
 use std::cell::Cell;
+use std::ops::Deref;
 
 thread_local! {
     static IS_FOR_SNAPSHOT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `clone`, whose result shares its copy-on-write parts with the original.
-pub fn for_snapshot<T>(clone: impl FnOnce() -> T) -> T {
+/// A snapshot's read-only clone of a value. It shares its copy-on-write parts with the original.
+pub struct Frozen<T>(Option<T>);
+
+impl<T> Frozen<T> {
+    /// Keeps what `clone` returns.
+    pub fn new(clone: impl FnOnce() -> T) -> Self {
+        Self(Some(for_snapshot(clone)))
+    }
+}
+
+impl<T> Deref for Frozen<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.0.as_ref().expect("Invariant: only dropping takes the value")
+    }
+}
+
+impl<T> Drop for Frozen<T> {
+    fn drop(&mut self) {
+        for_snapshot(|| self.0 = None);
+    }
+}
+
+fn for_snapshot<T>(work: impl FnOnce() -> T) -> T {
     struct Reset;
     impl Drop for Reset {
         fn drop(&mut self) {
@@ -16,7 +40,7 @@ pub fn for_snapshot<T>(clone: impl FnOnce() -> T) -> T {
     }
     IS_FOR_SNAPSHOT.set(true);
     let _reset = Reset;
-    clone()
+    work()
 }
 
 #[inline]

@@ -1,7 +1,7 @@
 //! What a shard has yet to contribute to a snapshot.
 
 use holdfast_alloc::buffers::{Buffer, Charge};
-use holdfast_alloc::cow;
+use holdfast_alloc::cow::Frozen;
 
 use crate::collections::FixedMap;
 use crate::dump::Sink;
@@ -27,7 +27,7 @@ pub(super) struct Capture {
 
 /// A large record as it was at the cut. It has indexes of its own, and shares its elements with the live value.
 pub(super) struct Copied {
-    pub(super) record: Record,
+    pub(super) record: Frozen<Record>,
     _charge: Charge,
 }
 
@@ -35,7 +35,7 @@ impl Copied {
     pub(super) fn of(record: &Record) -> Self {
         holdfast_alloc::settle();
         let growing = Buffer::Snapshot.growing();
-        let record = cow::for_snapshot(|| record.copy_under(record.key()));
+        let record = Frozen::new(|| record.copy_under(record.key()));
         holdfast_alloc::settle();
         // A string does not notice when its key lets go of it, so it is paid for in advance.
         let shared_len = match record.value() {

@@ -137,7 +137,7 @@ impl KeyRun<'_> {
         // Compressing a long element takes a buffer of its length.
         let _growing = self.chunk.is_compressed().then(|| Buffer::Snapshot.growing());
         let mut result = Ok(());
-        self.chunk.stream(self.large.as_ref().map(|large| &large.record), &mut |piece| {
+        self.chunk.stream(self.large.as_ref().map(|large| &*large.record), &mut |piece| {
             if result.is_ok() {
                 result = put(piece);
             }

@@ -217,7 +217,7 @@ impl List {
     pub fn remove(&mut self, end: End, element: &[u8], count: usize) -> usize {
         let element = Packed::new(element);
         match &mut self.0 {
-            Form::Small(pack) => remove_from(&mut &mut *pack, end, &element, count, |_| {}),
+            Form::Small(pack) => remove_from(pack, end, &element, count, |_| {}),
             Form::Large(quick) => quick.remove(end, &element, count),
         }
     }

@@ -14,7 +14,7 @@ mod iter;
 mod pairs;
 pub(crate) mod room;
 
-use holdfast_alloc::cow::HeapLen;
+use holdfast_alloc::cow::CowBlock;
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 use entry::{BODY_LEN, LONG, decode, len_at, len_before};
@@ -39,7 +39,7 @@ const GAP_MAX: usize = u16::MAX as usize;
 /// is not stored: it is the allocation minus the gaps and heads, whose lengths have 16 bits.
 #[derive(Clone, Default)]
 pub struct Listpack {
-    buf: Box<[u8]>,
+    buf: CowBlock<Box<[u8]>>,
     /// Free bytes before the first body.
     front: u16,
     /// Free bytes between bodies and heads.
@@ -93,7 +93,7 @@ impl Listpack {
     pub fn with_capacity(len: usize) -> Self {
         const STEP: usize = 8;
         let len = len.next_multiple_of(STEP).min(GAP_MAX);
-        Self { buf: vec![0; len].into(), gap: gap_of(len), ..Self::default() }
+        Self { buf: CowBlock::new(vec![0; len].into()), gap: gap_of(len), ..Self::default() }
     }
 
     /// Number of entries.
@@ -274,7 +274,7 @@ impl Listpack {
         let later = &old[..old.len() - index - count];
         buf[place - later.len()..place].copy_from_slice(later);
         *self = Self {
-            buf,
+            buf: CowBlock::new(buf),
             front: gap_of(front),
             gap: gap_of(capacity - used - front - tail),
             count: heads as u16,
@@ -297,7 +297,7 @@ impl Listpack {
         buf[..self.bodies_len()].copy_from_slice(self.bodies());
         buf[capacity - self.len()..].copy_from_slice(self.heads());
         let gap = gap_of(capacity - used);
-        *self = Self { buf, front: 0, gap, count: self.count, tail: 0 };
+        *self = Self { buf: CowBlock::new(buf), front: 0, gap, count: self.count, tail: 0 };
     }
 
     /// Frees the room that no entry uses.
@@ -509,7 +509,7 @@ impl Listpack {
         let buf: Box<[u8]> = [rest.bodies, rest.heads].concat().into();
         let count = rest.heads.len();
         self.remove_range(index, count);
-        Self { buf, count: count as u16, ..Self::default() }
+        Self { buf: CowBlock::new(buf), count: count as u16, ..Self::default() }
     }
 
     /// The heads, in reverse order, and the bodies, for storage. [`Self::from_untrusted`] reads
@@ -555,7 +555,11 @@ impl Listpack {
             return None;
         }
         let buf: Box<[u8]> = [bodies, heads].concat().into();
-        Some(Self { buf, count: u16::try_from(heads.len()).ok()?, ..Self::default() })
+        Some(Self {
+            buf: CowBlock::new(buf),
+            count: u16::try_from(heads.len()).ok()?,
+            ..Self::default()
+        })
     }
 }
 
@@ -588,12 +592,6 @@ impl Eq for Listpack {}
 impl std::fmt::Debug for Listpack {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.iter()).finish()
-    }
-}
-
-impl HeapLen for Listpack {
-    fn heap_len(&self) -> usize {
-        self.memory_len()
     }
 }
 

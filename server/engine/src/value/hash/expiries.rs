@@ -14,14 +14,23 @@ pub struct Expiries {
     key: KeyExpiry,
 }
 
-/// Where the expiry of the key itself is stored.
-#[derive(Debug, Clone, Copy, Default)]
-enum KeyExpiry {
-    /// In the key's record, as for every other type.
-    #[default]
-    InRecord,
-    /// Here. The record has the earlier of this one and the last field's.
-    Here(Option<UnixMillis>),
+/// The expiry of the key itself, while its record has the earlier of this one and the last field's.
+///
+/// Two times that no stored key has stand for the other cases, because an enum would take twice the memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct KeyExpiry(UnixMillis);
+
+impl KeyExpiry {
+    /// The key's record has it, as for every other type.
+    const IN_RECORD: Self = Self(UnixMillis(i64::MIN));
+    /// Only the fields expire.
+    const NEVER: Self = Self(UnixMillis(i64::MIN + 1));
+}
+
+impl Default for KeyExpiry {
+    fn default() -> Self {
+        Self::IN_RECORD
+    }
 }
 
 impl Expiries {
@@ -96,25 +105,26 @@ impl Expiries {
 
     pub(super) fn own_expiry(&self, in_record: Option<UnixMillis>) -> Option<UnixMillis> {
         match self.key {
-            KeyExpiry::InRecord => in_record,
-            KeyExpiry::Here(own) => own,
+            KeyExpiry::IN_RECORD => in_record,
+            KeyExpiry::NEVER => None,
+            KeyExpiry(own) => Some(own),
         }
     }
 
     /// Whether a field has an expiry, or the key's own is stored here.
     pub(super) fn is_in_use(&self) -> bool {
-        !self.is_empty() || matches!(self.key, KeyExpiry::Here(_))
+        !self.is_empty() || self.key != KeyExpiry::IN_RECORD
     }
 
     /// See [`super::Hash::settle_expiry`]. `fields` is the number of stored fields.
     pub(super) fn settle(&mut self, own: Option<UnixMillis>, fields: usize) -> Option<UnixMillis> {
         match self.by_time.last() {
             Some((last, _)) if self.len() == fields => {
-                self.key = KeyExpiry::Here(own);
+                self.key = own.map_or(KeyExpiry::NEVER, KeyExpiry);
                 Some(own.map_or(*last, |own| own.min(*last)))
             }
             _ => {
-                self.key = KeyExpiry::InRecord;
+                self.key = KeyExpiry::IN_RECORD;
                 own
             }
         }

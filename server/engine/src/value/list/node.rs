@@ -1,9 +1,5 @@
 //! What lists of one node and of several share: their ends and limits, and work on one listpack.
 
-use std::ops::DerefMut;
-
-use holdfast_alloc::cow::CowBox;
-
 use super::super::listpack::{Entry, LISTPACK_ENTRIES_MAX, Listpack, Packed};
 use crate::limits::Limits;
 
@@ -125,10 +121,8 @@ pub(super) fn pop_from<T>(
 }
 
 /// Removes up to `count` entries equal to `element` and calls `removed` for each.
-///
-/// It writes to `pack` only if there is one, so that a search copies no node that a snapshot shares.
 pub(super) fn remove_from(
-    pack: &mut impl DerefMut<Target = Listpack>,
+    pack: &mut Listpack,
     end: End,
     element: &Packed<'_>,
     count: usize,
@@ -160,7 +154,7 @@ pub(super) fn remove_from(
                 kept.push_back(entry.text(&mut room));
             }
         }
-        **pack = kept;
+        *pack = kept;
     }
     indices.len()
 }
@@ -171,7 +165,7 @@ const SIZE_ESTIMATE_OVERHEAD: usize = 8;
 /// One node of a list.
 #[derive(Debug, Clone)]
 pub(super) struct Node {
-    pub(super) pack: CowBox<Listpack>,
+    pub(super) pack: Listpack,
     /// Bytes of the entries in Redis's format.
     pub(super) redis_len: usize,
 }
@@ -179,7 +173,7 @@ pub(super) struct Node {
 impl Node {
     pub(super) fn new(pack: Listpack) -> Self {
         let redis_len = pack.iter().map(Entry::redis_len).sum();
-        Self { pack: CowBox::new(pack), redis_len }
+        Self { pack, redis_len }
     }
 
     pub(super) fn pack(&self) -> &Listpack {

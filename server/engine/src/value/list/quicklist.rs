@@ -117,7 +117,7 @@ impl Quicklist {
         let only = self.nodes.front_mut()?;
         let half = limit.half();
         let small = !half.is_exceeded_by(redis_len_at_most(&only.pack), only.pack.len());
-        small.then(|| std::mem::take(&mut *only.pack))
+        small.then(|| std::mem::take(&mut only.pack))
     }
 
     #[inline]
@@ -337,7 +337,7 @@ impl Quicklist {
         for node in self.nodes.range_mut(nth..) {
             let here = left.min(node.pack.len() - place);
             if here == node.pack.len() {
-                *node = Node::new(Listpack::new());
+                (node.pack, node.redis_len) = (Listpack::new(), 0);
             } else {
                 let gone = node.pack.iter_from(place).take(here);
                 node.redis_len -= gone.map(Entry::redis_len).sum::<usize>();
@@ -368,7 +368,7 @@ impl Quicklist {
 fn node_of(element: &Packed<'_>) -> Node {
     let mut pack = Listpack::new();
     pack.push_back_packed(element);
-    Node::new(pack)
+    Node { pack, redis_len: element.entry().redis_len() }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! and dropping a million members frees a thousand pages. Longer members have an allocation each. A
 //! freed cell holds the index of the next free cell of its page. An empty page is freed.
 
-use holdfast_alloc::cow::CowBytes;
+use holdfast_alloc::cow::{CowBlock, CowBytes};
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 /// Names a cell; never zero.
@@ -77,7 +77,7 @@ struct Class {
 
 #[derive(Debug, Clone)]
 struct Page {
-    bytes: Vec<u8>,
+    bytes: CowBlock<Vec<u8>>,
     live: u16,
     free: u16,
 }
@@ -124,7 +124,7 @@ impl Class {
             // Only the first page grows as needed, because many sets are small.
             bytes.reserve_exact(PAGE_CELLS * size);
         }
-        self.pages.push(Page { bytes, live: 0, free: NO_CELL });
+        self.pages.push(Page { bytes: CowBlock::new(bytes), live: 0, free: NO_CELL });
         self.open.push(number as u32);
         Some(number)
     }
@@ -137,7 +137,7 @@ impl Class {
         }
         page.live -= 1;
         if page.live == 0 {
-            page.bytes = Vec::new();
+            page.bytes = CowBlock::default();
             page.free = NO_CELL;
             return;
         }

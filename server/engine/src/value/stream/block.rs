@@ -8,6 +8,7 @@
 //! ends, and goes to dump files unchanged. A removed entry is only marked. The block is freed when
 //! its last entry is removed.
 
+use holdfast_alloc::cow::CowBlock;
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 use super::element;
@@ -28,7 +29,7 @@ const END: u8 = 0xff;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Block {
     /// Names and entries.
-    bytes: Vec<u8>,
+    bytes: CowBlock<Vec<u8>>,
     /// Bytes of the names, including their number and the 0 at their end.
     names_len: usize,
     live: u32,
@@ -92,7 +93,7 @@ impl Block {
         element::push(&mut bytes, Entry::Integer(names.len() as i64));
         names.for_each(|name| element::push_text(&mut bytes, name));
         element::push(&mut bytes, Entry::Integer(0));
-        Self { names_len: bytes.len(), bytes, live: 0, deleted: 0 }
+        Self { names_len: bytes.len(), bytes: CowBlock::new(bytes), live: 0, deleted: 0 }
     }
 
     /// An empty block for an entry with these alternating fields and values. The caller appends the
@@ -176,7 +177,7 @@ impl Block {
         count: usize,
         texts: impl Iterator<Item = &'a [u8]>,
     ) {
-        let bytes = &mut self.bytes;
+        let bytes = &mut *self.bytes;
         let mut push = |number| element::push(bytes, Entry::Integer(number));
         push(i64::from(flags));
         push(ms);
@@ -190,10 +191,10 @@ impl Block {
         }
         for (nth, text) in texts.enumerate() {
             if !same_names || nth % 2 == 1 {
-                element::push_text(&mut self.bytes, text);
+                element::push_text(bytes, text);
             }
         }
-        element::push(&mut self.bytes, Entry::Integer(elements));
+        element::push(bytes, Entry::Integer(elements));
         match flags & DELETED {
             0 => self.live += 1,
             _ => self.deleted += 1,

@@ -1,0 +1,64 @@
+//! The reference counts of the blocks that snapshots share, by address.
+//!
+//! They are kept apart from the blocks, so that data needs no memory for them between snapshots.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::{AcqRel, Acquire};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::scope::is_for_snapshot;
+use crate::block_len;
+use crate::buffers::{Buffer, Charge};
+
+/// Enough that workers rarely wait for one another. It is a prime, because addresses are aligned.
+const SHARD_COUNT: usize = 61;
+
+type Shard = BTreeMap<usize, SharedBlock>;
+
+static SHARDS: [Mutex<Shard>; SHARD_COUNT] = [const { Mutex::new(BTreeMap::new()) }; SHARD_COUNT];
+static BLOCK_COUNT: AtomicUsize = AtomicUsize::new(0);
+
+struct SharedBlock {
+    handles: usize,
+    /// Set once the live value has let go of the block.
+    charge: Option<Charge>,
+}
+
+fn shard_of(address: usize) -> MutexGuard<'static, Shard> {
+    SHARDS[address % SHARD_COUNT].lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[inline]
+pub(super) fn is_empty() -> bool {
+    BLOCK_COUNT.load(Acquire) == 0
+}
+
+pub(super) fn contains(address: usize) -> bool {
+    shard_of(address).contains_key(&address)
+}
+
+pub(super) fn add_handle(address: usize) {
+    let register = || {
+        BLOCK_COUNT.fetch_add(1, AcqRel);
+        SharedBlock { handles: 1, charge: None }
+    };
+    shard_of(address).entry(address).or_insert_with(register).handles += 1;
+}
+
+/// Gives up a handle on a block of `len` bytes, and returns how many are left.
+#[cold]
+pub(super) fn remove_handle(address: usize, len: usize) -> usize {
+    let mut shard = shard_of(address);
+    let Some(block) = shard.get_mut(&address) else { return 0 };
+    block.handles -= 1;
+    let left = block.handles;
+    if !is_for_snapshot() {
+        block.charge = Some(Buffer::Snapshot.charge(block_len(len)));
+    }
+    if left == 0 || (left == 1 && block.charge.is_none()) {
+        shard.remove(&address);
+        BLOCK_COUNT.fetch_sub(1, AcqRel);
+    }
+    left
+}
