@@ -42,8 +42,11 @@ pub struct Forced {
 
 /// A random id for a cluster; never 0, which means none.
 pub(crate) fn new_cluster_id() -> io::Result<u64> {
-    let mut cluster = [0; 8];
-    getrandom::fill(&mut cluster).map_err(|error| io::Error::other(error.to_string()))?;
+    let mut cluster = [1; 8];
+    // A seed of the simulation must replay byte for byte.
+    if !holdfast_raft::runtime::tasks::is_simulated() {
+        getrandom::fill(&mut cluster).map_err(|error| io::Error::other(error.to_string()))?;
+    }
     Ok(u64::from_le_bytes(cluster) | 1)
 }
 

@@ -163,7 +163,10 @@ struct WaitLoop {
 impl WaitLoop {
     #[tracing::instrument(name = "wait", target = REQUEST_TARGET, level = "debug", skip_all, fields(client = self.blocked.client_id))]
     async fn run(mut self) -> WaitEnd {
-        WaitEnd { reply: self.reply().await, blocked: self.blocked, was_remote: self.was_remote }
+        let reply = self.reply().await;
+        #[cfg(test)]
+        reply.iter().for_each(crate::sim::replies::note_reply);
+        WaitEnd { reply, blocked: self.blocked, was_remote: self.was_remote }
     }
 
     async fn reply(&mut self) -> Option<Reply> {

@@ -158,6 +158,8 @@ impl Router {
             routing.attempts.since = None;
             Box::pin(self.retry(&mut routing, items, &mut ends, &mut retries)).await;
         }
+        #[cfg(test)]
+        ends.iter().for_each(crate::sim::replies::note_result);
         ends
     }
 

@@ -229,6 +229,8 @@ impl Pipeline {
             position.note_unknown();
             ends.resize(self.count, Ok(FOLLOWS_UNKNOWN.into()));
         }
+        #[cfg(test)]
+        ends.iter().for_each(crate::sim::replies::note_result);
         self.count -= ends.len();
         self.router.unanswered.fetch_sub(ends.len(), Relaxed);
         self.backlog.remove(ends.len());

@@ -8,6 +8,8 @@ use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use holdfast_raft::sim::fingerprint;
+
 /// No further seeds are played after this many have failed.
 const FAILURES_MAX: usize = 8;
 
@@ -18,6 +20,10 @@ fn number_in(variable: &str) -> Option<u64> {
 
 /// Plays `usual` seeds on all processors, or those that the environment asks for. Returns how many.
 pub(super) fn play_seeds(usual: u64, run: impl Fn(u64) + Sync) -> u64 {
+    let run = |seed| {
+        run(seed);
+        eprintln!("seed {seed} has the fingerprint {:016x}", fingerprint::current());
+    };
     if let Some(seed) = number_in("HOLDFAST_SIM_SEED") {
         run(seed);
         return 1;

@@ -244,6 +244,7 @@ pub fn run<T: Send + 'static>(seed: u64, main: impl Future<Output = T> + Send + 
         began,
         random,
     }));
+    super::fingerprint::reset();
     let (_end, mut result) = (End, on(OUTSIDE, main));
     let (mut at, mut turns) = (None, 0);
     runtime.block_on(tokio::task::unconstrained(std::future::poll_fn(|context| {

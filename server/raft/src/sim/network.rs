@@ -151,6 +151,7 @@ async fn carry(
         loop {
             let mut packet = Vec::with_capacity(BUFFER_LEN / 8);
             let len = from.read_buf(&mut packet).await?;
+            super::fingerprint::note((way, &packet));
             let backoff = with(|network| {
                 let sent = network.sent.entry(way.0).or_default();
                 *sent = (sent.0 + 1, sent.1 + len as u64);

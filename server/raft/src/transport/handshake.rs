@@ -168,6 +168,10 @@ impl Secret {
 
 fn nonce() -> io::Result<[u8; NONCE_LEN]> {
     let mut nonce = [0; NONCE_LEN];
+    // A seed must replay byte for byte. Only tests can run a simulation.
+    if crate::runtime::tasks::is_simulated() {
+        return Ok(nonce);
+    }
     getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
     Ok(nonce)
 }

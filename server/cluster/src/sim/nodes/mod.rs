@@ -36,7 +36,7 @@ use std::sync::Mutex;
 use clients::Clients;
 use cluster::{Counts, Nodes};
 use holdfast_raft::sim::executor::{self, below};
-use holdfast_raft::sim::network;
+use holdfast_raft::sim::{fingerprint, network};
 
 /// Number of seeds that a test run plays. Each takes two seconds without `--release`.
 const SEEDS: u64 = 20;
@@ -92,7 +92,8 @@ fn many_seeds() {
 
 #[test]
 fn a_seed_replays() {
+    let play = |seed| (run(seed), fingerprint::current());
     for seed in 0..3 {
-        assert_eq!(run(seed), run(seed));
+        assert_eq!(play(seed), play(seed));
     }
 }

@@ -1,0 +1,19 @@
+//! Adds what clients are told to the fingerprint of a simulation.
+
+use holdfast_engine::Reply;
+use holdfast_raft::sim::fingerprint;
+
+use crate::entry::codec::Wire;
+use crate::entry::outcome::{End, Outcome};
+
+pub(crate) fn note_reply(reply: &Reply) {
+    fingerprint::note(reply.encoded());
+}
+
+pub(crate) fn note_result(end: &End) {
+    match end {
+        Ok(Outcome::Reply { reply, .. }) => note_reply(reply),
+        Ok(outcome) => fingerprint::note(outcome.encoded()),
+        Err(refusal) => note_reply(&Reply::error(refusal.clone().into())),
+    }
+}
