@@ -1,64 +1,20 @@
-//! Clusters of real processes, one room of tests in each module.
+//! Clusters of real processes, with a folder for each subject.
 //!
 //! They are one program, because a program for each module would take minutes to build.
 //! `cargo test --workspace --test cluster disk::` runs one module.
 
-mod agreement;
 mod autopilot;
 mod backup;
 mod balancer;
-mod basics;
-mod client_mode;
-mod clock;
-mod disaster;
-mod disk;
-mod eviction;
-mod expiry;
-mod failover;
-mod feeds;
-mod forwarding;
-mod given_up;
-mod going_back;
+mod blocking;
+mod capacity;
+mod discovery;
+mod events;
+mod faults;
 mod groups;
-mod held;
-mod large_files;
-mod large_values;
-mod later_servers;
-mod leading;
-mod limits;
-mod locks;
-mod marks;
-mod members;
-mod memory;
-mod messages;
-mod moving_publisher;
-mod notices;
-mod one_address;
-mod order;
-mod outage;
-mod overload;
-mod peers;
-mod pipelines;
-mod pollers;
-mod power;
+mod migration;
+mod operations;
 mod progress;
-mod reads;
-mod receivers;
-mod records;
-mod replicaof;
-mod reports;
-mod rolling;
-mod scripts;
-mod secrets;
-mod sentinel;
-mod sessions;
-mod settings;
-mod silent_nodes;
-mod snapshots;
-mod stalls;
-mod start_and_end;
-mod undeclared;
-mod upgrade;
-mod users;
-mod waiters;
-mod whole_scripts;
+mod requests;
+mod scripting;
+mod storage;

@@ -8,7 +8,7 @@ use holdfast_tests::program::restored;
 use holdfast_tests::wait::wait_until;
 
 use super::continuous::{moment, wait_until_backed_up};
-use crate::agreement::differing;
+use crate::operations::agreement::differing;
 
 fn url_of(store: &Process, prefix: &str) -> String {
     format!("file://{}/{prefix}", store.dir().display())

@@ -109,7 +109,7 @@ fn a_member_that_has_missed_a_split_gets_the_new_group() {
 #[test]
 fn the_power_fails_on_all_nodes_after_a_split() {
     alone(|| {
-        let Some(place) = crate::power::place() else { return };
+        let Some(place) = crate::storage::power::place() else { return };
         let mut cluster = Cluster::with_groups(&vec![place; 3], 2, &[]);
         let appends = Appends::begin(&addrs(&cluster), 4).with_scripts();
         operate(&cluster.nodes[0], "RAFT.GROUP SPLIT 1");

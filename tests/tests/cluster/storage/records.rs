@@ -11,8 +11,8 @@ use holdfast_tests::feeds::{events, run};
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
-use super::memory::{limit, refused};
-use super::upgrade::{make_leader, previous_release};
+use crate::capacity::memory::{limit, refused};
+use crate::operations::upgrade::{make_leader, previous_release};
 
 const MIB: usize = 1 << 20;
 const JOURNAL: &[&str] =
@@ -27,7 +27,7 @@ fn mixed_cluster(args: &[&str]) -> Cluster {
 }
 
 /// Runs `check` on one server, which then replays its journal, and at the leader of a cluster, which is returned.
-pub(super) fn in_every_mode(check: impl Fn(&mut Client)) -> Cluster {
+pub(crate) fn in_every_mode(check: impl Fn(&mut Client)) -> Cluster {
     let mut server = Server::start(Kind::Ours, JOURNAL);
     check(&mut server.client());
     let digest = server.client().line("DEBUG DIGEST").text();

@@ -8,7 +8,7 @@ use holdfast_tests::cluster::{Cluster, Place};
 use holdfast_tests::followers::{SOON, followers, in_one_packet, receive, until_blocked};
 use holdfast_tests::wait::wait_until;
 
-use super::upgrade::previous_release;
+use crate::operations::upgrade::previous_release;
 
 /// A leader whose followers have just died still runs commands, and their clients wait for its successor.
 const PATIENT: [&str; 4] = ["--raft-election-timeout", "1000", "--raft-wait-timeout", "60000"];

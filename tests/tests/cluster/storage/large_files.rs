@@ -12,13 +12,13 @@ use holdfast_tests::wait::wait_until;
 /// The bytes of a large file before its first sync.
 const STEP_LEN: u64 = 256 << 10;
 
-pub(super) fn place() -> Option<Place> {
+pub(crate) fn place() -> Option<Place> {
     let place = Place { slow_disk: true, ..Place::default() };
     place.is_possible().then_some(place)
 }
 
 /// Writes keys of one slot, each in an entry of its own.
-pub(super) fn fill(node: &Node, count: usize, len: usize) {
+pub(crate) fn fill(node: &Node, count: usize, len: usize) {
     let (mut client, value) = (node.client(), "x".repeat(len));
     for number in 0..count {
         assert!(client.cmd(&["SET", &format!("{{b}}{number}"), &value]).is_ok());
@@ -26,7 +26,7 @@ pub(super) fn fill(node: &Node, count: usize, len: usize) {
 }
 
 /// The lengths of the files with this ending in a directory of a node.
-pub(super) fn lens(node: &Node, dir: &str, ending: &str) -> Vec<u64> {
+pub(crate) fn lens(node: &Node, dir: &str, ending: &str) -> Vec<u64> {
     let files = fs::read_dir(node.dir().join(dir)).unwrap().flatten();
     let named = files.filter(|file| file.file_name().to_string_lossy().ends_with(ending));
     named.filter_map(|file| Some(file.metadata().ok()?.len())).collect()

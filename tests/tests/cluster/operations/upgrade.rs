@@ -24,7 +24,7 @@ fn places(program: PathBuf) -> Vec<Place> {
     vec![Place { program: Some(program), ..Place::default() }; 3]
 }
 
-pub(super) fn previous_release() -> Option<PathBuf> {
+pub(crate) fn previous_release() -> Option<PathBuf> {
     let program = std::env::var_os("HOLDFAST_PREVIOUS_SERVER_BIN").map(PathBuf::from);
     if program.is_none() {
         // No tool is missing: a shallow clone lacks the commit to build it from.
@@ -106,7 +106,7 @@ fn upgrade(node: &mut Node) {
     });
 }
 
-pub(super) fn make_leader(cluster: &mut Cluster, wanted: usize) {
+pub(crate) fn make_leader(cluster: &mut Cluster, wanted: usize) {
     let transfer = format!("RAFT.TRANSFER_LEADER {}", cluster.nodes[wanted].id());
     wait_until("leadership is transferred", || {
         let leader = cluster.leader();

@@ -5,8 +5,8 @@ use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::slow_disk;
 use holdfast_tests::wait::wait_until;
 
-use crate::large_files::{lens, place};
-use crate::memory::{counted, refused};
+use crate::capacity::memory::{counted, refused};
+use crate::storage::large_files::{lens, place};
 
 const VALUE_LEN: usize = 32 << 20;
 /// The arguments of a call that adds the element `e` with the number `n`, and the length of an element.
@@ -111,7 +111,7 @@ fn a_queue_that_nearly_fills_memory_goes_on_during_a_snapshot() {
     let node = &cluster.nodes[0];
     let client = &mut node.client();
     fill(node, ADDITIONS[0]);
-    crate::memory::limit(client, 1 << 20, "noeviction");
+    crate::capacity::memory::limit(client, 1 << 20, "noeviction");
     slow_disk::stall_files(node.dir(), ".part");
     assert!(!client.line("BGREWRITEAOF").is_any_error());
     wait_until("a part is written", || {

@@ -20,7 +20,7 @@ use holdfast_tests::cluster::{Cluster, Node, Place, SECRET};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::{power, skip};
 
-use crate::large_files::fill;
+use crate::storage::large_files::fill;
 
 /// Number of clients that write when the power fails.
 const WRITERS: usize = 4;

@@ -15,7 +15,7 @@ use holdfast_tests::server::{Kind, Server, is_available};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
-use super::upgrade::{make_leader, previous_release};
+use crate::operations::upgrade::{make_leader, previous_release};
 
 /// The fields `a` and `b` in both formats.
 const FIELDS: [&[u8]; 2] =

@@ -10,7 +10,8 @@ use holdfast_tests::wait::TIME_LIMIT;
 
 /// The manual's commands, with these servers for its hosts. The first node is `new`.
 fn procedure(nodes: &[Node], old: &Server) -> String {
-    let (_, section) = include_str!("../../../docs/migration.md").split_once("## Go back").unwrap();
+    let (_, section) =
+        include_str!("../../../../docs/migration.md").split_once("## Go back").unwrap();
     let block = section.split("```").nth(1).unwrap().strip_prefix("sh").unwrap();
     let block = block
         .replace("-h old", &format!("-p {}", old.addr().port()))

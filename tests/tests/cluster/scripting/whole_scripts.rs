@@ -8,8 +8,8 @@ use holdfast_tests::feeds::run;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
-use super::memory::{limit, refused};
-use super::records::in_every_mode;
+use crate::capacity::memory::{limit, refused};
+use crate::storage::records::in_every_mode;
 
 const MIB: usize = 1 << 20;
 

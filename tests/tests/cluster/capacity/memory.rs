@@ -15,7 +15,7 @@ fn number(client: &mut Client, field: &str) -> usize {
     client.info("default", field).parse().unwrap()
 }
 
-pub(super) fn counted(client: &mut Client) -> usize {
+pub(crate) fn counted(client: &mut Client) -> usize {
     let info = client.line("INFO memory").text();
     let field = |name| -> usize {
         info.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap()
@@ -24,14 +24,14 @@ pub(super) fn counted(client: &mut Client) -> usize {
 }
 
 /// Leaves `room` for more data. Returns the limit.
-pub(super) fn limit(client: &mut Client, room: usize, policy: &str) -> usize {
+pub(crate) fn limit(client: &mut Client, room: usize, policy: &str) -> usize {
     let max = counted(client) + room;
     assert!(client.line(&format!("CONFIG SET maxmemory {max} maxmemory-policy {policy}")).is_ok());
     max
 }
 
 /// Sends `count` commands, in which `#` stands for their number and `$` for a value. Returns how many got OOM.
-pub(super) fn refused(client: &mut Client, count: usize, line: &str, value_len: usize) -> usize {
+pub(crate) fn refused(client: &mut Client, count: usize, line: &str, value_len: usize) -> usize {
     let (value, numbers) = ("v".repeat(value_len), (0..count).collect::<Vec<_>>());
     let command = |nth: &usize| {
         let line = line.replace('#', &nth.to_string());

@@ -12,7 +12,7 @@ use holdfast_tests::netns::{Link, Net};
 use holdfast_tests::skip;
 use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 
-use super::upgrade::{make_leader, previous_release};
+use crate::operations::upgrade::{make_leader, previous_release};
 
 const STANDALONE: [&str; 2] = ["--raft-client-mode", "standalone"];
 const PUBSUB: [&str; 5] = [

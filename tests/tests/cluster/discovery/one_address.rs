@@ -8,7 +8,7 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::feeds::run;
 use holdfast_tests::wait::wait_until;
 
-use super::upgrade::previous_release;
+use crate::operations::upgrade::previous_release;
 
 /// Nodes wait for one another twice as long as for a leader, and a busy machine must not exceed that.
 const STANDALONE: [&str; 4] =

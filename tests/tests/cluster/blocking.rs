@@ -1,0 +1,6 @@
+//! Clients that wait for a job or a lock.
+
+mod given_up;
+mod locks;
+mod pollers;
+mod waiters;

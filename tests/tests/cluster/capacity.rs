@@ -1,0 +1,6 @@
+//! Memory, its limits, and what frees it.
+
+mod eviction;
+mod expiry;
+mod limits;
+pub(crate) mod memory;

@@ -1,0 +1,6 @@
+//! How clients find the nodes, and what the nodes tell them.
+
+mod client_mode;
+mod one_address;
+mod reports;
+mod sentinel;

@@ -1,0 +1,7 @@
+//! Messages and change feeds across nodes.
+
+mod feeds;
+mod messages;
+mod moving_publisher;
+mod receivers;
+mod silent_nodes;

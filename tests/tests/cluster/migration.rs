@@ -1,0 +1,5 @@
+//! Moving data from and to Redis.
+
+mod going_back;
+mod later_servers;
+mod replicaof;

@@ -1,0 +1,11 @@
+//! Members, their settings and credentials, and upgrades.
+
+pub(crate) mod agreement;
+mod members;
+mod notices;
+mod peers;
+mod rolling;
+mod secrets;
+mod settings;
+pub(crate) mod upgrade;
+mod users;

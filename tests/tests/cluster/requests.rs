@@ -1,0 +1,11 @@
+//! A client's commands on their way through a cluster, and their order.
+
+mod basics;
+mod forwarding;
+mod leading;
+mod marks;
+mod order;
+mod pipelines;
+mod reads;
+mod sessions;
+mod stalls;

@@ -1,0 +1,5 @@
+//! Scripts in a cluster.
+
+mod scripts;
+mod undeclared;
+mod whole_scripts;
