@@ -19,15 +19,15 @@ use crate::groups::gossip::{Gossip, TELL_EVERY};
 use crate::groups::local::LocalGroup;
 use crate::groups::map::GroupView;
 use crate::groups::orders::Orders;
-use crate::groups::retry::ROUTING_TIMEOUT;
 use crate::groups::rollback::RollbackRepair;
 use crate::groups::table::Groups;
 use crate::groups::{probe, pulse};
 use crate::membership::joins::Joins;
 use crate::multi::Multi;
 use crate::multi::placement::ReplicaFactory;
-use crate::router::Router;
-use crate::router::blocking::give_back;
+use crate::request::give_back::give_back;
+use crate::request::retry::ROUTING_TIMEOUT;
+use crate::request::router::Router;
 
 /// A cluster as one of its nodes sees it. Each part is given only some of those before it, and none is given this.
 pub struct Cluster {
@@ -87,7 +87,12 @@ impl Cluster {
                 &home.changes,
                 &home.operations,
             ),
-            router: Arc::new(Router::new(&groups, Arc::clone(&multi.router) as _)),
+            router: Arc::new(Router::new(
+                &home.replica,
+                &home.client,
+                &home.reader,
+                Arc::clone(&multi.router) as _,
+            )),
             publisher: Arc::new(Publisher::new(&groups, &gossip)),
             subscribers: Arc::new(Subscribers::new(
                 &groups,

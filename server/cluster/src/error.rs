@@ -37,6 +37,13 @@ impl std::fmt::Display for StartError {
 impl std::error::Error for StartError {}
 
 impl StartError {
+    /// The error for files that could not be loaded. A failure of the system says nothing against the files, so it must
+    /// not make a member set them aside. Only the text tells the two apart, because openraft keeps nothing else.
+    pub(crate) fn unreadable(reason: &str, advice: &str) -> Self {
+        let text = format!("{reason}. {advice}");
+        if reason.contains("(os error") { Self::Refused(text) } else { Self::Damaged(text) }
+    }
+
     /// Whether the files are at fault, and not the configuration or the machine.
     #[must_use]
     pub fn is_damage(&self) -> bool {
@@ -74,6 +81,8 @@ pub enum OperationError {
     NotLeader,
     /// This node was deposed meanwhile.
     Deposed,
+    /// The leader cannot commit at the moment.
+    NoMajority,
     /// Raft has stopped on this node.
     Stopped,
     /// The members change one at a time.
@@ -105,6 +114,7 @@ impl std::fmt::Display for OperationError {
             Self::AlreadyMember => f.write_str("ERR this node belongs to a cluster already"),
             Self::NotLeader => f.write_str("ERR this node does not lead the cluster"),
             Self::Deposed => f.write_str("ERR this node does not lead the cluster any longer"),
+            Self::NoMajority => f.write_str("ERR the leader reaches no majority"),
             Self::Stopped => f.write_str("ERR Raft has stopped on this node"),
             Self::ChangeUnderWay => f.write_str("ERR another change of members is under way: try again in a moment"),
             Self::NoSuchNode(id) => write!(f, "ERR there is no node {id}"),
@@ -123,6 +133,14 @@ impl std::fmt::Display for OperationError {
 impl std::error::Error for OperationError {}
 
 impl OperationError {
+    /// Whether an election is the cause, so that a later attempt may succeed. Another member reports only a text.
+    #[must_use]
+    pub fn is_election(&self) -> bool {
+        [Self::NotLeader, Self::NoMajority]
+            .iter()
+            .any(|cause| self.reason().contains(&cause.reason()))
+    }
+
     /// The text without the code `ERR`, for use within another one.
     #[must_use]
     pub fn reason(&self) -> String {
@@ -171,5 +189,31 @@ impl From<OperationError> for io::Error {
 impl From<String> for OperationError {
     fn from(text: String) -> Self {
         Self::Command(CommandError::new(text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_raft::snapshot;
+
+    use super::*;
+
+    #[test]
+    fn an_error_of_the_system_is_no_damage_however_it_is_wrapped() {
+        let is_damage = |cause: &str| {
+            let error = snapshot::bad("1.snap".as_ref(), cause);
+            StartError::unreadable(&error.to_string(), "").is_damage()
+        };
+        assert!(is_damage("its checksum is wrong"));
+        assert!((1..=40).all(|code| !is_damage(&io::Error::from_raw_os_error(code).to_string())));
+    }
+
+    #[test]
+    fn an_election_is_recognised_in_the_texts_of_released_members() {
+        let is_election = |text| refused(format!("joining by a:1 failed: {text}")).is_election();
+        assert!(is_election("this node does not lead the cluster"));
+        assert!(is_election("this node does not lead the cluster any longer"));
+        assert!(is_election("the leader reaches no majority"));
+        assert!(!is_election("this node belongs to another cluster"));
     }
 }

@@ -1,45 +1,67 @@
 //! A cluster: the leader of a group runs commands, and a Raft log keeps what they changed.
 //!
-//! The server never calls openraft. A connection gives its commands to [`Cluster`].
+//! The server never calls openraft. It starts one [`Cluster`]. Each connection pushes its commands into a [`Pipeline`],
+//! and gets a [`CommandResult`] for each. To follow a command from there, begin with `request/mod.rs`.
 
 pub mod archive;
 pub mod autopilot;
-pub mod client;
-pub mod clock;
+mod clock;
 mod cluster;
-pub mod election;
+mod election;
 pub mod entry;
-pub mod error;
-pub mod events;
-pub mod groups;
+mod error;
+mod events;
+mod groups;
 pub mod host;
-pub mod leader;
-pub mod listener;
-pub mod machine;
+mod leader;
+mod listener;
+mod machine;
 pub mod membership;
-pub mod multi;
-pub mod peers;
+mod multi;
+mod peers;
 pub mod protocol;
-pub mod replica;
-pub mod router;
-pub mod settings;
+mod replica;
+mod request;
+mod settings;
 #[cfg(test)]
 mod sim;
-pub mod state;
+mod state;
 mod sync;
 #[cfg(test)]
 mod tests;
-pub mod upkeep;
+mod upkeep;
 
-pub use client::delegated::Queued;
-pub use client::session::{Access, Position};
 pub use cluster::Cluster;
-pub use entry::outcome::{Bounce, Outcome, Refusal};
-pub use error::OperationError;
-pub use groups::local::LocalGroup;
-pub use router::Overlap;
-pub use router::pipeline::Pipeline;
+pub use entry::outcome::{Outcome, Refusal, RetryReason};
+pub use error::{OperationError, StartError};
+pub use events::liveness;
+pub use groups::enrollment::Enrollment;
+pub use groups::local::{Group, LocalGroup};
+pub use groups::map::{GROUPS_MAX, Route};
+pub use groups::restart::Restart;
+pub use leader::admission::may_write;
+pub use listener::server;
+pub use machine::digest;
+pub use multi::evict::relieve;
+pub use multi::placement::{BuildReplica, ReplicaFactory};
+pub use multi::settings::take_own_limits;
+pub use peers::outages;
+pub use request::blocked::delegated::Queued;
+pub use request::blocked::{BlockedCommand, KeyWait, WaitResult};
+pub use request::give_back::give_back;
+pub use request::pipeline::Pipeline;
+pub use request::pipeline::backlog::Overlap;
+pub use request::read::index::ReadLocation;
+pub use request::result::{CommandResult, Completion, Reason};
+pub use request::router::Router;
+pub use request::session::{Access, Position, Presence};
+pub use settings::Options;
+pub use state::applied::Applied;
+pub use state::marks;
+pub use state::operations::Report;
 pub use state::role::Role;
+pub use upkeep::held;
+pub use upkeep::snapshots::Paused;
 
 /// The `tracing` target of the spans and events by which a request can be followed.
 pub const REQUEST_TARGET: &str = "holdfast::request";

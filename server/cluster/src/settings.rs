@@ -57,7 +57,7 @@ impl Autopilot {
 
 /// Which commands of a pipeline take effect in the order in which they were sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PipelineOrder {
+pub(crate) enum PipelineOrder {
     /// All of them.
     Total,
     /// Those of one group. The groups work side by side.

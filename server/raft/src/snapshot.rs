@@ -53,11 +53,14 @@ impl SnapshotFile {
     }
 }
 
+/// The sender of a snapshot looks for these words in the receiver's error, and then writes a new one. Frozen.
+pub(crate) const CORRUPT: &str = "is corrupt";
+
 /// The error for a snapshot that cannot be used.
 pub fn bad(path: &Path, what: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("the snapshot {} is corrupt: {what}", path.display()),
+        format!("the snapshot {} {CORRUPT}: {what}", path.display()),
     )
 }
 

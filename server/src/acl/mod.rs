@@ -7,7 +7,7 @@
 //! - [`Log`]: ACL LOG. `file` reads and writes users as lines of text.
 //!
 //! Users are not journaled. In a cluster all members share them through the Raft log, see
-//! `route::shared`. `route::rights` checks the permissions of commands; the ACL commands are in
+//! `route::cluster::shared`. `route::rights` checks the permissions of commands; the ACL commands are in
 //! `admin::acl`.
 
 mod catalogue;

@@ -16,7 +16,8 @@ use super::config::proposed;
 use crate::acl::{Entry, Selector, file};
 use crate::lifecycle::profile;
 use crate::node::{Node, random_hex};
-use crate::route::{Answer, At, Call, ServerCommand, rights, shared};
+use crate::route::cluster::shared;
+use crate::route::{Answer, At, Call, ServerCommand, rights};
 use crate::session::Kill;
 
 fn bulk(text: impl AsRef<[u8]>) -> Reply {

@@ -1,8 +1,8 @@
 //! RAFT.AUTOPILOT
 
 use holdfast_backup::Time;
+use holdfast_cluster::Report;
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::state::operations::Report;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
@@ -10,7 +10,8 @@ use holdfast_engine::{CommandError, Reply};
 use super::config::proposed;
 use super::raft::{OPERATOR, groups_of, raft_of};
 use crate::node::Node;
-use crate::route::{Answer, At, Call, ServerCommand, shared};
+use crate::route::cluster::shared;
+use crate::route::{Answer, At, Call, ServerCommand};
 
 /// `off`, `paused` or `on`.
 pub fn state(node: &Node) -> &'static str {

@@ -4,7 +4,7 @@
 //! belongs to one shard. So CLUSTER NODES shows a node that leads any group as a master, and any
 //! other node as a replica of the leader of group 0.
 
-use holdfast_cluster::groups::map::Route;
+use holdfast_cluster::Route;
 use holdfast_cluster::membership::status::{MemberStatus, Status};
 use holdfast_engine::slots::SlotRange;
 

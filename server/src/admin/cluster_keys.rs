@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::Access;
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::{LocalGroup, Outcome, Refusal};
+use holdfast_cluster::{Access, LocalGroup};
 use holdfast_commands::keys::browse::SCAN;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
@@ -19,8 +18,9 @@ use holdfast_engine::{CommandError, Reply};
 
 use crate::context;
 use crate::node::Node;
+use crate::route::cluster::groups;
 use crate::route::waiting::Later;
-use crate::route::{Answer, Call, Waiting, groups};
+use crate::route::{Answer, Call, Waiting};
 
 /// Keys per step when all keys are scanned.
 const SCAN_STEP: &[u8] = b"1000";
@@ -243,11 +243,8 @@ fn scan_slots(call: &Call<'_>) -> Result<Answer, CommandError> {
         let mut items = Items::default();
         items.command(call.session.db, Touch::No, &args);
         return Ok(Answer::Wait(Waiting::Later(Later(Box::pin(async move {
-            match cluster.router.run_one(Access::Read, items).await {
-                Ok(Outcome::Reply { reply, .. }) => page(reply, slot, &tag),
-                Err(refusal) => Reply::error(CommandError::from(refusal)),
-                _ => Reply::error(CommandError::from(Refusal::NoQuorum)),
-            }
+            let reply = cluster.router.run_one(Access::Read, items).await.into_reply();
+            reply.map_or_else(Reply::error, |reply| page(reply, slot, &tag))
         })))));
     }
     let context = context::new(call.session.db, call.node.now(), Touch::No);

@@ -1,21 +1,22 @@
 //! CONFIG, and what other commands need to change shared settings and to use files.
 
-use holdfast_config::table::is_sensitive;
 use std::sync::Arc;
 
 use holdfast_cluster::entry::batch::Items;
 use holdfast_config::commands;
 use holdfast_config::rewrite::rewrite;
 use holdfast_config::settings::Origin;
+use holdfast_config::table::is_sensitive;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::threads::run_long;
 
 use crate::lifecycle::{profile, shared_settings};
 use crate::node::memory_limits::MemoryLimit;
+use crate::route::cluster::{agreement, shared};
 use crate::route::waiting::Later;
-use crate::route::{Answer, At, Call, ServerCommand, Waiting, agreement, lazyfree, shared};
-use holdfast_raft::runtime::threads::run_long;
+use crate::route::{Answer, At, Call, ServerCommand, Waiting, lazyfree};
 
 /// Where the client of a call connects from.
 pub(super) fn origin(call: &Call<'_>) -> Origin {

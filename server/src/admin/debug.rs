@@ -1,10 +1,10 @@
 //! DEBUG: commands for test suites and for finding faults.
 
-use holdfast_commands::string::basic::SETNX;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use holdfast_commands::string::basic::SETNX;
 use holdfast_config::settings::Exposure;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::effects::{Effects, EventClass};
@@ -15,7 +15,7 @@ use holdfast_engine::{Blob, CommandError, Reply};
 
 use crate::context;
 use crate::node::Node;
-use crate::route::groups;
+use crate::route::cluster::groups;
 use crate::route::live::Live;
 use crate::route::{Answer, At, Call, Runner, ServerCommand, Waiting, deliver, table};
 

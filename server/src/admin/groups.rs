@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use holdfast_cluster::Cluster;
-use holdfast_cluster::groups::map::Route;
 use holdfast_cluster::membership::status::Status;
+use holdfast_cluster::{Cluster, Route};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;

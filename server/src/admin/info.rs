@@ -14,7 +14,8 @@ use crate::acl::User;
 use crate::node::{Node, steady_us};
 use crate::observe::{CommandId, Counter, supervise};
 use crate::route::client_line::Kind;
-use crate::route::{Answer, At, Call, ServerCommand, groups, table};
+use crate::route::cluster::groups;
+use crate::route::{Answer, At, Call, ServerCommand, table};
 
 /// A section: its name, whether INFO without arguments shows it, and what writes it.
 struct Section {

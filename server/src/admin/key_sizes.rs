@@ -11,7 +11,7 @@ use holdfast_engine::value::Object;
 
 use crate::context;
 use crate::node::Node;
-use crate::route::groups;
+use crate::route::cluster::groups;
 
 /// The types with a histogram, and what it counts.
 const TYPES: [&str; 5] =

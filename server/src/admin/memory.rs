@@ -14,9 +14,8 @@ use holdfast_engine::time::DbIndex;
 
 use crate::node::Node;
 use crate::observe::system;
-use crate::route::client_line;
-use crate::route::groups;
-use crate::route::{Answer, At, Call, ServerCommand, lazyfree};
+use crate::route::cluster::groups;
+use crate::route::{Answer, At, Call, ServerCommand, client_line, lazyfree};
 
 /// Bytes, by what they are used for.
 struct Usage {

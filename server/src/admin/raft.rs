@@ -9,10 +9,8 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_cluster::groups::map::GROUPS_MAX;
 use holdfast_cluster::membership::status::Status;
-use holdfast_cluster::upkeep::held;
-use holdfast_cluster::{Cluster, LocalGroup, OperationError, Refusal};
+use holdfast_cluster::{Cluster, GROUPS_MAX, LocalGroup, OperationError, Refusal, held};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
@@ -347,7 +345,7 @@ pub(super) fn info(node: &Node, raft: &LocalGroup, out: &mut String) {
         copy.reloads, copy.compared_shards, copy.differences, copy.slowed_percent
     );
     let differing: Vec<_> =
-        crate::route::agreement::differences(node).iter().map(|one| one.name).collect();
+        crate::route::cluster::agreement::differences(node).iter().map(|one| one.name).collect();
     lines!(out, "raft_differing_settings": differing.join(","));
     for other in &status.members {
         let lag = other.lag.map_or("?".to_owned(), |lag| lag.entries.to_string());

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::LocalGroup;
-use holdfast_cluster::groups::map::Route;
 use holdfast_cluster::membership::status::{MemberStatus, Status};
+use holdfast_cluster::{LocalGroup, Route};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;

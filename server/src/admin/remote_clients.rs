@@ -4,14 +4,15 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use holdfast_cluster::events::liveness::ask_all;
+use holdfast_cluster::liveness::ask_all;
 use holdfast_cluster::protocol::requests::RunCommand;
 use holdfast_cluster::protocol::rpc::{Rpc, RpcError};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::NodeId;
 
+use crate::route::cluster::peers;
 use crate::route::waiting::Later;
-use crate::route::{Answer, Call, Waiting, peers};
+use crate::route::{Answer, Call, Waiting};
 use crate::session::ids::may_belong_to;
 
 /// The other members that a command asks.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use holdfast_cluster::events::liveness::{CUT_OFF, is_cut_off};
+use holdfast_cluster::liveness::{CUT_OFF, is_cut_off};
 use holdfast_cluster::protocol::message::Listeners;
 use holdfast_cluster::protocol::requests::{GetSubscriptions, Subscriptions as Found};
 use holdfast_engine::command::{Access, Flags, Group, KeySpec};
@@ -14,8 +14,9 @@ use holdfast_engine::{CommandError, Reply};
 
 use super::remote_clients;
 use crate::pubsub::census::Elsewhere;
-use crate::route::forwarded::look_for_listeners;
-use crate::route::{Answer, At, Call, ServerCommand, Waiting, census};
+use crate::route::cluster::census;
+use crate::route::cluster::forwarded::look_for_listeners;
+use crate::route::{Answer, At, Call, ServerCommand, Waiting};
 
 /// The three kinds of subscription.
 #[derive(Clone, Copy)]

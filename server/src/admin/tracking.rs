@@ -11,9 +11,10 @@ use holdfast_raft::types::NodeId;
 use super::config::switch;
 use super::remote_clients::Members;
 use crate::node::Node;
-use crate::route::redirect::{self, Location};
+use crate::route::cluster::peers;
+use crate::route::cluster::redirect::{self, Location};
 use crate::route::waiting::{Continuation, Later};
-use crate::route::{Answer, Call, Waiting, peers};
+use crate::route::{Answer, Call, Waiting};
 use crate::session::Session;
 use crate::session::tracking::{Choice, Mode};
 

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_cluster::groups::map::Route;
-use holdfast_cluster::{Cluster, LocalGroup};
+use holdfast_cluster::{Cluster, LocalGroup, Route};
 use holdfast_store::durations::{Counts, Durations};
 use serde_json::{Value, json};
 
@@ -13,7 +12,7 @@ use crate::admin::autopilot;
 use crate::backup;
 use crate::node::{Node, steady_us};
 use crate::observe::panics;
-use crate::route::{agreement, groups};
+use crate::route::cluster::{agreement, groups};
 
 /// Seconds of a day: the console shows the elections of the last one.
 const DAY_S: u64 = 86_400;

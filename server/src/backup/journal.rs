@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use holdfast_backup::{Changes, Error, Relation, Segment, Time};
-use holdfast_cluster::machine::digest;
+use holdfast_cluster::digest;
 use holdfast_engine::keyspace::ShardId;
 use holdfast_engine::time::UnixMillis;
 use holdfast_store::files;

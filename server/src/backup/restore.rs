@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_backup::{Archive, Restore, Store, Time};
 use holdfast_cluster::archive::Passes;
-use holdfast_cluster::machine::digest::Digest;
+use holdfast_cluster::digest::Digest;
 use holdfast_cluster::membership::disaster::TOKEN_GAP;
 use holdfast_config::{BackupTask, Config, Request, Target};
 use holdfast_engine::dump::Sink;
@@ -30,8 +30,8 @@ use super::format::{About, Origin, Position, Records};
 use super::upload::{key, location};
 use crate::lifecycle::{node_with_seed, profile, recovery};
 use crate::node::Node;
-use crate::route::groups::NodeFactory;
-use crate::route::member::Member;
+use crate::route::cluster::groups::NodeFactory;
+use crate::route::cluster::member::Member;
 
 const TELL_EVERY: Duration = Duration::from_secs(2);
 const PIECE_LEN: usize = 256 << 10;

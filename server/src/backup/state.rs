@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::node::Node;
 use crate::node::backup::Report;
-use crate::route::peers::ask_about_backup;
+use crate::route::cluster::peers::ask_about_backup;
 
 pub(super) const NO_JOURNAL: &str =
     "'backup-url' needs 'appendonly yes' or 'raft yes', whose records it uploads";

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use holdfast_cluster::state::marks;
+use holdfast_cluster::marks;
 use holdfast_config::agreement::directive;
 use holdfast_tls::uncovered_names;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_cluster::{LocalGroup, OperationError};
 
-use super::locate::ask_for_leader;
+use super::locate::{NO_LEADER, ask_for_leader};
 use crate::lifecycle::profile;
 use crate::lifecycle::restart::{Files, restart};
 use crate::lifecycle::shared_settings::{Entering, enrollment, enter};
@@ -38,9 +38,7 @@ pub(crate) async fn join(
         };
         match joined {
             Ok(id) => return Ok(fill(node, id).await?),
-            Err(text) if tries < TRIES_MAX && is_electing(&text.reason()) => {
-                tokio::time::sleep(RETRY).await
-            }
+            Err(text) if tries < TRIES_MAX && is_electing(&text) => tokio::time::sleep(RETRY).await,
             Err(text) => return Err(text),
         }
     }
@@ -60,8 +58,8 @@ async fn fill(node: &Node, id: u64) -> Result<u64, String> {
 }
 
 /// Whether joining failed because of an election.
-fn is_electing(text: &str) -> bool {
-    ["does not lead", "knows of no leader", "reaches no majority"].iter().any(|t| text.contains(t))
+fn is_electing(error: &OperationError) -> bool {
+    error.is_election() || error.reason().ends_with(NO_LEADER)
 }
 
 /// Tries the addresses in `raft-join` until this node is a member, by them or by a command.

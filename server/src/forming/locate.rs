@@ -26,6 +26,7 @@ use crate::outbound::{self, Client, put_command};
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Limit on its answer, which has a few hundred bytes per member.
 const ANSWER_LEN_MAX: usize = 256 << 10;
+pub(super) const NO_LEADER: &str = "knows of no leader";
 pub(crate) const WRONG_SECRET: &str = "WRONGPASS raft-secret must be the same on all members";
 
 pub(crate) fn proof_of(secret: &Secret) -> u64 {
@@ -55,7 +56,7 @@ pub(crate) async fn ask_for_leader(
         (Some("none"), _) => Err(format!("ERR the node at {addr} belongs to no cluster itself")),
         (Some(_), Some(leader)) if is_remote && is_loopback(leader) => beside(addr, leader).await,
         (Some(_), Some(leader)) if !leader.is_empty() => Ok(leader.to_owned()),
-        (Some(_), _) => Err(format!("ERR the node at {addr} knows of no leader")),
+        (Some(_), _) => Err(format!("ERR the node at {addr} {NO_LEADER}")),
         _ if error.contains(WRONG_SECRET) => Err(failed(
             "it does not know this node's raft-secret: it must be the same on all members",
         )),

@@ -10,8 +10,7 @@ use holdfast_cluster::autopilot::{
     Contents, Former, Peer, Presence, Restart, Site, wait_until_dispensable,
 };
 use holdfast_cluster::membership::addresses::is_loopback;
-use holdfast_cluster::state::marks;
-use holdfast_cluster::{LocalGroup, OperationError};
+use holdfast_cluster::{LocalGroup, OperationError, marks};
 use holdfast_config::Settings;
 use holdfast_config::settings::TlsMode;
 use parking_lot::Mutex;

@@ -7,8 +7,9 @@ use holdfast_cluster::Cluster;
 use holdfast_config::table::rows;
 
 use crate::node::Node;
+use crate::route::cluster::agreement;
+use crate::route::memory;
 use crate::route::memory::members::ANNOUNCE_EVERY;
-use crate::route::{agreement, memory};
 
 /// Eviction waits for the first comparison, so that is tried more often.
 const START_RETRY: Duration = Duration::from_millis(100);

@@ -9,7 +9,8 @@ use holdfast_cluster::protocol::requests::{GetHolders, LockHolders};
 
 use super::agreement;
 use crate::node::Node;
-use crate::route::{census, memory};
+use crate::route::cluster::census;
+use crate::route::memory;
 use crate::task;
 
 /// How often a leader asks all nodes for the holders of locks.

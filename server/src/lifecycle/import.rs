@@ -12,14 +12,14 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::{Access, Cluster, Outcome, Position};
+use holdfast_cluster::{Access, Cluster, CommandResult, Position};
 use holdfast_config::settings::Origin;
+use holdfast_engine::Reply;
 use holdfast_engine::context::Touch;
 use holdfast_engine::dump::payload;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::record::{Record, Value, feed_of, is_pinned};
 use holdfast_engine::time::{DbIndex, UnixMillis};
-use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::ENTRY_LEN_MAX;
 use holdfast_raft::runtime::notices;
 use holdfast_store::files;
@@ -29,7 +29,7 @@ use tokio::runtime::Handle;
 use super::{agreement, shared_settings};
 use crate::node::Node;
 use crate::node::import::{DONE, LOADING, SETTING};
-use crate::route::shared;
+use crate::route::cluster::shared;
 
 /// Exists while the RDB file beside it has keys that the cluster lacks.
 const MARK: &str = "restored.pending";
@@ -223,13 +223,12 @@ impl Importer {
             }
             let position = &mut Position::default();
             let sent = async { self.cluster.router.run(position, Access::Write, &items).await };
-            let mut ends = self.runtime.block_on(sent).into_iter();
+            let mut results = self.runtime.block_on(sent).into_iter();
             let mut failure = None;
             batch.retain(|_| {
-                let error = match ends.next() {
-                    Some(Ok(Outcome::Reply { reply: Reply::Ok, .. })) => return false,
-                    Some(Ok(Outcome::Reply { reply: Reply::Error(error), .. })) => *error,
-                    Some(Err(refusal)) => CommandError::from(refusal),
+                let error = match results.next().map(CommandResult::into_reply) {
+                    Some(Ok(Reply::Ok)) => return false,
+                    Some(Err(error)) => error,
                     _ => return true,
                 };
                 // The founder has loaded the key, or an earlier try has arrived.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::multi::settings::take_own_limits;
+use holdfast_cluster::take_own_limits;
 use holdfast_config::settings::Settings;
 use holdfast_engine::access;
 use holdfast_engine::limits::Limits;

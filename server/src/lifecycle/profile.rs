@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::state::marks;
+use holdfast_cluster::marks;
 use holdfast_config::agreement::directive;
 use holdfast_config::directive::Directive;
 use holdfast_config::settings::Origin;
@@ -25,7 +25,7 @@ use super::raft::raft_dir;
 use super::{placement, shared_settings};
 use crate::acl::{self, User};
 use crate::node::Node;
-use crate::route::shared;
+use crate::route::cluster::shared;
 use crate::task;
 
 /// The AUX field of an RDB file.

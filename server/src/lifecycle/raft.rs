@@ -7,11 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use holdfast_cluster::error::StartError;
-use holdfast_cluster::groups::enrollment::Enrollment;
-use holdfast_cluster::listener::server;
-use holdfast_cluster::settings::Options;
-use holdfast_cluster::{Cluster, LocalGroup};
+use holdfast_cluster::{Cluster, Enrollment, LocalGroup, Options, StartError, server};
 use holdfast_config::settings::TlsMode;
 use holdfast_config::{Config, Settings};
 use holdfast_raft::peers::identity::Identity;
@@ -25,9 +21,9 @@ use super::restart::{Files, restart};
 use super::users::Configured;
 use crate::node::{Node, sentinel};
 use crate::observe::elections::Election;
-use crate::route::groups::{NodeFactory, attach};
-use crate::route::member::Member;
-use crate::route::peers;
+use crate::route::cluster::groups::{NodeFactory, attach};
+use crate::route::cluster::member::Member;
+use crate::route::cluster::peers;
 use crate::task;
 
 /// The directory of a node's Raft files.

@@ -5,8 +5,8 @@ use std::io::{BufReader, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use holdfast_cluster::marks;
 use holdfast_cluster::membership::disaster::{self, TOKEN_GAP};
-use holdfast_cluster::state::marks;
 use holdfast_config::Config;
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
 use holdfast_engine::time::UnixMillis;
@@ -16,9 +16,8 @@ use holdfast_store::files;
 use holdfast_store::rdb::{self, Expired, Joined, Loaded, Pick, ReadOptions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 
-use super::profile;
 use super::raft::raft_dir;
-use super::start;
+use super::{profile, start};
 use crate::node::Node;
 use crate::route::live::Live;
 

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_blocking::PauseScope;
-use holdfast_cluster::upkeep::snapshots::Paused;
+use holdfast_cluster::Paused;
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
 use holdfast_engine::keyspace::Keyspace;

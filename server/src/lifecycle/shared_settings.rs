@@ -6,9 +6,8 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::OperationError;
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::groups::enrollment::Enrollment;
+use holdfast_cluster::{Enrollment, OperationError};
 use holdfast_config::commands;
 use holdfast_config::settings::Origin;
 use holdfast_config::table::rows;
@@ -17,7 +16,7 @@ use holdfast_engine::{CommandError, CommandResult};
 
 use super::limits;
 use crate::node::Node;
-use crate::route::shared;
+use crate::route::cluster::shared;
 
 const ENTERING: CommandError = CommandError::known(
     "TRYAGAIN This node is founding or joining a cluster, whose members share this setting",

@@ -6,8 +6,7 @@ use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use holdfast_cluster::groups::restart::Restart;
-use holdfast_cluster::state::marks;
+use holdfast_cluster::{Restart, marks};
 use holdfast_config::Config;
 use holdfast_store::claim::Claims;
 use tokio::time::timeout;

@@ -24,10 +24,9 @@ use crate::lifecycle::locks;
 use crate::node::{Node, Shutdown};
 use crate::observe::stats::Totals;
 use crate::observe::{Counter, logging};
-use crate::route::deliver;
-use crate::route::groups;
+use crate::route::cluster::groups;
 use crate::route::live::Live;
-use crate::route::memory;
+use crate::route::{deliver, memory};
 use crate::session::Kill;
 
 /// Time between two rounds. The averages in INFO are those of the last 16.

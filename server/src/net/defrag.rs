@@ -14,7 +14,7 @@ use super::excess::purge_all;
 use super::workers::Workers;
 use crate::node::{DefragRound, Node};
 use crate::observe::Counter;
-use crate::route::groups;
+use crate::route::cluster::groups;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The same while it is off, or no client sends anything.

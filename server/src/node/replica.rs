@@ -8,8 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use holdfast_blocking::Queues;
-use holdfast_cluster::LocalGroup;
-use holdfast_cluster::state::applied::Applied;
+use holdfast_cluster::{Applied, LocalGroup};
 use holdfast_commands::table;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::time::DbIndex;

@@ -12,8 +12,8 @@ use super::kept::{Kept, Progress, SETTING};
 use super::wire::Failure;
 use crate::node::Node;
 use crate::node::source::Address;
+use crate::route::cluster::repropose::{NotCommitted, Repropose};
 use crate::route::replay::{NotReplayed, Replay};
-use crate::route::repropose::{NotCommitted, Repropose};
 
 /// Applies the changes of a source, in order.
 pub(super) enum Applier {

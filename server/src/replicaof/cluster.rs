@@ -15,7 +15,7 @@ use super::kept::{Kept, Progress, SETTING};
 use super::link;
 use crate::node::source::{Address, Link, Stage};
 use crate::node::{Node, Shutdown};
-use crate::route::repropose::{NotCommitted, submit};
+use crate::route::cluster::repropose::{NotCommitted, submit};
 
 /// The shared setting by which followers know the state of the link: `up`, or `down` and why.
 const LINK: &[u8] = b"replicaof-link";

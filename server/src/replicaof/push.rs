@@ -19,7 +19,7 @@ use super::kept::{Kept, Progress, SETTING};
 use super::wire::Failure;
 use crate::node::Node;
 use crate::node::source::{Address, Turn};
-use crate::route::repropose::{is_full, submit};
+use crate::route::cluster::repropose::{is_full, submit};
 
 /// Keys that have expired are copied too: a change that extends their life may be on its way.
 const BEFORE_ALL_EXPIRIES: UnixMillis = UnixMillis(0);

@@ -19,7 +19,7 @@ use super::snapshot::Sequel;
 use super::wire::{Arrived, Failure, Wire};
 use crate::node::Node;
 use crate::node::source::{Address, Stage, Turn};
-use crate::route::repropose::submit;
+use crate::route::cluster::repropose::submit;
 use crate::session::Sender;
 
 /// How often the source is told the position.

@@ -3,12 +3,22 @@
 //! Used only on nodes that run Raft. Commands of the engine go through the log or a read barrier,
 //! whichever node leads. Commands that touch only the session or this node run on this node.
 
+pub mod agreement;
+pub mod census;
+pub mod forwarded;
+pub mod groups;
+pub(super) mod libraries;
+pub mod member;
+pub mod peers;
+pub mod redirect;
+pub mod repropose;
+pub mod shared;
+
 use bytes::Bytes;
-use holdfast_cluster::LocalGroup;
 use holdfast_cluster::entry::batch::{ArgList, Items, Seen, Sender, Tag};
 use holdfast_cluster::host::Memory;
-use holdfast_cluster::leader::admission::may_write;
 use holdfast_cluster::protocol::message::Publication;
+use holdfast_cluster::{LocalGroup, may_write};
 use holdfast_commands::would_wait;
 use holdfast_engine::command::{Access, Args, Flags, Group};
 use holdfast_engine::effects::Audience;
@@ -19,9 +29,9 @@ use holdfast_engine::{CommandError, Reply};
 
 use super::admit::IS_LOADING;
 use super::exec::scripts::{is_flush, manages_cache};
+use super::memory;
 use super::rights::{self, Heard};
 use super::table::{At, CommandEntry, RunBy, table};
-use super::{libraries, memory};
 use crate::node::Node;
 use crate::session::tracking::Reads;
 use crate::session::{Queue, Session};
@@ -138,9 +148,7 @@ fn has_steps(node: &Node, queue: &Queue) -> bool {
     let of_engine = |command: &Vec<Vec<u8>>| {
         let args: ArgList<'_> = command.iter().map(Vec::as_slice).collect();
         table().resolve(&args).is_ok_and(|entry| {
-            entry.is_of_engine()
-                || manages_cache(entry)
-                || super::shared::proposes(node, entry, &args)
+            entry.is_of_engine() || manages_cache(entry) || shared::proposes(node, entry, &args)
         })
     };
     !queue.failed && queue.commands.iter().any(of_engine)

@@ -21,12 +21,13 @@ use smallvec::SmallVec;
 
 use self::scripts::{Cache, Change};
 use super::admit::{IS_LOADING, discarded};
+use super::cluster::{self, libraries};
 use super::live::Live;
 use super::run::{Scratch, subscriber_pong};
 use super::table::{Answer, At, Call, CommandEntry, RunBy, table};
 use super::track::track_reads;
 use super::waiting::Waiting;
-use super::{cluster, deliver, libraries, measure, memory, rights};
+use super::{deliver, measure, memory, rights};
 use crate::context;
 use crate::node::Node;
 use crate::session::tracking::{Reads, Tracked};

@@ -178,8 +178,7 @@ pub async fn relieve(home: Arc<Node>, cluster: Arc<Cluster>) {
         let is_needed =
             home.memory_limit().is_some_and(MemoryLimit::evicts) && cluster.home().is_partial();
         if is_needed {
-            let has_room =
-                !home.is_full() || holdfast_cluster::multi::evict::relieve(&cluster.gossip).await;
+            let has_room = !home.is_full() || holdfast_cluster::relieve(&cluster.gossip).await;
             home.eviction.exhausted.store(!has_room, Relaxed);
         }
         tokio::time::sleep(if is_needed && !home.is_exhausted() {

@@ -7,29 +7,19 @@
 //! waits. Replies are encoded by `holdfast_resp`, and only the connection touches the socket.
 
 pub mod admit;
-pub mod agreement;
-pub mod census;
 pub mod client_line;
 pub mod cluster;
 pub mod deliver;
 pub mod exec;
-pub mod forwarded;
 pub mod from_script;
-pub mod groups;
 pub mod lazyfree;
-mod libraries;
 pub mod live;
 pub mod measure;
-pub mod member;
 pub mod memory;
-pub mod peers;
-pub mod redirect;
 pub mod rename;
 pub mod replay;
-pub mod repropose;
 pub mod rights;
 pub mod run;
-pub mod shared;
 pub mod table;
 pub mod tally;
 mod track;

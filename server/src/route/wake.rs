@@ -70,7 +70,7 @@ pub fn park<'a>(node: &'a Arc<Node>, session: &Session, command: BlockingCommand
 /// Runs `undo`, which gives back what a client that is gone has taken. See [`BlockingCommand::undoing`].
 pub fn give_back(node: &Arc<Node>, undo: BlockingCommand) {
     if let Some(cluster) = node.groups.get() {
-        return holdfast_cluster::router::blocking::give_back(&cluster.router, undo);
+        return holdfast_cluster::give_back(&cluster.router, undo);
     }
     let mut effects = Effects::new(deliver::wanted_events(node));
     deliver::run_waiter(node, &undo, &mut effects);

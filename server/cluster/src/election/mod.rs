@@ -4,7 +4,7 @@
 //! (pre-vote). That changes nothing anywhere, so it is repeated often. An election itself raises the
 //! term and needs syncs, so each further one is given more time.
 
-pub mod hand_over;
+pub(crate) mod hand_over;
 pub(crate) mod rollback;
 
 use std::collections::BTreeSet;

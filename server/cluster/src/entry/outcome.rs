@@ -1,4 +1,5 @@
-//! The outcome of a proposal.
+//! What a leader answers, in the form that members exchange and the log stores: an outcome for each proposal of a
+//! batch, or one refusal for all. The client's node turns both into a [`CommandResult`](crate::CommandResult).
 
 use holdfast_engine::effects::Wait;
 use holdfast_engine::transaction::Replies;
@@ -23,26 +24,19 @@ pub enum Outcome {
     /// A transaction's replies and how long it ran, µs; `None` when a watched key had changed.
     Transaction(Option<(Replies, u64)>),
     /// It has not run, and can be sent again.
-    Bounced(Bounce),
+    NotExecuted(RetryReason),
 }
 
 /// The leader of the only group runs no further command of a batch or sequence once the replies hold this many bytes.
 /// The client's node sends the others again, when its limits on output allow it.
 pub(crate) const REPLIES_LEN_MAX: usize = 16 << 20;
 
-/// How a command has ended.
-pub type End = Result<Outcome, Refusal>;
-
 /// The outcome of a proposal that has not run, and may be sent again.
-pub(crate) const NOT_RUN: Outcome = Outcome::Bounced(Bounce::NotRun);
-
-pub(crate) fn is_bounced(end: &End) -> bool {
-    matches!(end, Ok(Outcome::Bounced(_)))
-}
+pub(crate) const NOT_RUN: Outcome = Outcome::NotExecuted(RetryReason::NotRun);
 
 /// Why a Raft group did not run a proposal or a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Bounce {
+pub enum RetryReason {
     /// It needs slots that the group does not own.
     Moved,
     /// A transaction across groups has locked one of its slots.
@@ -60,7 +54,7 @@ pub enum Bounce {
 impl Outcome {
     /// Whether its command has its reply: it neither waits nor must be sent again.
     pub(crate) fn is_over(&self) -> bool {
-        !matches!(self, Self::Wait(_) | Self::Bounced(_))
+        !matches!(self, Self::Wait(_) | Self::NotExecuted(_))
     }
 
     /// About how many bytes it holds.
@@ -68,7 +62,7 @@ impl Outcome {
         match self {
             Self::Reply { reply, .. } => reply.weight(),
             Self::Transaction(Some((all, _))) => all.replies.iter().map(Reply::weight).sum(),
-            Self::Transaction(None) | Self::Wait(_) | Self::Bounced(_) => 0,
+            Self::Transaction(None) | Self::Wait(_) | Self::NotExecuted(_) => 0,
         }
     }
 }
@@ -113,11 +107,6 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Whether nothing was done, and a later attempt may succeed.
-    pub(crate) fn is_passing(&self) -> bool {
-        !matches!(self, Self::Unknown | Self::TooLarge | Self::Failed(_) | Self::Withdrawn)
-    }
-
     /// Raft has stopped on this node. Only a restart helps.
     pub(crate) fn stopped(error: impl std::fmt::Display) -> Self {
         Self::Failed(format!("Raft has stopped on this node: {error}"))

@@ -120,7 +120,7 @@ impl<'a> Record<'a> {
 
 /// Where the records of an entry belong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct RecordRange {
     /// The term in which they were made. In an entry of another term they are void.
     pub(crate) term: u64,
     /// How many records come before them, in all terms. After a gap they are void.
@@ -130,12 +130,12 @@ pub(crate) struct Mark {
     pub(crate) count: u32,
 }
 
-wire_struct!(Mark: term, first, floor, count);
+wire_struct!(RecordRange: term, first, floor, count);
 
 /// The records of an entry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Records<'a> {
-    pub(crate) mark: Mark,
+    pub(crate) mark: RecordRange,
     bytes: &'a [u8],
 }
 
@@ -145,14 +145,14 @@ impl<'a> Records<'a> {
         3 * 8 + 4 + records.iter().map(|record| 4 + record.len()).sum::<usize>()
     }
 
-    pub(crate) fn put(mark: Mark, records: &[Vec<u8>], out: &mut Vec<u8>) {
+    pub(crate) fn put(mark: RecordRange, records: &[Vec<u8>], out: &mut Vec<u8>) {
         mark.put(out);
         records.iter().for_each(|record| wire::put_bytes(out, record));
     }
 
     pub(crate) fn open(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut from = Reader::new(bytes);
-        Ok(Self { mark: Mark::read(&mut from)?, bytes: from.rest() })
+        Ok(Self { mark: RecordRange::read(&mut from)?, bytes: from.rest() })
     }
 
     /// All of them, or none if one is malformed.
@@ -175,7 +175,8 @@ mod tests {
         let answers = Answers { ticket: 9, total: 2, count: 1, encoded: b"o"[..].into() };
         let mut record = Record::encode(Kind::Calls, 7, |out| out.extend_from_slice(b"body"));
         Notes { answers: Some(answers), ..Notes::default() }.put(&mut record);
-        let (mark, mut out) = (Mark { term: 3, first: 5, floor: UnixMillis(6), count: 1 }, vec![]);
+        let (mark, mut out) =
+            (RecordRange { term: 3, first: 5, floor: UnixMillis(6), count: 1 }, vec![]);
         let records = [record];
         Records::put(mark, &records, &mut out);
         assert_eq!(out.len(), Records::len_of(&records));

@@ -16,13 +16,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::liveness::{self, GetUptime};
 use super::outbox::{Delivery, LATE_AFTER};
-use crate::client::read_points::ReadPoint;
 use crate::groups::gossip::Gossip;
 use crate::groups::local::Group;
 use crate::groups::map::Route;
 use crate::groups::table::Groups;
 use crate::host::{Changes, Missed};
 use crate::protocol::message::Publication;
+use crate::request::read::index::ReadLocation;
 use crate::sync::locked;
 
 /// Messages wait this long for the log entries that their client wrote before.
@@ -248,7 +248,7 @@ impl Subscribers {
             if home.applied().is_loading() {
                 return self.mute_old_messages().await;
             }
-            while let Ok(Ok(ReadPoint::AtLeader)) =
+            while let Ok(Ok(ReadLocation::AtLeader)) =
                 timeout(LEADER_TIMEOUT, home.reader.barrier()).await
                 && began.elapsed() < BEHIND_TIMEOUT
             {

@@ -1,7 +1,7 @@
 //! PUBLISH between nodes, which needs no entry in the log: `outbox` sends messages, and `inbox` delivers them.
 
-pub mod inbox;
+pub(crate) mod inbox;
 pub mod liveness;
-pub mod outbox;
+pub(crate) mod outbox;
 mod queue;
 pub(crate) mod witness;

@@ -7,10 +7,6 @@ use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::runtime::tasks;
 
-use crate::REQUEST_TARGET;
-use crate::client::LeaderClient;
-use crate::client::reader::Reader;
-use crate::client::session::{Access, Attempts, Demand};
 use crate::clock::Timekeeper;
 use crate::election::Election;
 use crate::election::hand_over::Succession;
@@ -20,9 +16,13 @@ use crate::error::StartError;
 use crate::leader::LeaderHandle;
 use crate::membership::changes::MemberChanges;
 use crate::membership::monitor::Monitor;
-use crate::protocol::requests::{Executed, Origin};
+use crate::protocol::requests::Executed;
 use crate::replica::Replica;
 use crate::replica::start::Storage;
+use crate::request::client::LeaderClient;
+use crate::request::read::Reader;
+use crate::request::retry::Attempts;
+use crate::request::session::Demand;
 use crate::state::directory::Directory;
 use crate::state::operations::Operations;
 use crate::state::snapshot::{Loaded, Store};
@@ -47,7 +47,7 @@ pub struct LocalGroup {
     /// Takes batches to the leader.
     pub client: Arc<LeaderClient>,
     /// Answers reads.
-    pub reader: Reader,
+    pub reader: Arc<Reader>,
     /// Changes the members.
     pub changes: Arc<MemberChanges>,
     /// Knows how the members are.
@@ -87,7 +87,7 @@ impl LocalGroup {
         let client = Arc::new(LeaderClient::beside(&leader, given_up));
         Arc::new(Self {
             succession: Arc::new(Succession::new(&replica, &peers)),
-            reader: Reader::new(&leader, &client, &election),
+            reader: Arc::new(Reader::new(&leader, &client, &election)),
             changes: Arc::new(MemberChanges::new(&replica)),
             monitor: Arc::new(Monitor::new(&replica, &peers, &client, &timekeeper)),
             snapshots: Arc::new(Snapshotter::new(&replica, leader.executor())),
@@ -173,19 +173,10 @@ impl Group {
         demand: Demand,
         reads: &Items,
     ) -> Result<Vec<Outcome>, Refusal> {
-        match self {
-            Self::Local(local) => local.reader.query(slots, demand, reads).await,
-            Self::Remote(client) => {
-                if demand.follows_unknown {
-                    Box::pin(client.wait_for_revocations()).await?;
-                }
-                Box::pin(client.read_at_leader(slots, reads)).await
-            }
-        }
+        self.client().read(self.reader(), slots, demand, reads).await
     }
 
     /// Runs a batch of any kind. `next` is 0 for reads.
-    #[tracing::instrument(name = "batch", target = REQUEST_TARGET, level = "debug", skip_all, fields(access = ?demand.access))]
     pub(crate) async fn run(
         &self,
         slots: SlotRange,
@@ -193,12 +184,10 @@ impl Group {
         items: &Items,
         attempts: Attempts,
     ) -> Result<Executed, Refusal> {
-        if demand.access != Access::Write {
-            return Ok(Executed { next: 0, outcomes: self.read(slots, demand, items).await? });
-        }
-        self.client()
-            .write_as(items, Origin::Client, attempts)
-            .await
-            .inspect(|executed| self.client().known().note_answered(executed.next))
+        self.client().run(self.reader(), slots, demand, items, attempts).await
+    }
+
+    fn reader(&self) -> Option<&Reader> {
+        self.local().map(|local| &*local.reader)
     }
 }

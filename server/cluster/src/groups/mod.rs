@@ -4,14 +4,14 @@
 //! which `gossip` keeps up to date. `pulse` and `probe` run once for all groups.
 
 pub(crate) mod balance;
-pub mod enrollment;
-pub mod gossip;
-pub mod local;
-pub mod map;
-pub mod orders;
+pub(crate) mod enrollment;
+pub(crate) mod gossip;
+pub(crate) mod local;
+pub(crate) mod map;
+pub(crate) mod orders;
 pub(crate) mod probe;
 pub(crate) mod pulse;
-pub mod restart;
+pub(crate) mod restart;
 pub(crate) mod retry;
 pub(crate) mod rollback;
-pub mod table;
+pub(crate) mod table;

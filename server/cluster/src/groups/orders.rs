@@ -14,7 +14,6 @@ use holdfast_raft::types::{GroupId, LogId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::IfLost;
 use crate::entry::codec::{Wire, wire_enum};
 use crate::entry::outcome::Refusal;
 use crate::error::{OperationError, refused};
@@ -25,6 +24,7 @@ use crate::groups::table::Groups;
 use crate::membership::changes::Change;
 use crate::protocol::rpc::{Completion, RpcError, numbered_requests};
 use crate::replica::running::Running;
+use crate::request::client::IfLost;
 use crate::upkeep::held::skip_entry;
 
 /// Delay between two steps of an order, and between two looks at the map.

@@ -11,10 +11,11 @@ use holdfast_raft::runtime::threads::park_while;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::local::LocalGroup;
-use crate::client::{IfLost, RETRY};
 use crate::entry::outcome::Refusal;
 use crate::protocol::requests::GetReadIndex;
 use crate::protocol::rpc::{EncodedReply, RpcError, numbered_requests};
+use crate::request::client::IfLost;
+use crate::request::retry::RETRY;
 use crate::state::shared::Users;
 
 /// Members that run answer the probes of a new process within this time.

@@ -15,11 +15,11 @@ use tokio::time::timeout;
 
 use super::local::{Group, LocalGroup};
 use super::map::{GroupView, Map, Route};
-use crate::client::LeaderClient;
 use crate::membership::status::DataCounts;
 use crate::peers::Peers;
 use crate::protocol::rpc::numbered_requests;
 use crate::replica::known_leader::Leadership;
+use crate::request::client::LeaderClient;
 use crate::settings::Settings;
 use crate::sync::locked;
 

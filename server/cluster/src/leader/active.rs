@@ -17,18 +17,18 @@ use tokio::time::{sleep, timeout};
 
 use super::admission::{LogRoom, admit};
 use super::brake::Brake;
+use super::execute::{SpeculativeExecution, SpeculativeResult};
 use super::log::{Confirmation, Log};
 use super::mode::ExecutionMode;
 use super::sequence;
 use super::taken::Taken;
-use super::uncommitted::{Mark, Uncommitted};
+use super::uncommitted::{CommitGate, Uncommitted};
 use super::waiter::{closed_until, items_of};
 use crate::REQUEST_TARGET;
 use crate::entry::batch::{DecodedBatch, Item, Proposal};
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::{Ticket, Tickets};
 use crate::host::Environment;
-use crate::machine::ahead::{Ahead, Ran};
 use crate::protocol::requests::Origin;
 use crate::state::access::{WriteAccess, WriteBarrier};
 use crate::state::applied::Applied;
@@ -45,7 +45,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Why a batch has not run. Except after a refusal, its caller waits for that and tries again.
 #[derive(Debug, PartialEq)]
-pub(super) enum Obstacle {
+pub(super) enum WouldBlock {
     Refused(Refusal),
     /// There is no tenure, or every member must run it.
     NotAhead,
@@ -58,7 +58,7 @@ pub(super) enum Obstacle {
     Shards,
 }
 
-impl From<Refusal> for Obstacle {
+impl From<Refusal> for WouldBlock {
     fn from(refusal: Refusal) -> Self {
         Self::Refused(refusal)
     }
@@ -70,7 +70,7 @@ pub(super) enum Permit<'a> {
     Alone { _barrier: WriteBarrier },
 }
 
-/// See the module.
+/// Runs batches during one tenure.
 pub(super) struct Leader {
     pub(super) env: Arc<Environment>,
     pub(super) applied: Arc<Applied>,
@@ -92,19 +92,21 @@ impl Leader {
         batch: &mut DecodedBatch<'_>,
         origin: Origin,
         permit: Option<Permit<'_>>,
-    ) -> Result<Uncommitted, Obstacle> {
+    ) -> Result<Uncommitted, WouldBlock> {
         let tenure = &self.tenure;
         let room = self.log.room()?;
         if batch.sequence.as_ref().is_some_and(|state| state.term != tenure.leader.term) {
             return Err(Refusal::NotLeader.into());
         }
         let _permit = match (ExecutionMode::of(batch), permit) {
-            (ExecutionMode::Aside | ExecutionMode::AtCommit, _) => return Err(Obstacle::NotAhead),
+            (ExecutionMode::Aside | ExecutionMode::AtCommit, _) => {
+                return Err(WouldBlock::NotAhead);
+            }
             (_, Some(permit)) => permit,
             (mode, None) => self.permit(batch, mode)?,
         };
         let claim = tenure.claim(batch.len_bytes, WAITING_LEN_MAX);
-        let _claim = claim.ok_or_else(|| Obstacle::BackPressure(tenure.waiting_len()))?;
+        let _claim = claim.ok_or_else(|| WouldBlock::BackPressure(tenure.waiting_len()))?;
 
         let rejections = admit(&self.env, batch, origin, room)?;
         if batch.items.is_empty() {
@@ -113,37 +115,37 @@ impl Leader {
         let ran = self.run_ahead(batch.ticket, |ahead| {
             ahead.run(batch, rejections.as_slice(), &|ready| self.serve(ready))
         })?;
-        let mark = self.mark(&ran, batch, origin);
+        let gate = self.gate(&ran, batch, origin);
 
         let count = batch.items.len();
         batch.sequence = batch
             .sequence
             .take()
             .and_then(|state| sequence::advance(state, batch.ticket, &ran, count));
-        Ok(Uncommitted::new(ran, count, mark))
+        Ok(Uncommitted::new(ran, count, gate))
     }
 
     fn permit(
         &self,
         batch: &DecodedBatch<'_>,
         mode: ExecutionMode,
-    ) -> Result<Permit<'_>, Obstacle> {
+    ) -> Result<Permit<'_>, WouldBlock> {
         if must_park(&self.env, &self.applied, batch) {
-            return Err(Obstacle::Shards);
+            return Err(WouldBlock::Shards);
         }
         if let Some(wait) = self.brake.wait(|| self.env.monotonic_us()) {
-            return Err(Obstacle::Brake(wait));
+            return Err(WouldBlock::Brake(wait));
         }
         let shared = self.access.try_share().filter(|_| mode == ExecutionMode::Shared);
-        Ok(Permit::Shared { _guard: shared.ok_or(Obstacle::Barrier)? })
+        Ok(Permit::Shared { _guard: shared.ok_or(WouldBlock::Barrier)? })
     }
 
     /// Lets `work` run commands. The caller has a [`Permit`].
     pub(super) fn run_ahead(
         &self,
         ticket: Option<Ticket>,
-        work: impl FnOnce(&mut Ahead<'_>),
-    ) -> Result<Ran, Refusal> {
+        work: impl FnOnce(&mut SpeculativeExecution<'_>),
+    ) -> Result<SpeculativeResult, Refusal> {
         let Self { env, applied, tenure, .. } = self;
         let now_us = env.monotonic_us();
         let now = applied.clock.stamp(now_us).ok_or(Refusal::NotLeader)?;
@@ -157,14 +159,23 @@ impl Leader {
             return Err(Refusal::NotLeader);
         }
         let foreign = number.filter(|number| !self.tickets.is_open(*number));
-        let mut ahead =
-            Ahead::new((env, applied, &self.snapshots), (tenure, batch), foreign, now_us);
+        let mut ahead = SpeculativeExecution::new(
+            (env, applied, &self.snapshots),
+            (tenure, batch),
+            foreign,
+            now_us,
+        );
         work(&mut ahead);
         Ok(ahead.end())
     }
 
     /// What a batch that has just run must wait for.
-    fn mark(&self, ran: &Ran, batch: &DecodedBatch<'_>, origin: Origin) -> Option<Mark> {
+    fn gate(
+        &self,
+        ran: &SpeculativeResult,
+        batch: &DecodedBatch<'_>,
+        origin: Origin,
+    ) -> Option<CommitGate> {
         if origin != Origin::Client && matches!(ran.outcomes[..], [Outcome::Wait(_)]) {
             // A waiter goes on waiting, and no client learns of that.
             return None;
@@ -178,7 +189,7 @@ impl Leader {
         // Another node gives back what was taken for its clients.
         let taken = Taken::of(ran, batch, &self.log, &self.given_up)
             .filter(|_| ticket.is_none_or(|number| self.tickets.is_open(number)));
-        Some(Mark {
+        Some(CommitGate {
             taken,
             tenure: Arc::clone(&self.tenure),
             commit,
@@ -275,8 +286,8 @@ impl Leader {
         let ran =
             self.log.room().and_then(|_| self.run_ahead(ticket, |ahead| ahead.run_waiter(&batch)));
         let ran = ran.map_err(|_| Attempt::Dismissed)?;
-        let mark = self.mark(&ran, &batch, Origin::Turn);
-        let mut ran = Uncommitted::new(ran, 1, mark);
+        let gate = self.gate(&ran, &batch, Origin::Turn);
+        let mut ran = Uncommitted::new(ran, 1, gate);
         ready.extend(ran.take_ready_keys());
         let Some(wait) = ran.wait() else { return Ok(ran) };
         waiter.notify(Progress::StillWaiting);

@@ -15,7 +15,7 @@ use holdfast_raft::runtime::tasks;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::attendance::{Answers, Attendance};
+use super::liveness::{Answers, Liveness};
 use super::service::Service;
 use super::waiter::blocking_command;
 use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
@@ -86,7 +86,7 @@ impl Delegations {
         self: &Arc<Self>,
         request: Delegate,
         id: u64,
-        connection: &Attendance,
+        connection: &Liveness,
     ) -> Reporter {
         let delegation = Arc::new(Delegation {
             ticket: request.ticket,
@@ -115,7 +115,7 @@ impl Delegations {
     }
 
     /// Lets a member wait on the request `id` for a command whose connection has broken.
-    pub(crate) fn resume(&self, ticket: u64, id: u64, connection: &Attendance) -> Reporter {
+    pub(crate) fn resume(&self, ticket: u64, id: u64, connection: &Liveness) -> Reporter {
         let (sender, reports) = mpsc::unbounded_channel();
         let line = Line { id, answers: connection.answers().clone(), reports };
         let by_ticket = locked(&self.by_ticket);

@@ -3,11 +3,15 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use holdfast_engine::CommandError;
+use holdfast_engine::engine::Engine;
 use holdfast_engine::keyspace::ShardId;
 use tokio::time::Instant;
 
 use super::LeaderHandle;
-use crate::machine::digest::log;
+use super::execute::SpeculativeExecution;
+use crate::entry::record::Kind;
+use crate::machine::digest::of_shard;
 
 /// A step begins no further shard after this time. All members compare at the same entry, so they cannot take turns,
 /// and a step must be too short to show in their latency.
@@ -80,4 +84,15 @@ impl Rounds {
         self.resume_us =
             began_us + PAUSE_MAX_US.min((around.monotonic_us() - began_us) * DUTY_PARTS);
     }
+}
+
+/// Logs the digest of a shard.
+fn log(
+    ahead: &SpeculativeExecution<'_>,
+    engine: &Engine,
+    place: ShardId,
+) -> Result<(), CommandError> {
+    of_shard(engine, place, ahead.now(), |digest| {
+        ahead.append(Kind::Digest, |out| out.extend(digest))
+    })
 }

@@ -13,17 +13,17 @@ use holdfast_raft::extra_time;
 use holdfast_raft::runtime::threads::{park_while, run_copy};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::active::{Leader, Obstacle, POLL_INTERVAL, Permit, must_park};
+use super::active::{Leader, POLL_INTERVAL, Permit, WouldBlock, must_park};
 use super::admission::{LogRoom, admit};
 use super::brake::Brake;
+use super::execute::{SpeculativeExecution, SpeculativeResult};
 use super::log::{Confirmation, Log};
 use super::mode::ExecutionMode;
 use super::uncommitted::Uncommitted;
 use crate::entry::batch::{DecodedBatch, Items};
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::entry::tickets::Ticket;
 use crate::error::OperationError;
-use crate::machine::ahead::{Ahead, Ran};
 use crate::protocol::requests::Origin;
 use crate::replica::proposer::stamp;
 use crate::replica::running::Running;
@@ -130,9 +130,9 @@ impl Executor {
         batch: &mut DecodedBatch<'_>,
         origin: Origin,
         permit: Option<Permit<'_>>,
-    ) -> Result<Uncommitted, Obstacle> {
+    ) -> Result<Uncommitted, WouldBlock> {
         let leader = self.leader().filter(|_| !self.operations.is_forming.load(Relaxed));
-        leader.ok_or(Obstacle::NotAhead)?.run(batch, origin, permit)
+        leader.ok_or(WouldBlock::NotAhead)?.run(batch, origin, permit)
     }
 
     /// Returns once a batch has run.
@@ -141,11 +141,11 @@ impl Executor {
         batch: &mut DecodedBatch<'_>,
         origin: Origin,
     ) -> Result<Uncommitted, Refusal> {
-        let obstacle = match self.try_run(batch, origin, None) {
+        let would_block = match self.try_run(batch, origin, None) {
             Ok(ran) => return Ok(ran),
-            Err(obstacle) => obstacle,
+            Err(would_block) => would_block,
         };
-        match Box::pin(self.run_after(obstacle, batch, origin)).await {
+        match Box::pin(self.run_after(would_block, batch, origin)).await {
             Ok(ran) => Ok(ran),
             Err(BarrierError::Busy) => {
                 Ok(vec![CommandError::BUSY_SCRIPT.into(); batch.items.len()].into())
@@ -156,7 +156,7 @@ impl Executor {
 
     async fn run_after(
         &self,
-        mut obstacle: Obstacle,
+        mut would_block: WouldBlock,
         batch: &mut DecodedBatch<'_>,
         origin: Origin,
     ) -> Result<Uncommitted, BarrierError> {
@@ -164,31 +164,31 @@ impl Executor {
         if batch.sequence.is_some() && mode != ExecutionMode::Shared {
             return Err(Refusal::MustRunAlone.into());
         }
-        if obstacle == Obstacle::Shards {
+        if would_block == WouldBlock::Shards {
             self.wait_for_shards(batch).await;
         }
         let since = Instant::now();
         loop {
-            match obstacle {
-                Obstacle::Refused(refusal) => return Err(refusal.into()),
-                Obstacle::NotAhead => {
+            match would_block {
+                WouldBlock::Refused(refusal) => return Err(refusal.into()),
+                WouldBlock::NotAhead => {
                     if let Some(outcomes) = self.run_at_commit(batch, origin, since).await? {
                         return Ok(outcomes.into());
                     }
                 }
-                Obstacle::Brake(wait) => sleep(wait).await,
-                Obstacle::BackPressure(len)
+                WouldBlock::Brake(wait) => sleep(wait).await,
+                WouldBlock::BackPressure(len)
                     if self.replica.wait_left(since + extra_time(len)).is_zero() =>
                 {
                     return Err(Refusal::NoQuorum.into());
                 }
-                Obstacle::BackPressure(_) => sleep(POLL_INTERVAL).await,
-                Obstacle::Barrier | Obstacle::Shards => {}
+                WouldBlock::BackPressure(_) => sleep(POLL_INTERVAL).await,
+                WouldBlock::Barrier | WouldBlock::Shards => {}
             }
             let permit = self.permit(mode, since).await?;
-            obstacle = match self.try_run(batch, origin, Some(permit)) {
+            would_block = match self.try_run(batch, origin, Some(permit)) {
                 Ok(ran) => return Ok(ran),
-                Err(obstacle) => obstacle,
+                Err(would_block) => would_block,
             };
         }
     }
@@ -236,7 +236,10 @@ impl Executor {
             && !has_tenure
         {
             // What every member runs must not depend on the scripts that it knows.
-            return Ok(Some(vec![Outcome::Bounced(Bounce::NeedsScript); batch.items.len()]));
+            return Ok(Some(vec![
+                Outcome::NotExecuted(RetryReason::NeedsScript);
+                batch.items.len()
+            ]));
         }
         let (barrier, permit) = match mode {
             ExecutionMode::Aside => (None, None),
@@ -281,8 +284,8 @@ impl Executor {
     /// Lets the leader's own `work` run on its data, if it has a tenure.
     pub(super) async fn run_own(
         &self,
-        work: impl FnOnce(&Leader, &mut Ahead<'_>),
-    ) -> Result<Option<(Ran, Arc<Tenure>)>, Refusal> {
+        work: impl FnOnce(&Leader, &mut SpeculativeExecution<'_>),
+    ) -> Result<Option<(SpeculativeResult, Arc<Tenure>)>, Refusal> {
         let _shared = self.access.share().await;
         may_propose(&self.replica)?;
         let Some(leader) = self.leader() else { return Ok(None) };
@@ -389,7 +392,7 @@ impl Executor {
         let barrier = self.alone(since).await?;
         if let Some(tenure) = self.access.tenure() {
             let settled = tenure.settled_within(tenure.appended(), self.replica.wait_left(since));
-            if settled.await.is_none() || tenure.is_spoiled() {
+            if settled.await.is_none() || tenure.has_diverged() {
                 return Err(Refusal::NoQuorum.into());
             }
         }

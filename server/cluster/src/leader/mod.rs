@@ -11,14 +11,16 @@
 //! such an entry could change data (`state::access`).
 
 mod active;
-pub mod admission;
-pub(crate) mod attendance;
+pub(crate) mod admission;
 pub(crate) mod brake;
 mod braking;
 pub(crate) mod delegated;
 pub(crate) mod digests;
+pub(crate) mod execute;
 pub(crate) mod executor;
 pub(crate) mod expiry;
+pub(crate) mod forwarded;
+pub(crate) mod liveness;
 mod log;
 pub(crate) mod mode;
 pub(crate) mod sequence;
@@ -38,8 +40,9 @@ use holdfast_blocking::{Key, Place, Waiter};
 use holdfast_engine::command::Group;
 use holdfast_raft::ENTRY_LEN_MAX;
 
-use self::active::Obstacle;
+use self::active::WouldBlock;
 use self::delegated::Delegations;
+use self::execute::SpeculativeExecution;
 use self::executor::{Executor, may_propose};
 use self::service::{Service, TurnService};
 use self::uncommitted::Uncommitted;
@@ -47,7 +50,6 @@ use crate::entry::batch::{DecodedBatch, Item, Items};
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::{SequenceState, Ticket};
 use crate::host::EvictionGoal;
-use crate::machine::ahead::Ahead;
 use crate::protocol::requests::{Evicted, Executed, Origin};
 use crate::replica::Replica;
 use crate::state::given_up::GivenUp;
@@ -125,9 +127,9 @@ impl LeaderHandle {
         self.decode(items, None, &mut batch)?;
         batch.sequence = Some(state);
         let mut ran =
-            self.executor.try_run(&mut batch, Origin::Client, None).map_err(|obstacle| {
-                match obstacle {
-                    Obstacle::Refused(refusal) => refusal,
+            self.executor.try_run(&mut batch, Origin::Client, None).map_err(|would_block| {
+                match would_block {
+                    WouldBlock::Refused(refusal) => refusal,
                     _ => Refusal::MustRunAlone,
                 }
             })?;
@@ -166,7 +168,7 @@ impl LeaderHandle {
     }
 
     /// Runs a lone batch of any kind, and waits for its commit. If this node is deposed meanwhile, or lacks a script,
-    /// the last commands may be bounced.
+    /// the last commands may not be executed.
     ///
     /// # Errors
     /// After [`Refusal::Unknown`] any of them may have run; after the others none has.
@@ -229,7 +231,10 @@ impl LeaderHandle {
     }
 
     /// Lets `work` run on the data of a leader that has a tenure.
-    pub(crate) async fn run_own<T>(&self, work: impl FnOnce(&mut Ahead<'_>) -> T) -> Option<T> {
+    pub(crate) async fn run_own<T>(
+        &self,
+        work: impl FnOnce(&mut SpeculativeExecution<'_>) -> T,
+    ) -> Option<T> {
         let mut result = None;
         let (ran, _) =
             self.executor.run_own(|_, ahead| result = Some(work(ahead))).await.ok()??;
@@ -238,7 +243,7 @@ impl LeaderHandle {
     }
 
     /// As [`Self::run_own`], unless it would have to wait.
-    pub(crate) fn try_run_ahead(&self, work: impl FnOnce(&mut Ahead<'_>)) {
+    pub(crate) fn try_run_ahead(&self, work: impl FnOnce(&mut SpeculativeExecution<'_>)) {
         tokio::task::unconstrained(self.run_own(work)).now_or_never();
     }
 
@@ -246,7 +251,7 @@ impl LeaderHandle {
     pub(crate) async fn evict(&self, keys: u32) -> Result<Evicted, Refusal> {
         let (env, mut count) = (self.replica.env(), 0);
         self.executor.prepare_tenure().await;
-        let mut evict = |ahead: &mut Ahead<'_>| {
+        let mut evict = |ahead: &mut SpeculativeExecution<'_>| {
             count = ahead.expire(keys as usize) as u64;
             if count == 0 {
                 env.evict(EvictionGoal::Keys(keys), &mut |candidate| {

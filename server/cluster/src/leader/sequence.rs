@@ -1,16 +1,16 @@
 //! Runs the batches of a connection in their order, although none waits for the commit of another.
 //!
 //! Invariant: a batch of a sequence runs only after all commands before it have run, in the same tenure. So nothing
-//! overtakes a command that was refused, was bounced, or has blocked.
+//! overtakes a command that was refused, was not executed, or has blocked.
 
 use std::time::Duration;
 
 use foldhash::HashMap;
 use tokio::time::Instant;
 
+use super::execute::SpeculativeResult;
 use crate::entry::outcome::Outcome;
 use crate::entry::tickets::{SequenceState, Ticket};
-use crate::machine::ahead::Ran;
 use crate::machine::answers;
 use crate::protocol::message::SequencedBatch;
 
@@ -25,7 +25,7 @@ const SHORT_REPLY_LEN: usize = 8 << 10;
 pub(super) fn advance(
     mut state: SequenceState,
     ticket: Option<Ticket>,
-    ran: &Ran,
+    ran: &SpeculativeResult,
     count: usize,
 ) -> Option<SequenceState> {
     if ran.fatal.is_some()
@@ -100,7 +100,10 @@ mod tests {
     fn run(sequences: &mut Sequences, batch: &SequencedBatch) -> Option<usize> {
         let state = sequences.take(batch)?;
         let inherited = state.unlogged.len();
-        let ran = Ran { outcomes: vec![Reply::Nil.into(); 2], ..Ran::default() };
+        let ran = SpeculativeResult {
+            outcomes: vec![Reply::Nil.into(); 2],
+            ..SpeculativeResult::default()
+        };
         sequences.put_back(batch, advance(state, Some(batch.ticket), &ran, 2)?);
         Some(inherited)
     }

@@ -1,7 +1,7 @@
 //! The jobs and locks that blocking commands of the leader's own clients have taken ahead of the log.
 //!
 //! If such a client is told that the outcome is unknown, the record may still be committed. A follower finds that out by
-//! its ticket (`client::lost`). The leader has the replies, and only waits for the fate of their records.
+//! its ticket (`request::recover`). The leader has the replies, and only waits for the fate of their records.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use holdfast_blocking::BlockingCommand;
 use holdfast_engine::Reply;
 use holdfast_raft::runtime::tasks;
 
+use super::execute::SpeculativeResult;
 use super::log::Log;
 use super::waiter::if_blocking;
 use crate::entry::batch::DecodedBatch;
 use crate::entry::outcome::Outcome;
-use crate::machine::ahead::Ran;
 use crate::state::commits::Rest;
 use crate::state::given_up::GivenUp;
 use crate::state::tenure::Tenure;
@@ -31,7 +31,7 @@ impl Taken {
     /// Returns `None` for a batch that has taken nothing.
     #[inline]
     pub(super) fn of(
-        ran: &Ran,
+        ran: &SpeculativeResult,
         batch: &DecodedBatch<'_>,
         log: &Arc<dyn Log>,
         given_up: &Arc<GivenUp>,

@@ -15,7 +15,7 @@ use holdfast_raft::types::LeaderId;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::active::{Leader, Obstacle};
+use super::active::{Leader, WouldBlock};
 use super::admission::LogRoom;
 use super::log::{Confirmation, Log};
 use super::uncommitted::Uncommitted;
@@ -82,7 +82,7 @@ impl Rig {
         Self { leader, log, _dir: dir }
     }
 
-    fn try_run(&self, lines: &[&str]) -> Result<Uncommitted, Obstacle> {
+    fn try_run(&self, lines: &[&str]) -> Result<Uncommitted, WouldBlock> {
         let mut items = Items::default();
         for line in lines {
             items.command(
@@ -96,7 +96,7 @@ impl Rig {
     }
 
     fn run(&self, lines: &[&str]) -> Uncommitted {
-        self.try_run(lines).expect("no obstacle")
+        self.try_run(lines).expect("no would_block")
     }
 
     /// Commits an entry with the next `count` records.
@@ -249,7 +249,7 @@ async fn a_snapshot_leaves_the_outcome_unknown_and_nothing_runs_after_it() {
 async fn nothing_runs_beside_a_barrier() {
     let rig = Rig::new();
     let barrier = rig.leader.access.exclude().await;
-    assert_eq!(rig.try_run(&["set a 1"]).err(), Some(Obstacle::Barrier));
+    assert_eq!(rig.try_run(&["set a 1"]).err(), Some(WouldBlock::Barrier));
     drop(barrier);
     assert!(rig.try_run(&["set a 1"]).is_ok());
 }

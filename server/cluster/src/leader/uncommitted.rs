@@ -12,11 +12,11 @@ use futures_util::future::BoxFuture;
 use holdfast_blocking::Key;
 use holdfast_engine::effects::Wait;
 
+use super::execute::SpeculativeResult;
 use super::log::Confirmation;
 use super::taken::Taken;
 use crate::REQUEST_TARGET;
 use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
-use crate::machine::ahead::Ran;
 use crate::state::commits::{CommitWait, Progress, Rest};
 use crate::state::tenure::Tenure;
 
@@ -24,37 +24,40 @@ use crate::state::tenure::Tenure;
 pub(crate) type Woken = Option<BoxFuture<'static, ()>>;
 
 /// What the outcomes of a batch wait for.
-pub(super) struct Mark {
+pub(super) struct CommitGate {
     pub(super) tenure: Arc<Tenure>,
     pub(super) commit: CommitWait,
     /// Only for a batch without a record, for which no commit proves that this node still leads.
     pub(super) confirmation: Option<Confirmation>,
     pub(super) ticket: Option<u64>,
-    /// It is given back if the outcomes are never released.
+    /// The job or lock that is given back if the outcomes are never released.
     pub(super) taken: Option<Box<Taken>>,
 }
 
 /// Ends with one outcome for each proposal. After [`Refusal::Unknown`] any of them may have run; after the other errors
 /// none has. After an error it may be polled again, because the commit may only have been late.
-pub(crate) struct Uncommitted(Box<Held>);
+pub(crate) struct Uncommitted(Box<PendingReplies>);
 
-/// Boxed, because it is moved many times on its way.
-struct Held {
-    ran: Ran,
+/// The state of an [`Uncommitted`]. It is boxed, because it is moved many times on its way.
+struct PendingReplies {
+    ran: SpeculativeResult,
     /// The number of its proposals.
     count: usize,
-    /// `None` once it is passed.
-    mark: Option<Mark>,
+    /// The gate is `None` once the outcomes may be released.
+    gate: Option<CommitGate>,
     woken: Woken,
 }
 
-impl Held {
-    /// Bounces the proposals that have not run, or whose outcomes are not true of the log.
+impl PendingReplies {
+    /// Decides what the leader answers once the fate of the batch's records is known, or the wait for it has timed out.
+    ///
+    /// A deposed leader releases the replies up to its last committed record. The later commands are not executed, so
+    /// their node sends them to the next leader. If it cannot tell which records survived, the outcome is unknown.
     fn cut(&mut self, tenure: &Tenure, progress: Option<Progress>) -> Result<(), Refusal> {
-        let Ran { outcomes, records, seen, fatal, .. } = &mut self.ran;
+        let SpeculativeResult { outcomes, records, seen, fatal, .. } = &mut self.ran;
         let late = if records.is_empty() { Refusal::NoQuorum } else { Refusal::Unknown };
         let progress = progress.ok_or(late)?;
-        if progress.committed < *seen || tenure.is_spoiled() {
+        if progress.committed < *seen || tenure.has_diverged() {
             let kept = records.partition_point(|(number, _)| *number <= progress.committed);
             if kept < records.len() && progress.rest == Some(Rest::Unknown) {
                 return Err(Refusal::Unknown);
@@ -73,9 +76,9 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for PendingReplies {
     fn drop(&mut self) {
-        if let Some(Mark { taken: Some(taken), tenure, .. }) = self.mark.take() {
+        if let Some(CommitGate { taken: Some(taken), tenure, .. }) = self.gate.take() {
             taken.give_back(tenure, std::mem::take(&mut self.ran.outcomes));
         }
     }
@@ -83,9 +86,9 @@ impl Drop for Held {
 
 impl Uncommitted {
     #[inline]
-    pub(super) fn new(ran: Ran, count: usize, mark: Option<Mark>) -> Self {
+    pub(super) fn new(ran: SpeculativeResult, count: usize, gate: Option<CommitGate>) -> Self {
         assert!(ran.outcomes.len() <= count, "Invariant: a proposal has one outcome");
-        Self(Box::new(Held { ran, count, mark, woken: None }))
+        Self(Box::new(PendingReplies { ran, count, gate, woken: None }))
     }
 
     /// Takes the keys that it has made ready for waiters.
@@ -106,7 +109,7 @@ impl Uncommitted {
     /// Whether it waits for nothing but a commit.
     pub(crate) fn needs_only_commit(&self) -> bool {
         self.0.woken.is_none()
-            && self.0.mark.as_ref().is_none_or(|mark| mark.confirmation.is_none())
+            && self.0.gate.as_ref().is_none_or(|gate| gate.confirmation.is_none())
     }
 
     /// About how many bytes its replies hold.
@@ -118,7 +121,7 @@ impl Uncommitted {
 impl From<Vec<Outcome>> for Uncommitted {
     fn from(outcomes: Vec<Outcome>) -> Self {
         let count = outcomes.len();
-        Self::new(Ran { outcomes, ..Ran::default() }, count, None)
+        Self::new(SpeculativeResult { outcomes, ..SpeculativeResult::default() }, count, None)
     }
 }
 
@@ -128,23 +131,23 @@ impl Future for Uncommitted {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self.get_mut().0;
         assert!(this.ran.ready.is_empty(), "Invariant: waiters are woken before the commit");
-        if let Some(mark) = &mut this.mark {
+        if let Some(gate) = &mut this.gate {
             // The commit of a later record is a confirmation, too.
-            if let Some(confirmation) = &mut mark.confirmation
-                && mark.tenure.progress().committed <= this.ran.seen
+            if let Some(confirmation) = &mut gate.confirmation
+                && gate.tenure.progress().committed <= this.ran.seen
                 && let Err(refusal) = ready!(confirmation.poll_unpin(context))
             {
                 *confirmation = Box::pin(std::future::ready(Err(refusal.clone())));
                 return Poll::Ready(Err(refusal));
             }
-            mark.confirmation = None;
-            let progress = ready!(mark.commit.poll_unpin(context));
-            let mark = this.mark.take().expect("Invariant: it was just polled");
-            if let Err(refusal) = this.cut(&mark.tenure, progress) {
-                this.mark = Some(mark);
+            gate.confirmation = None;
+            let progress = ready!(gate.commit.poll_unpin(context));
+            let gate = this.gate.take().expect("Invariant: it was just polled");
+            if let Err(refusal) = this.cut(&gate.tenure, progress) {
+                this.gate = Some(gate);
                 return Poll::Ready(Err(refusal));
             }
-            tracing::debug!(target: REQUEST_TARGET, ticket = mark.ticket, "committed");
+            tracing::debug!(target: REQUEST_TARGET, ticket = gate.ticket, "committed");
         }
         if let Some(woken) = &mut this.woken {
             ready!(woken.poll_unpin(context));

@@ -11,7 +11,7 @@ use openraft::EntryPayload;
 use super::LeaderHandle;
 use crate::entry::batch::{Decoder, Proposal};
 use crate::entry::outcome::Refusal;
-use crate::entry::record::{Answers, Mark, Records};
+use crate::entry::record::{Answers, RecordRange, Records};
 use crate::entry::tickets::Ticket;
 use crate::protocol::requests::RecordedAnswers;
 use crate::state::directory::FIRST_ENTRY;
@@ -69,7 +69,10 @@ fn search(
     Some((entries.end, all))
 }
 
-fn answers_in(entry: &[u8], ticket: Ticket) -> Result<Option<(Mark, Vec<Answers>)>, Malformed> {
+fn answers_in(
+    entry: &[u8],
+    ticket: Ticket,
+) -> Result<Option<(RecordRange, Vec<Answers>)>, Malformed> {
     let mut decoder = Decoder::new(entry)?.1;
     let records = decoder.records()?.map(Records::open).transpose()?;
     while let Some(item) = decoder.next()? {

@@ -1,7 +1,6 @@
 //! Accepts the connections of other members, and answers their requests.
 
 mod answers;
-mod forwarded;
 mod numbered;
 mod receiving;
 mod requests;

@@ -15,7 +15,6 @@ use holdfast_raft::wire::Malformed;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::forwarded::{Answer, Arrival, Forwarded};
 use super::numbered;
 use super::staleness::Staleness;
 use crate::cluster::Cluster;
@@ -24,12 +23,13 @@ use crate::entry::codec::Wire;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::Ticket;
 use crate::groups::local::LocalGroup;
-use crate::leader::attendance::Attendance;
 use crate::leader::delegated::Reporter;
+use crate::leader::forwarded::{Answer, Arrival, Forwarded};
+use crate::leader::liveness::Liveness;
 use crate::multi::waiters::remote::keep_place;
 use crate::peers::link::{WRITE_LEN_AIM, push_answer, request_of};
 use crate::protocol::delegate::Delegate;
-use crate::protocol::message::{Listeners, ROLL_CALL, Request, Response};
+use crate::protocol::message::{Listeners, PING, Request, Response};
 use crate::protocol::requests::{
     BatchState, Executed, GetBatchState, GetHolders, GetMembers, GetReadIndex, GetReplicaHealth,
     GetReplication, GetSnapshotPart, GetSubscriptions, LockHolders, Origin, PublishAfter,
@@ -45,7 +45,7 @@ const EARLIER_MESSAGES_TIMEOUT: Duration = Duration::from_secs(1);
 /// The state of one connection of a member.
 struct Member {
     node: NodeId,
-    attendance: Attendance,
+    liveness: Liveness,
     staleness: Staleness,
     forwarded: Arc<Forwarded>,
     /// Parked commands by request id. Dropping them tells that the connection has ended.
@@ -54,7 +54,7 @@ struct Member {
 
 impl Member {
     fn delegate(&self, group: &LocalGroup, id: u64, request: Delegate) {
-        let reporter = group.leader.delegations().begin(request, id, &self.attendance);
+        let reporter = group.leader.delegations().begin(request, id, &self.liveness);
         locked(&self.parked).insert(id, reporter);
     }
 }
@@ -69,7 +69,7 @@ pub(super) async fn serve(
     let (tell, answers) = mpsc::unbounded_channel();
     let member = Member {
         node: from,
-        attendance: Attendance::new(from, tell),
+        liveness: Liveness::new(from, tell),
         staleness: Staleness::default(),
         forwarded: Forwarded::new(&group.leader),
         parked: Mutex::default(),
@@ -80,7 +80,7 @@ pub(super) async fn serve(
         () = member.staleness.watch(group.peers(), from) => Ok(()),
         written = write(group, &member, connection.writer, answers) => written,
         read = read(cluster, group, &member, connection.reader) => read,
-        () = member.attendance.watch(group, wake) => Ok(()),
+        () = member.liveness.watch(group, wake) => Ok(()),
     }
 }
 
@@ -137,8 +137,8 @@ async fn read(
     member: &Member,
     mut reader: FrameReader,
 ) -> io::Result<()> {
-    let Member { attendance, staleness, forwarded, parked, .. } = member;
-    let answers = attendance.answers();
+    let Member { liveness, staleness, forwarded, parked, .. } = member;
+    let answers = liveness.answers();
     while let Some((kind, bytes)) = reader.next().await? {
         if kind != msg::REQUEST {
             return Err(io::Error::new(
@@ -149,7 +149,7 @@ async fn read(
         let (id, request) = request_of(bytes.freeze())?;
         match request {
             _ if !staleness.admits(&request) => break,
-            Request::Parked(_) if id == ROLL_CALL => attendance.note_roll_call_answered(),
+            Request::Parked(_) if id == PING => liveness.note_ping_answered(),
             Request::Parked(report) => {
                 if let Some(reporter) = locked(parked).get(&id) {
                     reporter.report(report.map(|wait| wait.0));
@@ -160,8 +160,7 @@ async fn read(
             }
             Request::Delegate(delegate) => member.delegate(group, id, *delegate),
             Request::Resume(ticket) => {
-                locked(parked)
-                    .insert(id, group.leader.delegations().resume(ticket, id, attendance));
+                locked(parked).insert(id, group.leader.delegations().resume(ticket, id, liveness));
             }
             Request::Park(park) => {
                 let (tell, reports) = mpsc::unbounded_channel();

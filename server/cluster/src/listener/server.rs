@@ -17,6 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::{answers, receiving, requests};
 use crate::cluster::Cluster;
+use crate::error::OperationError;
 use crate::groups::pulse::hear_pulses;
 
 /// Maximum number of connections with an unfinished handshake. Further ones are closed at once.
@@ -184,7 +185,7 @@ fn judge(cluster: &Cluster, hello: &Hello) -> Result<(), String> {
     if hello.purpose == Purpose::Join {
         let known = node.running().map_or(0, |running| running.cluster);
         return if !node.leads() {
-            Err("this node does not lead the cluster".to_owned())
+            Err(OperationError::NotLeader.reason())
         } else if hello.cluster != 0 && hello.cluster != known {
             Err("this node belongs to another cluster".to_owned())
         } else {

@@ -13,7 +13,7 @@ use super::run::{GroupState, Run};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Proposal;
 use crate::entry::codec::Wire;
-use crate::entry::outcome::{Bounce, Outcome};
+use crate::entry::outcome::{Outcome, RetryReason};
 use crate::settings::decides_entries;
 use crate::state::applied::Applied;
 
@@ -24,12 +24,12 @@ const RECOVERY_GROUP_GAP: GroupId = 100;
 
 impl Run<'_> {
     /// Why a group must not run a client's proposal. One that was never divided runs all.
-    pub(super) fn bounce(
+    pub(crate) fn bounce(
         &self,
         applied: &Applied,
         item: &Proposal<'_>,
         command: (DbIndex, Args<'_>),
-    ) -> Option<Bounce> {
+    ) -> Option<RetryReason> {
         let was_divided = self.node.engine().keyspace().was_divided();
         was_divided.then(|| self.bounce_by_slots(applied, item, command))?
     }
@@ -46,7 +46,7 @@ impl Run<'_> {
     ///
     /// # Errors
     /// When a split or a step of the clock cannot lock the shards.
-    pub(super) fn act(
+    pub(crate) fn act(
         &mut self,
         state: GroupState<'_>,
         action: &[u8],

@@ -44,7 +44,7 @@ fn put_of_changed(out: &mut Vec<u8>, item: &Item<'_>, outcome: &Outcome) {
 
 /// The answers in the record of the last command of a batch that has an outcome. The first `logged` outcomes are in
 /// earlier records.
-pub(super) fn of_record(
+pub(crate) fn of_record(
     ticket: u64,
     batch: &DecodedBatch<'_>,
     outcomes: &[Outcome],

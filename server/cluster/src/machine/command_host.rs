@@ -185,7 +185,7 @@ impl Host for CommandHost<'_> {
         if let Some(Leading { server, tenure, .. }) = self.leading {
             if tenure.is_closed() && matches!(progress, ScriptProgress::Running { .. }) {
                 // Nothing of it may be committed. It runs again at the next leader.
-                tenure.spoil();
+                tenure.mark_diverged();
                 return Err(CommandError::known("ERR this node no longer leads"));
             }
             return server.script_progress(progress);

@@ -9,9 +9,7 @@ use holdfast_engine::keyspace::{LockMode, Plan, ShardId, View};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::wire::Malformed;
 
-use super::ahead::Ahead;
 use crate::entry::codec::{Wire, wire_struct};
-use crate::entry::record::Kind;
 
 /// A release that hashes anything differently takes the next number. Members compare only equal ones.
 const METHOD: u8 = 1;
@@ -79,11 +77,4 @@ pub fn of_shard(
     let (placement, now, sum) = (keyspace.placement(), view.now(), view.shard_digest(shard)?);
     take(&Digest { method: METHOD, placement, now, db, shard, sum }.encoded());
     Ok(())
-}
-
-/// Logs the digest of a shard.
-pub(crate) fn log(ahead: &Ahead<'_>, engine: &Engine, place: ShardId) -> Result<(), CommandError> {
-    of_shard(engine, place, ahead.now(), |digest| {
-        ahead.append(Kind::Digest, |out| out.extend(digest))
-    })
 }

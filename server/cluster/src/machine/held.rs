@@ -93,7 +93,7 @@ impl std::fmt::Display for Held {
 
 /// State that the state machine shares with the rest of the node.
 #[derive(Debug, Default)]
-pub struct Hold {
+pub(crate) struct Hold {
     is_on: AtomicBool,
     held: Mutex<Option<Held>>,
     marks: Mutex<Option<Marks>>,
@@ -108,7 +108,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Hold {
     /// Where this node has stopped, if it has.
     #[must_use]
-    pub fn get(&self) -> Option<Held> {
+    pub(crate) fn get(&self) -> Option<Held> {
         if self.is_on.load(Acquire) { locked(&self.held).clone() } else { None }
     }
 
@@ -146,7 +146,7 @@ impl Hold {
     }
 
     /// Records that the process ends on request, so that the entry being applied is not blamed.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         if let Some(mut marks) = locked(&self.marks).take() {
             marks.rest();
         }
@@ -154,7 +154,7 @@ impl Hold {
 }
 
 /// The state machine's side, which it asks before each entry.
-pub struct Guard {
+pub(crate) struct Guard {
     hold: Arc<Hold>,
     log: LogStore,
     path: PathBuf,
@@ -171,7 +171,7 @@ impl Guard {
     ///
     /// # Errors
     /// When a file cannot be read or is damaged.
-    pub fn open(dir: &Path, log: LogStore) -> io::Result<Self> {
+    pub(crate) fn open(dir: &Path, log: LogStore) -> io::Result<Self> {
         let (marks, suspect) = Marks::open(&dir.join("applying"))?;
         let hold = Arc::new(Hold::default());
         *locked(&hold.marks) = Some(marks);
@@ -192,7 +192,7 @@ impl Guard {
 
     /// The state that the rest of the node shares.
     #[must_use]
-    pub fn hold(&self) -> &Arc<Hold> {
+    pub(crate) fn hold(&self) -> &Arc<Hold> {
         &self.hold
     }
 

@@ -7,12 +7,12 @@ use smallvec::SmallVec;
 use crate::entry::batch::{Decoder, Item, Proposal};
 
 /// How many proposals are looked at together.
-pub(super) const PREFETCHED: usize = 48;
+pub(crate) const PREFETCHED: usize = 48;
 /// A longer argument is rather a script than a key.
 const KEY_LEN_MAX: usize = 128;
 
 /// Assumes that the first argument of each command is a key. A wrong guess only costs time.
-pub(super) fn prefetch(keyspace: &Keyspace, proposals: &[u8]) {
+pub(crate) fn prefetch(keyspace: &Keyspace, proposals: &[u8]) {
     /// Fewer bytes hold hardly more than one command.
     const LEN_MIN: usize = 128;
 
@@ -37,7 +37,7 @@ pub(super) fn prefetch(keyspace: &Keyspace, proposals: &[u8]) {
 }
 
 /// As [`prefetch`], for proposals that are decoded.
-pub(super) fn prefetch_items(keyspace: &Keyspace, items: &[Item<'_>]) {
+pub(crate) fn prefetch_items(keyspace: &Keyspace, items: &[Item<'_>]) {
     let [Item { db, .. }, _, ..] = *items else { return };
     let commands = items
         .iter()

@@ -22,7 +22,7 @@ use super::command_host::{CommandHost, Leading};
 
 use crate::entry::batch::{Header, Seen, Sender, Tag};
 use crate::entry::first_release;
-use crate::entry::outcome::{Bounce, Outcome};
+use crate::entry::outcome::{Outcome, RetryReason};
 use crate::entry::record::Tracked;
 use crate::host::{Environment, Runner, TrackedClient};
 use crate::state::applied::Applied;
@@ -31,7 +31,7 @@ use crate::state::once::{self, First, Once};
 use crate::state::snapshot::Store;
 use crate::state::tenure::Tenure;
 
-pub(super) const UNKNOWN: CommandError = CommandError::known(
+pub(crate) const UNKNOWN: CommandError = CommandError::known(
     "ERR not every member of the cluster knows all parts of the transaction: upgrade all to one \
      release",
 );
@@ -51,64 +51,64 @@ impl TrackedClient for Collector {
 }
 
 /// What proposals share while they run.
-pub(super) struct Run<'a> {
-    pub(super) node: &'a Environment,
-    pub(super) header: Header,
-    pub(super) now: UnixMillis,
+pub(crate) struct Run<'a> {
+    pub(crate) node: &'a Environment,
+    pub(crate) header: Header,
+    pub(crate) now: UnixMillis,
     /// Whether somebody waits for the outcome of the current proposal.
-    pub(super) answers: bool,
+    pub(crate) answers: bool,
     /// Whether this node counts the calls of the entry, as the leader that proposed it.
-    pub(super) counts_calls: bool,
+    pub(crate) counts_calls: bool,
     /// When the last proposal ended, which is when the next one begins.
-    pub(super) ended_us: u64,
+    pub(crate) ended_us: u64,
     /// What the leader saw when it proposed the current proposal.
-    pub(super) seen: Seen,
+    pub(crate) seen: Seen,
     /// The ACL rules that limit its scripts.
-    pub(super) rules: Option<&'a [u8]>,
+    pub(crate) rules: Option<&'a [u8]>,
     /// Set if it comes from the server that the cluster replicates.
-    pub(super) source: Option<SourceTime>,
+    pub(crate) source: Option<SourceTime>,
     /// Its client, if that uses tracking and is connected to this node.
-    pub(super) client: Option<Arc<dyn TrackedClient + 'a>>,
-    pub(super) effects: &'a mut Effects,
+    pub(crate) client: Option<Arc<dyn TrackedClient + 'a>>,
+    pub(crate) effects: &'a mut Effects,
     /// Set at a leader that runs it ahead of the log.
     tenure: Option<&'a Tenure>,
     /// Takes its changes there, unless every member runs it.
-    pub(super) log: Option<&'a dyn Log>,
+    pub(crate) log: Option<&'a dyn Log>,
     collector: Option<Arc<Collector>>,
     /// Whether its effects have been delivered before.
-    pub(super) is_silent: bool,
+    pub(crate) is_silent: bool,
     /// Whether a command has met something that is due, or has checked a token while the leader may have a lease.
     /// It then gets a record even if it has changed nothing, and so a majority confirms it.
-    pub(super) is_overdue: bool,
+    pub(crate) is_overdue: bool,
     /// Later proposals must have greater sequence numbers than this.
-    pub(super) last_sequence: u64,
+    pub(crate) last_sequence: u64,
     /// Whether the last end of a program has found it over already.
-    pub(super) is_end_repeated: bool,
+    pub(crate) is_end_repeated: bool,
 }
 
 /// What the actions of one of several groups need besides the engine.
-pub(super) struct GroupState<'a> {
-    pub(super) applied: &'a Applied,
-    pub(super) once: &'a mut Once,
-    pub(super) directory: Option<&'a (Arc<Directory>, NodeId)>,
-    pub(super) snapshots: &'a Arc<Store>,
-    pub(super) sender: Option<Sender>,
+pub(crate) struct GroupState<'a> {
+    pub(crate) applied: &'a Applied,
+    pub(crate) once: &'a mut Once,
+    pub(crate) directory: Option<&'a (Arc<Directory>, NodeId)>,
+    pub(crate) snapshots: &'a Arc<Store>,
+    pub(crate) sender: Option<Sender>,
 }
 
 impl GroupState<'_> {
     /// Tells the node that its map may have changed.
-    pub(super) fn announce(&self) {
+    pub(crate) fn announce(&self) {
         self.directory.inspect(|(directory, _)| directory.announce());
     }
 }
 
-pub(super) fn reply(reply: Reply) -> Outcome {
+pub(crate) fn reply(reply: Reply) -> Outcome {
     Outcome::Reply { reply, hits: 0, misses: 0, took_us: 0 }
 }
 
 impl<'a> Run<'a> {
     /// For a member that applies an entry with this header. Nobody waits for the outcomes.
-    pub(super) fn new(node: &'a Environment, header: Header, effects: &'a mut Effects) -> Self {
+    pub(crate) fn new(node: &'a Environment, header: Header, effects: &'a mut Effects) -> Self {
         Self {
             node,
             header,
@@ -132,7 +132,7 @@ impl<'a> Run<'a> {
     }
 
     /// For a leader that runs proposals ahead of its log.
-    pub(super) fn ahead(
+    pub(crate) fn ahead(
         node: &'a Environment,
         header: Header,
         (tenure, log): (&'a Tenure, &'a dyn Log),
@@ -143,7 +143,7 @@ impl<'a> Run<'a> {
     }
 
     /// Sets whose proposal comes next, if its client uses tracking.
-    pub(super) fn note_sender(&mut self, sender: Option<Sender>) {
+    pub(crate) fn note_sender(&mut self, sender: Option<Sender>) {
         (self.client, self.collector) = (None, None);
         let Some(sender) = sender.filter(|_| !self.is_silent) else { return };
         if self.tenure.is_some() {
@@ -159,13 +159,13 @@ impl<'a> Run<'a> {
     }
 
     /// The tracking client of the proposal that has run ahead, with what it has read.
-    pub(super) fn take_tracked(&mut self) -> Option<Tracked> {
+    pub(crate) fn take_tracked(&mut self) -> Option<Tracked> {
         let collector = self.collector.take()?;
         Some(collector.0.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
     /// Lets `work` run commands with the host that fits the place where they run.
-    pub(super) fn with_host<T>(
+    pub(crate) fn with_host<T>(
         &mut self,
         counts_receivers: bool,
         work: impl FnOnce(&dyn Host, &mut Effects) -> T,
@@ -182,22 +182,22 @@ impl<'a> Run<'a> {
 
     /// The row that runs these arguments. A command that came with a later version of the protocol
     /// than the entry has does not exist here, as it does not on members of the last release.
-    pub(super) fn row_of(&self, args: Args<'_>) -> Option<&'static Command> {
+    pub(crate) fn row_of(&self, args: Args<'_>) -> Option<&'static Command> {
         self.node.engine().table().row_of(args).filter(|row| self.can_run(row, args))
     }
 
-    pub(super) fn can_run(&self, row: &Command, args: Args<'_>) -> bool {
+    pub(crate) fn can_run(&self, row: &Command, args: Args<'_>) -> bool {
         row.accepts(args.len()) && row.protocol <= self.header.protocol
     }
 
     /// Bounces an action that was planned before a split or a merge.
-    pub(super) fn check_slots(&self, slots: SlotRange) -> Result<(), Outcome> {
+    pub(crate) fn check_slots(&self, slots: SlotRange) -> Result<(), Outcome> {
         let is_current = !slots.is_empty() && slots == self.node.engine().keyspace().slots();
-        if is_current { Ok(()) } else { Err(Outcome::Bounced(Bounce::Moved)) }
+        if is_current { Ok(()) } else { Err(Outcome::NotExecuted(RetryReason::Moved)) }
     }
 
     /// Only an altered backup names a database that does not exist.
-    pub(super) fn check_databases(
+    pub(crate) fn check_databases(
         &self,
         mut named: impl Iterator<Item = DbIndex>,
     ) -> Result<(), CommandError> {
@@ -214,7 +214,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    pub(super) fn context(&self, db: DbIndex, touch: Touch, sequence: u64) -> Context {
+    pub(crate) fn context(&self, db: DbIndex, touch: Touch, sequence: u64) -> Context {
         let mut seed = self.header.seed ^ sequence.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         seed = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let (seed, protocol) = (seed ^ (seed >> 27), self.header.protocol);
@@ -222,12 +222,12 @@ impl<'a> Run<'a> {
     }
 
     /// The context in which these commands run: that of the entry, unless they are the source's.
-    pub(super) fn context_for(&self, steps: &[Step<'_>], context: Context) -> Context {
+    pub(crate) fn context_for(&self, steps: &[Step<'_>], context: Context) -> Context {
         let Some(source) = self.source else { return context };
         Context { now: self.node.engine().time_for(steps, source, context), ..context }
     }
 
-    pub(super) fn host(&self, counts_receivers: bool) -> CommandHost<'a> {
+    pub(crate) fn host(&self, counts_receivers: bool) -> CommandHost<'a> {
         let instruction_limit = self.header.instruction_limit;
         let (node, seen, rules, counts_calls) =
             (self.node, self.seen, self.rules, self.counts_calls);
@@ -246,7 +246,7 @@ impl<'a> Run<'a> {
     }
 
     /// Microseconds since a proposal began. Reads the clock only if somebody waits for the outcome.
-    pub(super) fn took_since(&mut self, began_us: u64) -> u64 {
+    pub(crate) fn took_since(&mut self, began_us: u64) -> u64 {
         if self.answers {
             self.ended_us = self.node.monotonic_us();
         }
@@ -270,15 +270,15 @@ impl<'a> Run<'a> {
     /// The outcome of steps that [`Self::confined`] has stopped.
     fn undone(&self, steps: &[Step<'_>]) -> Outcome {
         let has_strayed = steps.iter().any(|of| self.node.engine().has_strayed(of.row, of.args));
-        Outcome::Bounced(if has_strayed { Bounce::Strayed } else { Bounce::Lacks })
+        Outcome::NotExecuted(if has_strayed { RetryReason::Strayed } else { RetryReason::Lacks })
     }
 
-    pub(super) fn command(&mut self, args: Args<'_>, context: Context) -> Option<Outcome> {
+    pub(crate) fn command(&mut self, args: Args<'_>, context: Context) -> Option<Outcome> {
         self.command_of(self.row_of(args), args, context)
     }
 
     /// As [`Self::command`], with the result of [`Self::row_of`].
-    pub(super) fn command_of(
+    pub(crate) fn command_of(
         &mut self,
         row: Option<&'static Command>,
         args: Args<'_>,
@@ -326,7 +326,7 @@ impl<'a> Run<'a> {
     }
 
     /// Runs a command of RAFT.ONCE, unless it ran before.
-    pub(super) fn once(
+    pub(crate) fn once(
         &mut self,
         once: &mut Once,
         (client, number): Tag<'_>,
@@ -341,7 +341,7 @@ impl<'a> Run<'a> {
         let outcome = self.command(args, context);
         self.answers = answers;
         let outcome = match outcome {
-            Some(done @ (Outcome::Reply { .. } | Outcome::Bounced(_))) => done,
+            Some(done @ (Outcome::Reply { .. } | Outcome::NotExecuted(_))) => done,
             _ => reply(Reply::Nil),
         };
         if let Outcome::Reply { reply, .. } = &outcome {
@@ -350,7 +350,7 @@ impl<'a> Run<'a> {
         outcome
     }
 
-    pub(super) fn transaction(
+    pub(crate) fn transaction(
         &mut self,
         steps: &[(DbIndex, Vec<&[u8]>)],
         watches: &[holdfast_engine::transaction::Watch],

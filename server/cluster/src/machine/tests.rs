@@ -15,8 +15,8 @@ use super::StateMachine;
 use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::entry::batch::{self, Header, Items};
 use crate::entry::codec::Wire;
-use crate::entry::outcome::{Bounce, Outcome};
-use crate::entry::record::{Kind, Mark, Record};
+use crate::entry::outcome::{Outcome, RetryReason};
+use crate::entry::record::{Kind, Record, RecordRange};
 use crate::state::snapshot::Store;
 use crate::tests::bare;
 
@@ -63,12 +63,12 @@ impl Group {
     }
 
     /// Runs a pipeline. Returns how its last command ends.
-    fn run(&mut self, lines: &[&str]) -> Result<Reply, Bounce> {
+    fn run(&mut self, lines: &[&str]) -> Result<Reply, RetryReason> {
         let mut items = Items::default();
         lines.iter().for_each(|line| items.command(DbIndex(0), Touch::No, &words(line)));
         match self.apply(&items).pop() {
             Some(Outcome::Reply { reply, .. }) => Ok(reply),
-            Some(Outcome::Bounced(bounce)) => Err(bounce),
+            Some(Outcome::NotExecuted(bounce)) => Err(bounce),
             other => panic!("{other:?}"),
         }
     }
@@ -104,11 +104,11 @@ impl Group {
 #[test]
 fn a_bounced_command_takes_the_rest_of_its_pipeline_along() {
     let mut low = Group::new(LOW);
-    assert_eq!(low.run(&["incr b", "mset a 5 b 5", "incr b"]), Err(Bounce::Moved));
-    assert_eq!(low.run(&["flushall"]), Err(Bounce::Moved));
+    assert_eq!(low.run(&["incr b", "mset a 5 b 5", "incr b"]), Err(RetryReason::Moved));
+    assert_eq!(low.run(&["flushall"]), Err(RetryReason::Moved));
     assert_eq!(low.run(&["incr b"]), Ok(Reply::Integer(2)));
     low.prepare("ping");
-    assert_eq!(low.run(&["incr {b}other"]), Err(Bounce::Locked));
+    assert_eq!(low.run(&["incr {b}other"]), Err(RetryReason::Locked));
     assert_eq!(low.run(&["incr c"]), Ok(Reply::Integer(1)));
 }
 
@@ -170,7 +170,7 @@ fn a_damaged_record_or_one_of_an_unknown_kind_is_named_and_not_skipped() {
     let unknown = [&[200], &damaged[1..]].concat();
     for (record, why) in [(damaged, "it is damaged"), (unknown, "unknown to this release")] {
         let mut group = Group::new(SlotRange::ALL);
-        let mark = Mark { term: 1, first: 0, floor: UnixMillis(1), count: 1 };
+        let mark = RecordRange { term: 1, first: 0, floor: UnixMillis(1), count: 1 };
         let bytes =
             batch::encode_with(Header::at(UnixMillis(1)), Some((mark, &[record])), [].iter());
         let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index: 0 };

@@ -307,7 +307,7 @@ impl Joins {
         match outcomes.as_deref() {
             Ok([Outcome::Reply { reply: Reply::Integer(id), .. }]) => Ok(*id as u64),
             Ok(_) => Err(refused("the new node could not get an id")),
-            Err(_) => Err(refused("the leader reaches no majority")),
+            Err(_) => Err(OperationError::NoMajority),
         }
     }
 }

@@ -20,13 +20,13 @@ use tokio::time::Instant;
 use super::addresses::ip_of;
 use super::status::{MemberStatus, Status};
 use crate::VERSION;
-use crate::client::LeaderClient;
 use crate::clock::Timekeeper;
 use crate::entry::config::TypeConfig;
 use crate::peers::Peers;
 use crate::protocol::requests::GetMembers;
 use crate::replica::Replica;
 use crate::replica::running::Running;
+use crate::request::client::LeaderClient;
 use crate::settings::Autopilot;
 use crate::state::role::Role;
 

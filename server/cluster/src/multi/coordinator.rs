@@ -15,14 +15,14 @@ use super::program::queue::{NO_TURN, ProgramQueue};
 use super::program::shortcut::{Shortcuts, found_nothing};
 use super::reads::{read_across, read_stale};
 use super::transactions::{Transactions, has_programs};
-use crate::client::job::{Form, Job};
-use crate::client::session::{Access, Position};
-use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
+use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::groups::gossip::Gossip;
 use crate::groups::map::{Map, Route};
-use crate::groups::retry::{ROUTING_TIMEOUT, Retries, STAYS_LOCKED, UNLOCKED_READS_MAX};
 use crate::groups::table::Groups;
-use crate::multi::dispatch::Dispatcher;
+use crate::multi::dispatch::{Dispatcher, JobResult};
+use crate::request::job::{Form, Job};
+use crate::request::retry::{ROUTING_TIMEOUT, Retries, STAYS_LOCKED, UNLOCKED_READS_MAX};
+use crate::request::session::{Access, Position};
 
 const OTHER_SLOT: CommandError = CommandError::known(
     "CROSSSLOT With 'cross-slot no' a script can access only the slots of its declared keys; nothing was done",
@@ -100,10 +100,10 @@ impl Coordinator {
         &self,
         job: &Job<'_>,
         map: &Map,
-        why: Bounce,
+        why: RetryReason,
         has_strayed: &mut bool,
-    ) -> End {
-        if why == Bounce::Strayed && !self.groups.settings().crosses_slots() {
+    ) -> JobResult {
+        if why == RetryReason::Strayed && !self.groups.settings().crosses_slots() {
             return Ok(OTHER_SLOT.into());
         }
         if !std::mem::replace(has_strayed, true)
@@ -129,7 +129,7 @@ impl Coordinator {
         job: &Job<'_>,
         map: &Map,
         &Retries { began, count: tries }: &Retries,
-    ) -> End {
+    ) -> JobResult {
         if matches!(job.form, Form::Question(_)) {
             // A split has just divided its keys.
             return Err(Refusal::NoQuorum);
@@ -168,7 +168,7 @@ impl Coordinator {
             self.dispatcher.check_up(map.routes().iter().filter(is_needed).collect()).await?;
             let outcome = self.overtaker.run_stepwise(job, map).await?;
             let is_held_up = [NO_TURN.into(), STAYS_LOCKED.into()].contains(&outcome)
-                || outcome == Outcome::Bounced(Bounce::Locked)
+                || outcome == Outcome::NotExecuted(RetryReason::Locked)
                     && began.elapsed() >= ROUTING_TIMEOUT;
             // Workers exit on an error, and this one has asked to wait.
             return Ok(blocking
@@ -189,9 +189,9 @@ impl Coordinator {
         }
         parts.retain(|part| !self.leases.spares(&job.calls[0], part.route));
         match read_across(&self.gossip, job, &parts).await {
-            Ok(outcome) => Ok(outcome.unwrap_or(Outcome::Bounced(Bounce::Locked))),
+            Ok(outcome) => Ok(outcome.unwrap_or(Outcome::NotExecuted(RetryReason::Locked))),
             Err(refusal) if refusal == Refusal::NotLeader || *self.groups.map() != *map => {
-                Ok(Outcome::Bounced(Bounce::Moved))
+                Ok(Outcome::NotExecuted(RetryReason::Moved))
             }
             Err(refusal) => Err(refusal),
         }

@@ -7,20 +7,24 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::types::GroupId;
 
-use crate::client::job::Job;
-use crate::client::session::{Access, Attempts, Demand};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, End, NOT_RUN, Outcome, Refusal};
+use crate::entry::outcome::{NOT_RUN, Outcome, Refusal, RetryReason};
 use crate::groups::gossip::Gossip;
 use crate::groups::map::{Map, Route};
-use crate::groups::retry::Retries;
+use crate::groups::retry::pause_for_map;
 use crate::groups::table::Groups;
 use crate::protocol::requests::Executed;
+use crate::request::job::Job;
+use crate::request::retry::{Attempts, Retries};
+use crate::request::session::{Access, Demand};
 use crate::state::ledger::Needs;
 
 /// How often an action that can be repeated is proposed, if its outcome stays unknown.
 const TRIES_MAX: u32 = 3;
+
+/// What one group has answered to a job.
+pub(crate) type JobResult = Result<Outcome, Refusal>;
 
 /// Where a job runs.
 pub(crate) enum Target {
@@ -116,7 +120,7 @@ impl Dispatcher {
     pub(crate) async fn act_with(&self, group: GroupId, items: &Items) -> Option<Answer> {
         for _ in 0..TRIES_MAX {
             match self.propose(self.groups.map().group(group)?, items).await.as_deref() {
-                Ok([Outcome::Bounced(_), ..]) | Err(Refusal::Unknown) => {}
+                Ok([Outcome::NotExecuted(_), ..]) | Err(Refusal::Unknown) => {}
                 Ok([outcome, ..]) => return Answer::of(outcome),
                 _ => return None,
             }
@@ -135,7 +139,12 @@ impl Dispatcher {
     }
 
     /// One try of a job that was bounced before, in the group that has all its keys.
-    pub(crate) async fn try_alone(&self, route: &Route, job: &Job<'_>, retries: &Retries) -> End {
+    pub(crate) async fn try_alone(
+        &self,
+        route: &Route,
+        job: &Job<'_>,
+        retries: &Retries,
+    ) -> JobResult {
         self.wait_for_slots(route, &job.needs).await;
         let access = retries.access_for(job);
         let item = run_copy(job.bytes.len(), || Items::from_parts(job.bytes.to_vec(), 1));
@@ -146,8 +155,23 @@ impl Dispatcher {
             .ok_or(Refusal::Unknown)
     }
 
+    /// The result of a job after a try by `map`. Returns `None`, after a pause, if there is another try.
+    pub(crate) async fn judge(
+        &self,
+        retries: &mut Retries,
+        outcome: Outcome,
+        map: &Arc<Map>,
+    ) -> Option<JobResult> {
+        let Outcome::NotExecuted(reason) = outcome else { return Some(Ok(outcome)) };
+        if let Some(given_up) = retries.count_failure(reason) {
+            return Some(given_up.into_outcome());
+        }
+        pause_for_map(&self.groups, map, retries.count).await;
+        None
+    }
+
     /// Runs a part of a command across groups at the leader that has its keys. Bounces it if they are in several by now.
-    pub(crate) async fn run_part(&self, item: Items) -> End {
+    pub(crate) async fn run_part(&self, item: Items) -> JobResult {
         let mut retries = Retries::new();
         loop {
             let (jobs, map) =
@@ -155,10 +179,10 @@ impl Dispatcher {
             let Ok([job]) = jobs.as_deref() else { return Err(Refusal::NoQuorum) };
             let outcome = match target(&job.needs, &map) {
                 Target::One(place) => self.try_alone(&map.routes()[place], job, &retries).await?,
-                Target::Several => return Ok(Outcome::Bounced(Bounce::Moved)),
-                Target::Unknown => Outcome::Bounced(Bounce::Moved),
+                Target::Several => return Ok(Outcome::NotExecuted(RetryReason::Moved)),
+                Target::Unknown => Outcome::NotExecuted(RetryReason::Moved),
             };
-            if let Some(end) = retries.judge(outcome, &self.groups, &map).await {
+            if let Some(end) = self.judge(&mut retries, outcome, &map).await {
                 return end;
             }
         }

@@ -9,11 +9,11 @@ use futures_util::future::BoxFuture;
 use holdfast_raft::runtime::tasks;
 use tokio::time::timeout;
 
-use crate::client::IfLost;
 use crate::entry::outcome::Refusal;
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
 use crate::protocol::requests::Evict;
+use crate::request::client::IfLost;
 
 /// Requests begin with one key, and grow by a half up to this many, because the size of keys is not known.
 const KEYS_MAX: u32 = 1024;

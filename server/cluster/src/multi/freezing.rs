@@ -13,7 +13,7 @@ use super::transactions::Transactions;
 use crate::archive::backup::{Begin, Begun, Freezer};
 use crate::archive::captures::STEP_MAX;
 use crate::entry::action::{Action, Answer, Attempt};
-use crate::entry::outcome::{Bounce, Outcome};
+use crate::entry::outcome::{Outcome, RetryReason};
 use crate::groups::map::{Map, Route};
 use crate::groups::retry::pause;
 use crate::multi::dispatch::Dispatcher;
@@ -69,7 +69,9 @@ async fn freeze(route: &Route, attempt: Attempt) -> io::Result<u64> {
         let Executed { next, outcomes } =
             end.map_err(|refusal| io::Error::other(CommandError::from(refusal).to_string()))?;
         match &outcomes[..] {
-            [Outcome::Bounced(Bounce::Locked)] if began.elapsed() < STEP_MAX => pause(1).await,
+            [Outcome::NotExecuted(RetryReason::Locked)] if began.elapsed() < STEP_MAX => {
+                pause(1).await
+            }
             [outcome] if Answer::of(outcome).is_some() => return Ok(next),
             _ => return Err(io::Error::other(format!("group {} is busy", route.view.id))),
         }

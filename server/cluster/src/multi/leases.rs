@@ -17,19 +17,20 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::integer_text;
 use tokio::time::Instant;
 
-use crate::client::job::{Call, Form, Job, run_on_nothing};
-use crate::client::read_points::ReadPoint;
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
 use crate::entry::lease::LeaseStep;
-use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
+use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::entry::program::Kept;
 use crate::groups::gossip::Gossip;
 use crate::groups::map::{Map, Route};
-use crate::groups::retry::{ROUTING_TIMEOUT, STAYS_LOCKED, pause};
+use crate::groups::retry::pause;
 use crate::groups::table::Groups;
-use crate::multi::dispatch::Dispatcher;
+use crate::multi::dispatch::{Dispatcher, JobResult};
+use crate::request::job::{Call, Form, Job, run_on_nothing};
+use crate::request::read::index::ReadLocation;
+use crate::request::retry::{ROUTING_TIMEOUT, STAYS_LOCKED};
 
 /// The groups that get a step.
 #[derive(Debug, Clone, Copy)]
@@ -153,7 +154,7 @@ impl Direct<'_> {
         route: &Route,
         step: &LeaseStep,
         call: Option<&Call<'_>>,
-    ) -> Result<Option<Reply>, End> {
+    ) -> Result<Option<Reply>, JobResult> {
         let action = Action::Lease { slots: route.view.slots, step: step.clone() };
         let items = self.job.items(&action, call.cloned().as_slice(), &[]);
         let outcome = match self.leases.dispatcher.propose(route, &items).await {
@@ -167,21 +168,21 @@ impl Direct<'_> {
             (Some(Answer::Stepped { kept }), _) => {
                 kept.reply.into_result().map(Some).map_err(|error| Ok(error.into()))
             }
-            (_, Outcome::Bounced(_)) => Ok(None),
+            (_, Outcome::NotExecuted(_)) => Ok(None),
             (_, outcome) => Err(Ok(outcome)),
         }
     }
 }
 
 impl Courier for Direct<'_> {
-    type Error = End;
+    type Error = JobResult;
 
     async fn send(
         &mut self,
         to: Holders<'_>,
         step: LeaseStep,
         call: Option<&Call<'_>>,
-    ) -> Result<Vec<Reply>, End> {
+    ) -> Result<Vec<Reply>, JobResult> {
         let (began, mut tries) = (Instant::now(), 0);
         // The replies for these slots stay valid, because a lease goes with the keys that move.
         let (mut reached, mut replies) = (Vec::new(), Vec::new());
@@ -261,7 +262,7 @@ impl Leases {
     pub(super) async fn renew_together(&self, jobs: &[&Job<'_>]) -> Vec<Option<Reply>> {
         let (map, mut replies) = (self.groups.map(), vec![None; jobs.len()]);
         // After this the terms here are as recent as those that the leader would tell.
-        let (Some(home), true, Ok(ReadPoint::Here(now))) =
+        let (Some(home), true, Ok(ReadLocation::Here(now))) =
             (map.group(0), map.is_complete(), self.groups.home().reader.barrier().await)
         else {
             return replies;
@@ -330,7 +331,7 @@ impl Leases {
     }
 
     /// Gives groups the leases that a job ties keys to, and bounces it. `None` if that does not help.
-    pub(super) async fn copy_leases(&self, job: &Job<'_>, map: &Map) -> Option<End> {
+    pub(super) async fn copy_leases(&self, job: &Job<'_>, map: &Map) -> Option<JobResult> {
         let tied = |call: &Call<'_>| {
             Some((call.row.tied_lease(&call.args)?, map.place_of(job.slot_of(call.args[1]))?))
         };
@@ -355,7 +356,7 @@ impl Leases {
                 Err(end) => return Some(end),
             }
         }
-        (!needed.is_empty()).then_some(Ok(Outcome::Bounced(Bounce::Moved)))
+        (!needed.is_empty()).then_some(Ok(Outcome::NotExecuted(RetryReason::Moved)))
     }
 
     /// Whether a call describes a lease that has no copy in a group which is down.

@@ -8,8 +8,8 @@ use holdfast_engine::value::integer_text;
 use holdfast_raft::runtime::tasks::random;
 
 use super::plan::Part;
-use crate::client::job::{Form, Job};
 use crate::entry::outcome::Outcome;
+use crate::request::job::{Form, Job};
 
 /// The reply to a piece of a call, and the positions of the keys that it is for.
 type Piece<'a> = (Reply, &'a [usize]);

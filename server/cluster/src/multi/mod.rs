@@ -4,22 +4,22 @@
 //! commits it, and `merge` makes one reply of its parts. `program` runs scripts across groups. `operator` splits, moves
 //! and merges groups, by orders to their leaders, and `placement` starts and discards this node's replicas.
 
-pub mod coordinator;
-pub mod crossings;
+pub(crate) mod coordinator;
+pub(crate) mod crossings;
 pub(crate) mod dispatch;
-pub mod events;
-pub mod evict;
+pub(crate) mod events;
+pub(crate) mod evict;
 mod freezing;
 pub(crate) mod leases;
 mod maintenance;
 pub(crate) mod merge;
-pub mod operator;
-pub mod placement;
+pub(crate) mod operator;
+pub(crate) mod placement;
 pub(crate) mod plan;
-pub mod program;
+pub(crate) mod program;
 mod reads;
 mod routing;
-pub mod settings;
+pub(crate) mod settings;
 pub(crate) mod transactions;
 pub(crate) mod waiters;
 

@@ -15,9 +15,9 @@ use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
 
 use super::leases;
-use crate::client::job::{Call, Form, Job};
 use crate::entry::action::Attempt;
 use crate::groups::map::{Map, Route};
+use crate::request::job::{Call, Form, Job};
 
 pub(crate) const ONE_GROUP_ONLY: CommandError = CommandError::known(
     "CROSSSLOT A script or a blocking command needs keys of one Raft group: give them one hash tag, \

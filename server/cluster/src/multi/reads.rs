@@ -8,15 +8,15 @@ use holdfast_engine::transaction::Replies;
 
 use super::merge;
 use super::plan::{self, Part};
-use crate::client::job::{Call, Job};
-use crate::client::reader::watches_of;
-use crate::client::session::{Access, Demand, Position};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::groups::gossip::Gossip;
 use crate::groups::map::Route;
+use crate::request::job::{Call, Job};
+use crate::request::read::watches_of;
+use crate::request::session::{Access, Demand, Position};
 
 /// Runs the reads of one part of a command.
 async fn query_part(part: &Part<'_>, items: Items) -> Result<Vec<Outcome>, Refusal> {

@@ -15,16 +15,19 @@ use holdfast_raft::types::GroupId;
 use smallvec::SmallVec;
 
 use super::waiters::take_turns;
-use crate::client::job::Job;
-use crate::client::session::{Access, Attempts, Demand, Position};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, End, Outcome, Refusal, is_bounced};
-use crate::groups::retry::Retries;
+use crate::entry::outcome::{Outcome, Refusal, RetryReason};
+use crate::groups::retry::pause_for_map;
 use crate::groups::table::Groups;
+use crate::leader::LeaderHandle;
 use crate::multi::coordinator::Coordinator;
-use crate::multi::dispatch::{Dispatcher, Target, target};
+use crate::multi::dispatch::{Dispatcher, JobResult, Target, target};
 use crate::protocol::requests::Executed;
-use crate::router::{FOLLOWS_UNKNOWN, Routing, SeveralGroups, WaitingClient, is_unknown};
+use crate::request::job::Job;
+use crate::request::result::CommandResult;
+use crate::request::retry::{self, Attempts, Retries};
+use crate::request::router::{Routing, SeveralGroups, WaitingClient};
+use crate::request::session::{Access, Demand, Position};
 use crate::settings::PipelineOrder;
 
 /// Routes commands by the map of the groups.
@@ -39,9 +42,9 @@ impl SeveralGroups for GroupRouter {
         self: Arc<Self>,
         mut routing: Routing<'a>,
         bytes: &'a [u8],
-        ends: &'a mut Vec<End>,
+        results: &'a mut Vec<CommandResult>,
     ) -> BoxFuture<'a, ()> {
-        Box::pin(async move { self.route_all(&mut routing, bytes, ends).await })
+        Box::pin(async move { self.route_all(&mut routing, bytes, results).await })
     }
 
     fn wait<'a>(
@@ -51,28 +54,42 @@ impl SeveralGroups for GroupRouter {
     ) -> BoxFuture<'a, Option<Served>> {
         Box::pin(take_turns(&self.groups, wait, command))
     }
+
+    fn local_owner(&self, command: &BlockingCommand) -> Option<Arc<LeaderHandle>> {
+        let owner = self.groups.owner_of_keys(command.row, &command.arg_slices())?;
+        Some(Arc::clone(&owner.local()?.leader))
+    }
+
+    fn have_one_owner(&self, keys: &[&[u8]]) -> bool {
+        let slots: Vec<u16> = keys.iter().map(|key| self.groups.slot_of(key)).collect();
+        self.groups.owner_of(&slots).is_some()
+    }
+
+    fn pause(&self, tries: u32) -> BoxFuture<'_, ()> {
+        Box::pin(async move { pause_for_map(&self.groups, &self.groups.map(), tries).await })
+    }
 }
 
 impl GroupRouter {
-    /// Runs the jobs in `bytes` whose end is a bounce so far.
+    /// Runs the jobs in `bytes` that still need to be sent.
     async fn route_all(
         self: &Arc<Self>,
         routing: &mut Routing<'_>,
         bytes: &[u8],
-        ends: &mut Vec<End>,
+        results: &mut Vec<CommandResult>,
     ) {
         let mut left: VecDeque<usize> =
-            (0..ends.len()).filter(|nth| is_bounced(&ends[*nth])).collect();
-        left.iter().for_each(|nth| ends[*nth] = Err(Refusal::NoQuorum));
+            (0..results.len()).filter(|nth| results[*nth].needs_retry()).collect();
+        left.iter().for_each(|nth| results[*nth] = Refusal::NoQuorum.into());
         let Ok(jobs) = Job::all(bytes, self.groups.home().engine()) else { return };
         // Without this, each of their batches would wait for a leader again.
         let mut down = BTreeSet::new();
         // The jobs before this one have been tried at less cost.
         let mut tried = 0;
         while let Some(&first) = left.front() {
-            let is_held_up = self.run_batches(routing, &jobs, &mut left, ends, &mut down).await;
-            let after = left.front().copied().unwrap_or(ends.len());
-            let mut is_known = !ends[first..after].iter().any(is_unknown);
+            let is_held_up = self.run_batches(routing, &jobs, &mut left, results, &mut down).await;
+            let after = left.front().copied().unwrap_or(results.len());
+            let mut is_known = !results[first..after].iter().any(CommandResult::is_unknown);
             if is_held_up && is_known && after >= tried {
                 let outcomes = self
                     .coordinator
@@ -84,7 +101,7 @@ impl GroupRouter {
                     for (nth, outcome) in run.into_iter().zip(outcomes).rev() {
                         outcome.map_or_else(
                             || left.push_front(nth),
-                            |outcome| ends[nth] = Ok(outcome),
+                            |outcome| results[nth] = outcome.into(),
                         );
                     }
                     if routing.access == Access::Write {
@@ -94,20 +111,21 @@ impl GroupRouter {
                 }
             }
             if is_held_up && let Some(nth) = left.pop_front() {
-                ends[nth] = match jobs[nth].with_script_text(self.groups.home().engine()) {
+                results[nth] = match jobs[nth].with_script_text(self.groups.home().engine()) {
                     // In a task, so that a transaction ends although its client disconnects.
                     Ok(item) => tasks::detach(Arc::clone(self).run_alone(item))
                         .await
-                        .unwrap_or(Err(Refusal::Unknown)),
-                    Err(error) => Ok(error.into()),
+                        .unwrap_or(Err(Refusal::Unknown))
+                        .map_or_else(CommandResult::from, CommandResult::from),
+                    Err(error) => error.into(),
                 };
-                is_known &= !is_unknown(&ends[nth]);
+                is_known &= !results[nth].is_unknown();
                 if !jobs[nth].is_read() {
                     self.note_writes(routing.position);
                 }
             }
             if routing.order == PipelineOrder::Total && !is_known {
-                left.drain(..).for_each(|nth| ends[nth] = Ok(FOLLOWS_UNKNOWN.into()));
+                left.drain(..).for_each(|nth| results[nth] = retry::behind_unknown());
             }
         }
     }
@@ -119,14 +137,14 @@ impl GroupRouter {
         });
     }
 
-    /// Runs the first jobs of `left` that have one group each and may run side by side. Bounced ones
+    /// Runs the first jobs of `left` that have one group each and may run side by side. NotExecuted ones
     /// stay in `left`. Returns whether its first job must now run alone.
     async fn run_batches(
         &self,
         routing: &mut Routing<'_>,
         jobs: &[Job<'_>],
         left: &mut VecDeque<usize>,
-        ends: &mut Vec<End>,
+        results: &mut Vec<CommandResult>,
         down: &mut BTreeSet<GroupId>,
     ) -> bool {
         // One map for all, so that two jobs on one key cannot take different ways.
@@ -137,7 +155,7 @@ impl GroupRouter {
             && let Target::One(place) = target(&jobs[*nth].needs, &map)
         {
             if down.contains(&map.routes()[place].view.id) {
-                ends[*nth] = Err(Refusal::NoQuorum);
+                results[*nth] = Refusal::NoQuorum.into();
                 left.pop_front();
             } else if routing.order == PipelineOrder::PerGroup
                 || batches.keys().all(|other| *other == place)
@@ -163,7 +181,7 @@ impl GroupRouter {
             }
         });
         let sent = join_all(sent).await;
-        let (mut bounced, mut answered) = (Vec::new(), ends.len());
+        let (mut bounced, mut answered) = (Vec::new(), results.len());
         for ((place, batch), outcomes) in batches.iter().zip(sent) {
             match outcomes {
                 Ok(Executed { next, outcomes }) => {
@@ -171,8 +189,8 @@ impl GroupRouter {
                     answered = batch.get(outcomes.len()).map_or(answered, |nth| answered.min(*nth));
                     for (nth, outcome) in batch.iter().zip(outcomes) {
                         match outcome {
-                            Outcome::Bounced(_) => bounced.push(*nth),
-                            outcome => ends[*nth] = Ok(outcome),
+                            Outcome::NotExecuted(_) => bounced.push(*nth),
+                            outcome => results[*nth] = outcome.into(),
                         }
                     }
                 }
@@ -180,21 +198,21 @@ impl GroupRouter {
                     down.extend(
                         (refusal == Refusal::NoQuorum).then(|| map.routes()[*place].view.id),
                     );
-                    batch.iter().for_each(|nth| ends[*nth] = Err(refusal.clone()));
+                    batch.iter().for_each(|nth| results[*nth] = refusal.clone().into());
                 }
             }
         }
         bounced.sort_unstable();
         bounced.iter().rev().for_each(|nth| left.push_front(*nth));
-        if answered < ends.len() {
-            ends.truncate(answered);
+        if answered < results.len() {
+            results.truncate(answered);
             left.retain(|nth| *nth < answered);
         }
         !bounced.is_empty() || !changes_group
     }
 
     /// Runs one job, again and again until it is not bounced.
-    async fn run_alone(self: Arc<Self>, item: Items) -> End {
+    async fn run_alone(self: Arc<Self>, item: Items) -> JobResult {
         let (mut retries, mut has_strayed) = (Retries::new(), false);
         loop {
             // Each time, because a prefix may have been colocated.
@@ -206,12 +224,13 @@ impl GroupRouter {
                     self.dispatcher.try_alone(&map.routes()[place], job, &retries).await?
                 }
                 Target::Several => self.coordinator.run_across(job, &map, &retries).await?,
-                Target::Unknown => Outcome::Bounced(Bounce::Moved),
+                Target::Unknown => Outcome::NotExecuted(RetryReason::Moved),
             };
-            if let Outcome::Bounced(why @ (Bounce::Strayed | Bounce::Lacks)) = outcome {
+            if let Outcome::NotExecuted(why @ (RetryReason::Strayed | RetryReason::Lacks)) = outcome
+            {
                 outcome = self.coordinator.run_strayed(job, &map, why, &mut has_strayed).await?;
             }
-            if let Some(end) = retries.judge(outcome, &self.groups, &map).await {
+            if let Some(end) = self.dispatcher.judge(&mut retries, outcome, &map).await {
                 return end;
             }
         }

@@ -6,13 +6,13 @@ use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::keyspace::Keyspace;
 use holdfast_raft::types::GroupId;
 
-use crate::client::read_points::ReadPoint;
 use crate::entry::action::Action;
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
 use crate::groups::table::Groups;
 use crate::multi::dispatch::Dispatcher;
 use crate::replica::Replica;
+use crate::request::read::index::ReadLocation;
 
 /// These follow `maxmemory-policy` and its like, which each node has for itself.
 const OWN: [&str; 3] = ["use_recorded", "lfu_log_factor", "lfu_decay_time"];
@@ -89,14 +89,14 @@ impl SettingsSync {
         let has_left =
             || raft.applied().ledger().layout.has_source && !self.groups.settings().has_source();
         if has_left()
-            && matches!(self.groups.home().reader.barrier().await, Ok(ReadPoint::Here(_)))
+            && matches!(self.groups.home().reader.barrier().await, Ok(ReadLocation::Here(_)))
             && has_left()
         {
             self.dispatcher.act(raft.group(), &Action::LeaveSource).await;
         }
         // This node's own settings may be the older ones.
         if self.adjustment(raft.group()).is_some()
-            && matches!(self.groups.home().reader.barrier().await, Ok(ReadPoint::Here(_)))
+            && matches!(self.groups.home().reader.barrier().await, Ok(ReadLocation::Here(_)))
         {
             self.adjust(raft.group()).await;
         }

@@ -24,14 +24,14 @@ use tokio::time::Instant;
 
 use super::merge;
 use super::plan::{Part, expiry_for};
-use crate::client::job::{Form, Job};
 use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
+use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::groups::local::LocalGroup;
 use crate::groups::retry::pause;
 use crate::groups::table::Groups;
-use crate::multi::dispatch::Dispatcher;
+use crate::multi::dispatch::{Dispatcher, JobResult};
+use crate::request::job::{Form, Job};
 use crate::sync::locked;
 
 /// A prepared group asks the coordinator after this time, and after some more for each group and key.
@@ -47,7 +47,7 @@ const HOPEFUL_TRIES: u32 = 3;
 const HOPEFUL_TRIES_OF_ALL: u32 = 8;
 
 /// The outcome of an attempt after which the next one may succeed.
-const AGAIN: Outcome = Outcome::Bounced(Bounce::Moved);
+const AGAIN: Outcome = Outcome::NotExecuted(RetryReason::Moved);
 
 /// Drives the transactions of this node, and finishes those that others have left.
 pub(crate) struct Transactions {
@@ -73,7 +73,7 @@ impl Transactions {
         job: &Job<'_>,
         parts: &[Part<'_>],
         (spent, tries): (Duration, u32),
-    ) -> End {
+    ) -> JobResult {
         let Some((last, others)) = parts.split_last() else { return Ok(AGAIN) };
         self.dispatcher.check_up(parts.iter().map(|part| part.route).collect()).await?;
         // A conflict would cost an abort in every group. One that needs all slots must reserve them instead.
@@ -168,7 +168,7 @@ impl Transactions {
         part: &Part<'_>,
         action: &Action,
         until: Instant,
-    ) -> End {
+    ) -> JobResult {
         let (items, mut tries) = (job.items(action, &part.calls, &part.watches), 0);
         if let Some(Attempt { id, .. }) = part.reservation {
             // In one batch and only once, so that nothing runs between the two.
@@ -181,7 +181,7 @@ impl Transactions {
                 self.dispatcher.propose(part.route, &items).await?.pop().ok_or(Refusal::Unknown)?;
             // A program takes slots in any order, and cannot give them up.
             let yields = Instant::now() >= until || has_programs(&self.groups);
-            if outcome != Outcome::Bounced(Bounce::Locked) || yields {
+            if outcome != Outcome::NotExecuted(RetryReason::Locked) || yields {
                 return Ok(outcome);
             }
             tries += 1;

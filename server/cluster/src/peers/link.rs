@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 
 use crate::entry::codec::Wire;
 use crate::entry::outcome::Outcome;
-use crate::protocol::message::{PaddedWait, ROLL_CALL, Request, Response, put_with_id, split_id};
+use crate::protocol::message::{PING, PaddedWait, Request, Response, put_with_id, split_id};
 use crate::protocol::rpc::RpcError;
 use crate::sync::locked;
 
@@ -110,7 +110,7 @@ impl Shared {
                 ));
             }
             let (id, answer) = run_copy(bytes.len(), || <(u64, Response)>::decoded(&bytes))?;
-            if id == ROLL_CALL {
+            if id == PING {
                 let _ = self.send(Some(id), &Request::Parked(None), &[]);
             }
             let mut state = locked(&self.state);

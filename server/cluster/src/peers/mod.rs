@@ -1,6 +1,6 @@
 //! The other nodes, as this process sees them: addresses, versions, connections and liveness. Knows no log.
 
-pub mod forwarded;
+pub(crate) mod forwarded;
 pub(crate) mod link;
 pub(crate) mod links;
 pub mod outages;

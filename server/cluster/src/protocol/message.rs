@@ -21,7 +21,7 @@ use crate::entry::tickets::Ticket;
 
 /// No request has this id. A member that gets an answer with it sends `Parked(None)` with it, to show that it still reads
 /// this connection. A member may also ignore it, and the leader then closes the connection.
-pub(crate) const ROLL_CALL: u64 = 0;
+pub(crate) const PING: u64 = 0;
 
 /// The number of the request `SubmitBlocking`.
 pub(super) const SUBMIT_BLOCKING: u8 = 28;

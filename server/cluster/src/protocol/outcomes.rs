@@ -8,7 +8,7 @@ use holdfast_engine::transaction::Replies;
 use holdfast_raft::wire::{Malformed, Reader};
 
 use crate::entry::codec::Wire;
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 
 /// A [`Wait`] in a message, where a missing time takes its eight bytes too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,10 +72,12 @@ impl Wire for Outcome {
                 replies.put(out);
             }
             Self::Transaction(None) => out.push(4),
-            Self::Bounced(Bounce::Moved | Bounce::NotRun | Bounce::NeedsScript) => out.push(5),
-            Self::Bounced(Bounce::Locked) => out.push(6),
-            Self::Bounced(Bounce::Strayed) => out.push(7),
-            Self::Bounced(Bounce::Lacks) => out.push(8),
+            Self::NotExecuted(
+                RetryReason::Moved | RetryReason::NotRun | RetryReason::NeedsScript,
+            ) => out.push(5),
+            Self::NotExecuted(RetryReason::Locked) => out.push(6),
+            Self::NotExecuted(RetryReason::Strayed) => out.push(7),
+            Self::NotExecuted(RetryReason::Lacks) => out.push(8),
         }
     }
 
@@ -92,10 +94,10 @@ impl Wire for Outcome {
                 Self::Transaction(Some((replies, took_us)))
             }
             4 => Self::Transaction(None),
-            5 => Self::Bounced(Bounce::Moved),
-            6 => Self::Bounced(Bounce::Locked),
-            7 => Self::Bounced(Bounce::Strayed),
-            8 => Self::Bounced(Bounce::Lacks),
+            5 => Self::NotExecuted(RetryReason::Moved),
+            6 => Self::NotExecuted(RetryReason::Locked),
+            7 => Self::NotExecuted(RetryReason::Strayed),
+            8 => Self::NotExecuted(RetryReason::Lacks),
             _ => return Err(Malformed("outcome")),
         })
     }

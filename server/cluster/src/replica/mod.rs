@@ -1,14 +1,14 @@
 //! A node's copy of one group: its log and its state machine. Knows no client, and no other group.
 
-pub mod disks;
-pub mod known_leader;
+pub(crate) mod disks;
+pub(crate) mod known_leader;
 mod pacing;
 pub(crate) mod proposer;
 pub(crate) mod read_index;
 mod reads;
 pub(crate) mod receipts;
 pub(crate) mod rounds;
-pub mod running;
+pub(crate) mod running;
 pub(crate) mod start;
 pub(crate) mod timers;
 

@@ -10,7 +10,7 @@ use super::Replica;
 use super::running::Running;
 use crate::entry::outcome::Refusal;
 use crate::protocol::read_point::{Basis, CommitPoint, GetReadPoint};
-use crate::state::disturbances::Mark;
+use crate::state::disturbances::DataVersion;
 
 /// A node that has not heard of a leader for this long after its start may serve stale data.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
@@ -111,7 +111,7 @@ impl Replica {
     /// [`Refusal::ReadAgain`] if they must run again, [`Refusal::NoQuorum`] if the commit takes too long.
     pub(crate) async fn settle_reads(
         &self,
-        mark: Option<Mark>,
+        mark: Option<DataVersion>,
         marked: u64,
     ) -> Result<(), Refusal> {
         // Before the mark is compared, because the data is dropped before its tenure is forgotten.
@@ -127,7 +127,7 @@ impl Replica {
                 .await
                 .ok_or(Refusal::NoQuorum)?;
         }
-        let is_true = progress.committed >= seen && !tenure.is_spoiled();
+        let is_true = progress.committed >= seen && !tenure.has_diverged();
         if is_true { Ok(()) } else { Err(Refusal::ReadAgain) }
     }
 }

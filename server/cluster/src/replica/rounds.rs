@@ -23,12 +23,12 @@ const UNSPACED_MAX: usize = 2;
 const SPACING: Duration = Duration::from_micros(250);
 
 /// The result of one round, for each read that has joined it.
-pub(crate) type Round<T> = Shared<oneshot::Receiver<Result<T, Refusal>>>;
+pub(crate) type HeartbeatRound<T> = Shared<oneshot::Receiver<Result<T, Refusal>>>;
 
 /// The round that has not begun yet.
 struct NextRound<T> {
     result: oneshot::Sender<Result<T, Refusal>>,
-    round: Round<T>,
+    round: HeartbeatRound<T>,
 }
 
 /// The reads that wait for a round.
@@ -77,7 +77,7 @@ impl<T: Clone + Send + Sync + 'static> SharedRounds<T> {
     }
 
     /// A round that begins after this call.
-    pub(crate) fn join(&self) -> Round<T> {
+    pub(crate) fn join(&self) -> HeartbeatRound<T> {
         let begin = || {
             let (result, round) = oneshot::channel();
             NextRound { result, round: round.shared() }

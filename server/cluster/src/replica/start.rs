@@ -163,15 +163,15 @@ impl Replica {
 
     /// The error for files that cannot be loaded.
     fn unreadable(&self, identity: &Identity, reason: &str) -> StartError {
-        // openraft keeps only the text. An error of the system says nothing against the files.
-        let kind =
-            if reason.contains("(os error") { StartError::Refused } else { StartError::Damaged };
-        kind(format!(
-            "{reason}. If {} cannot be mended: remove this node on another member (RAFT.NODE \
+        StartError::unreadable(
+            reason,
+            &format!(
+                "If {} cannot be mended: remove this node on another member (RAFT.NODE \
              REMOVE {}), delete the directory and let it join anew",
-            self.dir.display(),
-            identity.id
-        ))
+                self.dir.display(),
+                identity.id
+            ),
+        )
     }
 
     /// Has the state machine load its data while Raft runs, and waits a moment for that.

@@ -1,6 +1,6 @@
 //! What invalidates a read that runs beside the state machine.
 //!
-//! A read takes a [`Mark`] before it runs and another one afterwards. Its result counts only if
+//! A read takes a [`DataVersion`] before it runs and another one afterwards. Its result counts only if
 //! there is a mark and both are equal. None of this is replicated.
 
 use std::sync::atomic::Ordering::SeqCst;
@@ -13,7 +13,7 @@ const COUNTERS: usize = 1024;
 
 /// The number of disturbances so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Mark {
+pub struct DataVersion {
     replacements: u64,
     locks: u64,
 }
@@ -41,16 +41,16 @@ impl Disturbances {
     /// The mark of a read in a cluster of one group; `None` while the replica has no data.
     #[inline]
     #[must_use]
-    pub fn mark(&self) -> Option<Mark> {
+    pub fn mark(&self) -> Option<DataVersion> {
         let replacements = self.replacements.load(SeqCst);
-        replacements.is_multiple_of(2).then_some(Mark { replacements, locks: 0 })
+        replacements.is_multiple_of(2).then_some(DataVersion { replacements, locks: 0 })
     }
 
     /// The mark of a read of these slots.
-    pub(crate) fn mark_of(&self, needs: &Needs) -> Option<Mark> {
+    pub(crate) fn mark_of(&self, needs: &Needs) -> Option<DataVersion> {
         let mark = self.mark()?;
         let locks = self.counters(needs).chain([&self.locks_of_all]);
-        Some(Mark { locks: locks.map(|count| u64::from(count.load(SeqCst))).sum(), ..mark })
+        Some(DataVersion { locks: locks.map(|count| u64::from(count.load(SeqCst))).sum(), ..mark })
     }
 
     fn counters<'a>(&'a self, needs: &'a Needs) -> impl Iterator<Item = &'a AtomicU32> {

@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 use super::programs::Programs;
 use crate::entry::action::{Attempt, Commit};
 use crate::entry::codec::{Wire, wire_struct};
-use crate::entry::outcome::Bounce;
+use crate::entry::outcome::RetryReason;
 
 /// Maximum length of a piece of a [`Commit`].
 const PIECE_LEN: usize = 4 << 20;
@@ -143,11 +143,15 @@ impl Ledger {
     }
 
     /// Checks that the running program can have these slots too.
-    pub(crate) fn claim_for_step(&mut self, needs: &Needs, now: UnixMillis) -> Result<(), Bounce> {
+    pub(crate) fn claim_for_step(
+        &mut self,
+        needs: &Needs,
+        now: UnixMillis,
+    ) -> Result<(), RetryReason> {
         let hold = self.programs.hold.take();
         // Otherwise a split would wait for ever while one program follows the other.
         let yields = hold.is_none() && !needs.all && self.is_reserved(now);
-        let claimed = if yields { Err(Bounce::Locked) } else { self.claim(needs, now) };
+        let claimed = if yields { Err(RetryReason::Locked) } else { self.claim(needs, now) };
         self.programs.hold = hold;
         claimed
     }
@@ -164,13 +168,13 @@ impl Ledger {
     }
 
     /// Checks that an action can have its slots to itself.
-    pub(crate) fn claim(&mut self, needs: &Needs, now: UnixMillis) -> Result<(), Bounce> {
+    pub(crate) fn claim(&mut self, needs: &Needs, now: UnixMillis) -> Result<(), RetryReason> {
         let is_idle = self.prepared.is_empty() && self.programs.hold.is_none();
         let is_free = if needs.all { is_idle } else { !self.holds_up(needs) };
         if needs.all {
             self.reserved_until_ms = if is_free { 0 } else { now.0.saturating_add(RESERVED_MS) };
         }
-        if is_free { Ok(()) } else { Err(Bounce::Locked) }
+        if is_free { Ok(()) } else { Err(RetryReason::Locked) }
     }
 
     /// Whether an action on all slots waits for the prepared transactions to end.

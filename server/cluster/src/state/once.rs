@@ -81,6 +81,13 @@ fn with_user(client: &[u8]) -> Cow<'_, [u8]> {
     if client.contains(&0) { client.into() } else { [DEFAULT_USER, client].concat().into() }
 }
 
+/// The error for a new client while the table has no room.
+pub(crate) fn table_full() -> CommandError {
+    CommandError::new(format!(
+        "ERR not run: {CLIENTS_MAX} other clients used RAFT.ONCE within the last hour"
+    ))
+}
+
 impl Once {
     /// Whether a client's command may run. `used` is the sequence number of the proposal, and `now`
     /// the time of the log.
@@ -102,9 +109,7 @@ impl Once {
                 ));
             }
             if self.by_client.len() >= CLIENTS_MAX {
-                return refused(format!(
-                    "ERR not run: {CLIENTS_MAX} other clients used RAFT.ONCE within the last hour"
-                ));
+                return Seen::Answered(Reply::error(table_full()));
             }
             return Seen::New;
         };

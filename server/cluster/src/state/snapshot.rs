@@ -50,7 +50,7 @@ const POSITION_LEN_MAX: u32 = 1 << 20;
 
 /// The directory of snapshots. The default has none, for a restore, which writes no snapshot.
 #[derive(Default)]
-pub struct Store {
+pub(crate) struct Store {
     dir: PathBuf,
     /// How long changes had to pause for snapshots: when one begins, and when one replaces the
     /// data.
@@ -84,7 +84,7 @@ pub(crate) struct Loaded {
 
 /// Makes a captured snapshot the current one.
 #[derive(Debug)]
-pub struct Builder {
+pub(crate) struct Builder {
     store: Arc<Store>,
     position: Position,
     /// `None` if no snapshot was begun.
@@ -228,7 +228,7 @@ impl Store {
     ///
     /// # Errors
     /// I/O errors.
-    pub fn open(dir: &Path) -> io::Result<Arc<Self>> {
+    pub(crate) fn open(dir: &Path) -> io::Result<Arc<Self>> {
         Self::open_with(dir, !tasks::is_simulated())
     }
 
@@ -269,19 +269,19 @@ impl Store {
 
     /// The path of a file that is being written.
     #[must_use]
-    pub fn part(&self, name: &str) -> PathBuf {
+    pub(crate) fn part(&self, name: &str) -> PathBuf {
         self.dir.join(format!("{name}.part"))
     }
 
     /// The current snapshot's length; 0 if there is none.
     #[must_use]
-    pub fn current_len(&self) -> u64 {
+    pub(crate) fn current_len(&self) -> u64 {
         self.len.load(Relaxed)
     }
 
     /// The time since the current snapshot was written; `None` if there is none.
     #[must_use]
-    pub fn current_age(&self) -> Option<Duration> {
+    pub(crate) fn current_age(&self) -> Option<Duration> {
         let path = self.newest().ok()??;
         fs::metadata(path).ok()?.modified().ok()?.elapsed().ok()
     }

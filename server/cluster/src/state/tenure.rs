@@ -20,11 +20,11 @@ use tokio::time::Instant;
 
 use super::commits::{CommitWait, Commits, Progress, Rest};
 use super::role::{CurrentRole, Role};
-use crate::entry::record::{Mark, Tracked};
+use crate::entry::record::{RecordRange, Tracked};
 
 /// What a command sends to other clients once its record is committed.
 #[derive(Default)]
-pub(crate) struct Held {
+pub(crate) struct DeferredEffects {
     pub(crate) notices: Vec<Notice>,
     pub(crate) tracked: Option<Tracked>,
     pub(crate) work: Vec<Box<dyn FnOnce() + Send>>,
@@ -40,7 +40,7 @@ pub(crate) struct Size {
 
 /// The records for one entry.
 pub(crate) struct Cut {
-    pub(crate) mark: Mark,
+    pub(crate) mark: RecordRange,
     pub(crate) records: Vec<Vec<u8>>,
     /// No record so far has a later time.
     pub(crate) stamp: UnixMillis,
@@ -71,7 +71,7 @@ impl Drop for Claim<'_> {
 struct Slot {
     began: UnixMillis,
     record: Option<Vec<u8>>,
-    held: Option<Box<Held>>,
+    held: Option<Box<DeferredEffects>>,
 }
 
 #[derive(Default)]
@@ -84,7 +84,7 @@ struct Outbox {
     cut: u64,
     /// The first slots that are all filled.
     ready: Size,
-    held: VecDeque<(u64, Box<Held>)>,
+    held: VecDeque<(u64, Box<DeferredEffects>)>,
     /// The last record and the bytes of each entry that is not committed.
     in_flight: VecDeque<(u64, usize)>,
     /// For the records that are not committed. Once they are in the log, for the commands that wait for them.
@@ -106,7 +106,7 @@ pub(crate) struct Tenure {
     waiting_len: AtomicU64,
     role: Arc<CurrentRole>,
     /// Whether the data may have a change that no record has.
-    is_spoiled: AtomicBool,
+    has_diverged: AtomicBool,
     outbox: Mutex<Outbox>,
     commits: Arc<Commits>,
 }
@@ -128,7 +128,7 @@ impl Tenure {
             unmarked: AtomicU64::new(0),
             waiting_len: AtomicU64::new(0),
             role,
-            is_spoiled: AtomicBool::new(false),
+            has_diverged: AtomicBool::new(false),
             outbox: Mutex::new(Outbox { cut: records, ..Outbox::default() }),
             commits: Commits::after(records),
         }
@@ -196,13 +196,13 @@ impl Tenure {
     }
 
     /// As [`Tenure::close`], and the data must be loaded again.
-    pub(crate) fn spoil(&self) {
-        self.is_spoiled.store(true, Release);
+    pub(crate) fn mark_diverged(&self) {
+        self.has_diverged.store(true, Release);
         self.close();
     }
 
-    pub(crate) fn is_spoiled(&self) -> bool {
-        self.is_spoiled.load(Acquire)
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.has_diverged.load(Acquire)
     }
 
     /// Admits a batch at the time `now`; `None` if the tenure is closed.
@@ -244,7 +244,12 @@ impl Tenure {
     }
 
     /// Puts a record in its place. Returns whether records of other batches have waited for that.
-    pub(crate) fn fill(&self, number: u64, record: Vec<u8>, held: Option<Box<Held>>) -> bool {
+    pub(crate) fn fill(
+        &self,
+        number: u64,
+        record: Vec<u8>,
+        held: Option<Box<DeferredEffects>>,
+    ) -> bool {
         self.waiting_len.fetch_add(record.len() as u64, Relaxed);
         let outbox = &mut *self.outbox();
         outbox.charge.set_roughly(Buffer::RaftInFlight, self.waiting_len());
@@ -259,13 +264,13 @@ impl Tenure {
 
     /// The records that could go into an entry now.
     pub(crate) fn ready(&self) -> Size {
-        if self.is_spoiled() { Size::default() } else { self.outbox().ready }
+        if self.has_diverged() { Size::default() } else { self.outbox().ready }
     }
 
     /// Takes the records for an entry at the time `now`: up to `most`, but at least one if there is any.
     pub(crate) fn cut(&self, now: UnixMillis, most: Size) -> Cut {
         let outbox = &mut *self.outbox();
-        let count_max = if self.is_spoiled() { 0 } else { outbox.ready.count.min(most.count) };
+        let count_max = if self.has_diverged() { 0 } else { outbox.ready.count.min(most.count) };
         let (first, mut len) = (outbox.cut, 0);
         let mut records = Vec::with_capacity(count_max);
         while records.len() < count_max
@@ -287,11 +292,11 @@ impl Tenure {
         let later = outbox.slots.iter().map(|slot| slot.began);
         let later = later.chain(outbox.running.iter().map(|batch| batch.began));
         let (floor, count) = (later.fold(stamp, Ord::min), records.len() as u32);
-        Cut { mark: Mark { term: self.leader.term, first, floor, count }, records, stamp }
+        Cut { mark: RecordRange { term: self.leader.term, first, floor, count }, records, stamp }
     }
 
     /// Takes what has waited for the commit of the records up to `number`.
-    pub(crate) fn take_held(&self, number: u64) -> Vec<Held> {
+    pub(crate) fn take_held(&self, number: u64) -> Vec<DeferredEffects> {
         let mut outbox = self.outbox();
         while let Some((_, len)) = outbox.in_flight.front().copied().filter(|of| of.0 <= number) {
             self.waiting_len.fetch_sub(len as u64, Relaxed);
@@ -331,7 +336,7 @@ impl Tenure {
 
     /// Whether the data has changes that the log does not have yet.
     pub(crate) fn is_ahead(&self) -> bool {
-        self.is_spoiled() || self.progress().committed < self.appended()
+        self.has_diverged() || self.progress().committed < self.appended()
     }
 
     /// Waits until the record `number` is committed, or the tenure is over.

@@ -4,4 +4,4 @@ pub mod held;
 pub(crate) mod periodic;
 pub(crate) mod repair;
 mod schedule;
-pub mod snapshots;
+pub(crate) mod snapshots;

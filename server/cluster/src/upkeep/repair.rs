@@ -22,11 +22,11 @@ use holdfast_store::files::{self, InSteps};
 use holdfast_store::rdb;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{IfLost, LeaderClient};
 use crate::election::hand_over::Succession;
 use crate::protocol::requests::{GetReplicaHealth, GetSnapshotPart, SnapshotPart};
 use crate::replica::Replica;
 use crate::replica::running::Running;
+use crate::request::client::{IfLost, LeaderClient};
 
 /// In the directory of the replica. A later one replaces it.
 const KEPT_FILE: &str = "diverged.rdb";

@@ -118,7 +118,7 @@ impl<C: Types> RaftNetworkV2<C> for Peer {
             closed = &mut cancel => Err(StreamingError::Closed(closed)),
             sent = self.send_snapshot(vote, snapshot) => sent.map_err(|error| {
                 tracing::warn!("sending a snapshot to node {} failed: {error}", self.target);
-                if error.to_string().contains("is corrupt") {
+                if error.to_string().contains(crate::snapshot::CORRUPT) {
                     self.network.has_bad_snapshot.store(true, std::sync::atomic::Ordering::Relaxed);
                 }
                 StreamingError::Unreachable(Unreachable::new(&error))

@@ -13,7 +13,7 @@ use holdfast_raft::types::{Member, NodeId};
 use super::entrance::Entrance;
 use crate::node::Node;
 use crate::node::sentinel::is_on;
-use crate::route::peers;
+use crate::route::cluster::peers;
 use crate::task;
 
 /// The channel that clients of Sentinel subscribe to.

@@ -9,7 +9,7 @@ use crate::backup;
 use crate::node::{Node, steady_us};
 use crate::observe::histogram::Histogram;
 use crate::observe::{CommandId, panics};
-use crate::route::groups;
+use crate::route::cluster::groups;
 use crate::route::table;
 
 /// The first limit of the latency buckets, in ns; each further one is twice the one before it. The

@@ -2,14 +2,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_cluster::groups::map::Route;
 use holdfast_cluster::membership::status::{MemberStatus, Status};
-use holdfast_cluster::{Cluster, LocalGroup};
+use holdfast_cluster::{Cluster, LocalGroup, Route};
 use holdfast_raft::peers::contacts::Lag;
 
 use super::family::{Families, Labels, Sample};
 use crate::node::Node;
-use crate::route::agreement;
+use crate::route::cluster::agreement;
 
 /// The codes of errors that say that a write was not committed, or may not have been.
 const FAILED: [&str; 3] = ["CLUSTERDOWN", "MISCONF", "UNKNOWN"];

@@ -1,7 +1,7 @@
 //! How a connection runs commands.
 //!
-//! There are two lanes. [`AtOnce`] runs each command at once on this node's data, with or without a
-//! journal. [`ThroughLog`](super::cluster::ThroughLog) collects commands and sends them through the
+//! There are two lanes. [`LocalExecutor`] runs each command at once on this node's data, with or without a
+//! journal. [`ReplicatedExecutor`](super::cluster::ReplicatedExecutor) collects commands and sends them through the
 //! log of a cluster. Everything else of a connection is the same for both. The lane is a type
 //! parameter, so that the choice costs a command nothing.
 
@@ -83,7 +83,7 @@ pub(super) trait Lane: Send {
 /// Runs commands at once. Their replies are sent once the journal, if there is one, is as durable
 /// as `appendfsync` requires.
 #[derive(Debug, Default)]
-pub(super) struct AtOnce {
+pub(super) struct LocalExecutor {
     /// The journal's position when the round began.
     appended: u64,
     /// Where the replies of the round begin in the output.
@@ -92,7 +92,7 @@ pub(super) struct AtOnce {
     has_answered: bool,
 }
 
-impl Lane for AtOnce {
+impl Lane for LocalExecutor {
     /// `None` if its shards are busy.
     type Wait = Option<Box<Waiting>>;
 

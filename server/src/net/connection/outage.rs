@@ -3,8 +3,7 @@
 //! Invariant: the client gets all replies before that of the failed command, and none after it.
 //! Invariant: a close never replaces the reply of a command that is known to have run. Libraries would send it again.
 
-use holdfast_cluster::entry::outcome::End as CommandEnd;
-use holdfast_cluster::{Outcome, Refusal};
+use holdfast_cluster::{CommandResult, Refusal};
 use holdfast_config::settings::Outage;
 use holdfast_engine::{CommandError, Reply};
 
@@ -25,16 +24,13 @@ fn is_outage(error: &CommandError) -> bool {
 }
 
 /// How many of these commands are answered even in an outage: all up to the last one that has run.
-pub(super) fn owed_replies(ends: &[CommandEnd]) -> usize {
-    let has_run = |end: &CommandEnd| match end {
+pub(super) fn owed_replies(results: &[CommandResult]) -> usize {
+    let has_run = |result: &CommandResult| match result.reply() {
         // An error that stands for a reply which was lost with the leader counts as a reply.
-        Ok(Outcome::Reply { reply: Reply::Error(error), .. }) => {
-            !error.text().ends_with("; nothing was done")
-        }
-        Ok(outcome) => matches!(outcome, Outcome::Reply { .. } | Outcome::Transaction(_)),
-        Err(_) => false,
+        Some(Reply::Error(error)) => !error.text().ends_with("; nothing was done"),
+        _ => matches!(result, CommandResult::Done(_)),
     };
-    ends.iter().rposition(has_run).map_or(0, |last| last + 1)
+    results.iter().rposition(has_run).map_or(0, |last| last + 1)
 }
 
 impl Connection {

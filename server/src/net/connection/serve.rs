@@ -13,9 +13,9 @@ use holdfast_engine::value::offered::offering;
 use holdfast_raft::runtime::threads::{SHORT_COPY_MAX, run_copy};
 use holdfast_resp::{Parsed, Status, encode_protocol_error};
 
-use super::cluster::ThroughLog;
+use super::cluster::ReplicatedExecutor;
 use super::io::{bound_output, is_unread};
-use super::lane::{AtOnce, Lane, Parts, Submitted};
+use super::lane::{Lane, LocalExecutor, Parts, Submitted};
 use super::prefetch::prefetch;
 use super::starting::Starting;
 use super::state::{
@@ -57,8 +57,8 @@ impl Connection {
         }
         if matches!(end, Ok(Next::Lane)) {
             end = match self.node.groups.get().map(Arc::clone) {
-                Some(cluster) => self.serve(ThroughLog::new(cluster)).await,
-                None => self.serve(AtOnce::default()).await,
+                Some(cluster) => self.serve(ReplicatedExecutor::new(cluster)).await,
+                None => self.serve(LocalExecutor::default()).await,
             };
         }
         match end {

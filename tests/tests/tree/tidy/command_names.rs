@@ -42,7 +42,7 @@ const BUILD: &[&str] = &[
     "engine/src/retell.rs",
     "src/forming/locate.rs",
     "src/lifecycle/import.rs",
-    "src/net/connection/cluster/last_ids.rs",
+    "src/net/connection/cluster/queue.rs",
     "src/replicaof/cluster.rs",
     "src/replicaof/handshake.rs",
     "src/replicaof/push.rs",
@@ -51,7 +51,7 @@ const BUILD: &[&str] = &[
 
 /// Options, rules, spans and variables that are spelled like a command.
 const HOMONYMS: &[(&str, &str)] = &[
-    ("cluster/src/router/blocking.rs", "wait"),
+    ("cluster/src/request/blocked.rs", "wait"),
     ("engine/src/engine/plan.rs", "GET"),
     ("engine/src/script/bridge/lua.rs", "KEYS"),
     ("src/acl/user.rs", "reset"),

@@ -15,7 +15,7 @@ use super::layout::{
     RELATIVE, SCRIPT_FLUSH, SCRIPT_LOAD, SETTINGS, SKIP, Seen, Sender, StepArgs, TICKET,
     TICKET_LEN_MAX, TRANSACTION, Tag, USER,
 };
-use crate::entry::record::{Mark, Records};
+use crate::entry::record::{RecordRange, Records};
 use crate::entry::tickets::Ticket;
 
 /// Proposals on their way to the log, in order.
@@ -231,7 +231,7 @@ impl Items {
         self.begin(NEW_MEMBER, DbIndex(0), Touch::No);
     }
 
-    /// Appends the decision that all members skip the entry at `index`, see [`crate::machine::held`].
+    /// Appends the decision that all members skip the entry at `index`, see `machine::held`.
     pub fn skip(&mut self, index: u64) {
         self.begin(SKIP, DbIndex(0), Touch::No);
         self.bytes.extend_from_slice(&index.to_le_bytes());
@@ -285,7 +285,7 @@ pub fn encode<'a>(header: Header, items: impl Iterator<Item = &'a Items> + Clone
 /// As [`encode`], with records before the items.
 pub(crate) fn encode_with<'a>(
     header: Header,
-    records: Option<(Mark, &[Vec<u8>])>,
+    records: Option<(RecordRange, &[Vec<u8>])>,
     items: impl Iterator<Item = &'a Items> + Clone,
 ) -> Bytes {
     let len: usize = items.clone().map(|items| items.len_bytes() + TICKET_LEN_MAX).sum();

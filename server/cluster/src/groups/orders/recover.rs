@@ -14,9 +14,9 @@ use super::Orders;
 use crate::entry::action::Action;
 use crate::error::{OperationError, refused};
 use crate::groups::map::Map;
-use crate::groups::retry::ROUTING_TIMEOUT;
 use crate::membership::disaster;
 use crate::protocol::rpc::{EncodedReply, numbered_requests};
+use crate::request::retry::ROUTING_TIMEOUT;
 use crate::state::applied::ERA_TERMS;
 
 numbered_requests! {

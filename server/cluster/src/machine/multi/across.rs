@@ -26,7 +26,7 @@ use super::steps::make_move;
 use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::entry::batch::{Decoder, Items, Proposal};
 use crate::entry::codec::Wire;
-use crate::entry::outcome::{Bounce, Outcome};
+use crate::entry::outcome::{Outcome, RetryReason};
 use crate::machine::command_host::CommandHost;
 use crate::machine::run::{GroupState, Run, UNKNOWN};
 use crate::state::applied::Applied;
@@ -46,7 +46,7 @@ impl Run<'_> {
         applied: &Applied,
         item: &Proposal<'_>,
         (db, args): (DbIndex, Args<'_>),
-    ) -> Option<Bounce> {
+    ) -> Option<RetryReason> {
         let (keyspace, mut needs) = (self.node.engine().keyspace(), Needs::default());
         match item {
             // Nothing locks only some slots of a group that has all.
@@ -57,7 +57,7 @@ impl Run<'_> {
                 // out. Never those of a source: its position, which follows them in the entry, would move on.
                 let is_held =
                     applied.ledger().programs.hold.as_ref().is_some_and(|of| of.all.is_some());
-                return (is_held && self.source.is_none()).then_some(Bounce::Locked);
+                return (is_held && self.source.is_none()).then_some(RetryReason::Locked);
             }
             Proposal::Command | Proposal::Once(_) => {
                 needs.add_command(self.row_of(args)?, args, &keyspace.colocation())
@@ -66,10 +66,10 @@ impl Run<'_> {
             _ => return None,
         }
         if needs.all || !needs.are_within(keyspace.slots()) {
-            return Some(Bounce::Moved);
+            return Some(RetryReason::Moved);
         }
         if applied.ledger().holds_up(&needs) {
-            return Some(Bounce::Locked);
+            return Some(RetryReason::Locked);
         }
         let lacks = match item {
             Proposal::Transaction { steps, .. } => {
@@ -77,7 +77,7 @@ impl Run<'_> {
             }
             _ => self.reaches_out(db, args),
         };
-        lacks.then_some(Bounce::Lacks)
+        lacks.then_some(RetryReason::Lacks)
     }
 
     /// Whether a command needs more of other groups than its keys tell.
@@ -123,11 +123,11 @@ impl Run<'_> {
                 });
             }
             if !fits {
-                return Err(Outcome::Bounced(Bounce::Moved));
+                return Err(Outcome::NotExecuted(RetryReason::Moved));
             }
         }
         match work.0.iter().any(|(db, args)| self.reaches_out(*db, args)) {
-            true => Err(Outcome::Bounced(Bounce::Lacks)),
+            true => Err(Outcome::NotExecuted(RetryReason::Lacks)),
             false => Ok(()),
         }
     }
@@ -279,9 +279,9 @@ impl Run<'_> {
         let (steps, engine) = (self.steps_of(work)?, self.node.engine());
         let mut locks = self.needs_of(work);
         loans.iter().for_each(|loan| locks.add_key(&loan.key, &engine.keyspace().colocation()));
-        state.applied.ledger().claim(&locks, self.now).map_err(Outcome::Bounced)?;
+        state.applied.ledger().claim(&locks, self.now).map_err(Outcome::NotExecuted)?;
         if state.applied.ledger().is_reserved(self.now) {
-            return Err(Outcome::Bounced(Bounce::Locked));
+            return Err(Outcome::NotExecuted(RetryReason::Locked));
         }
         let part = Part { steps: &steps, watches: work.1, loans, context, host: &self.host(false) };
         let loans = engine.prepare_part(part)?.ok_or(Outcome::Transaction(None))?;
@@ -301,7 +301,7 @@ impl Run<'_> {
 
     fn freeze(&self, applied: &Applied, attempt: Attempt) -> Answered {
         let (locks, mut ledger) = (Needs { all: true, ..Needs::default() }, applied.ledger());
-        ledger.claim(&locks, self.now).map_err(Outcome::Bounced)?;
+        ledger.claim(&locks, self.now).map_err(Outcome::NotExecuted)?;
         applied.comparisons.is_due.store(true, Relaxed);
         ledger.lock(Prepared {
             attempt,
@@ -325,7 +325,11 @@ impl Run<'_> {
             return Ok(Answer::Outdated { epoch });
         }
         let (steps, engine) = (self.steps_of(work)?, self.node.engine());
-        state.applied.ledger().claim(&self.needs_of(work), self.now).map_err(Outcome::Bounced)?;
+        state
+            .applied
+            .ledger()
+            .claim(&self.needs_of(work), self.now)
+            .map_err(Outcome::NotExecuted)?;
         if let Some((client, number)) = &votes.tag
             && let Seen::Answered(reply) =
                 state.once.look(First::of(self.node), client, *number, (context.sequence, self.now))

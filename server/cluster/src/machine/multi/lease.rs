@@ -10,7 +10,7 @@ use holdfast_engine::transaction::Step;
 
 use crate::entry::codec::Wire;
 use crate::entry::lease::LeaseStep;
-use crate::entry::outcome::{Bounce, Outcome};
+use crate::entry::outcome::{Outcome, RetryReason};
 use crate::machine::command_host::CommandHost;
 use crate::machine::run::Run;
 use crate::state::applied::Applied;
@@ -29,7 +29,11 @@ pub(super) fn check_leased_keys(
         .as_ref()
         .zip(step.changed())
         .is_some_and(|(hold, id)| hold.leases.contains(&id));
-    if is_held || ledger.holds_up(&needs) { Err(Outcome::Bounced(Bounce::Locked)) } else { Ok(()) }
+    if is_held || ledger.holds_up(&needs) {
+        Err(Outcome::NotExecuted(RetryReason::Locked))
+    } else {
+        Ok(())
+    }
 }
 
 /// The slots of the keys that a step may change.

@@ -21,7 +21,7 @@ use holdfast_raft::runtime::threads::run_long;
 use holdfast_raft::types::{GroupId, Membership, StoredMembership};
 
 use crate::entry::layout::HAS_SOURCE;
-use crate::entry::outcome::{Bounce, Outcome};
+use crate::entry::outcome::{Outcome, RetryReason};
 use crate::machine::run::{GroupState, Run};
 use crate::state::applied::{Applied, Position};
 use crate::state::directory::{FIRST_ENTRY, Half};
@@ -47,7 +47,7 @@ pub(super) fn may_split(
 ) -> Result<(), Outcome> {
     run.check_slots(slots)?;
     if applied.ledger().layout.children.contains(&group) {
-        return Err(Outcome::Bounced(Bounce::Moved));
+        return Err(Outcome::NotExecuted(RetryReason::Moved));
     }
     if !slots.contains(at) || at == slots.first {
         return Err(CommandError::known("ERR both groups must get a slot").into());
@@ -68,7 +68,7 @@ pub(super) fn may_split(
         return Err(CommandError::known(text).into());
     }
     let all = Needs { all: true, ..Needs::default() };
-    applied.ledger().claim(&all, run.now).map_err(Outcome::Bounced)
+    applied.ledger().claim(&all, run.now).map_err(Outcome::NotExecuted)
 }
 
 /// Gives the slots from `at` on to `group`.

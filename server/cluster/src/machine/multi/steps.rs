@@ -147,7 +147,7 @@ fn take_step(
     let placed = if let Work::Place { placement } = work { placement.slots } else { slots };
     // Commands in a group with all slots do not tell which they need.
     needs.all |= placed == SlotRange::ALL;
-    ledger.claim_for_step(&needs, run.now).map_err(Outcome::Bounced)?;
+    ledger.claim_for_step(&needs, run.now).map_err(Outcome::NotExecuted)?;
     // No read may run while keys come or go.
     needs.all |= placed != slots;
     ledger.layout.has_source |= run.source.is_some();

@@ -18,19 +18,18 @@ use tokio::time::{Instant, sleep};
 
 use super::program::queue::ProgramQueue;
 use crate::autopilot::pilot::Splitter;
-use crate::client::reader::answer_of;
 use crate::entry::action::{Action, Answer};
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::error::{OperationError, refused};
-use crate::groups::balance;
-use crate::groups::balance::{Choice, Zones};
+use crate::groups::balance::{self, Choice, Zones};
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
 use crate::groups::map::{GROUPS_MAX, GroupView, Map};
 use crate::groups::orders::{Order, Orders, STEP, check_voter};
-use crate::groups::retry::{ROUTING_TIMEOUT, STAYS_LOCKED};
 use crate::groups::table::Groups;
 use crate::multi::dispatch::Dispatcher;
+use crate::request::read::answer_of;
+use crate::request::retry::{ROUTING_TIMEOUT, STAYS_LOCKED};
 
 /// Maximum time that a split waits for the end of a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -298,11 +297,11 @@ impl Operator {
             let Some(route) = map.group(view.id) else { break };
             let end = self.dispatcher.propose(route, &split.items()).await;
             match end.and_then(|mut outcomes| outcomes.pop().ok_or(Refusal::Unknown)) {
-                Ok(Outcome::Bounced(Bounce::Locked)) => sleep(STEP).await,
+                Ok(Outcome::NotExecuted(RetryReason::Locked)) => sleep(STEP).await,
                 // It cannot run twice, because the group has other slots afterwards.
                 Err(Refusal::Unknown) => may_have_run = true,
                 _ if may_have_run => return Ok(()),
-                Ok(Outcome::Bounced(Bounce::Moved | Bounce::NotRun)) => {
+                Ok(Outcome::NotExecuted(RetryReason::Moved | RetryReason::NotRun)) => {
                     return Err(refused("the group has just changed: see RAFT.GROUP LIST"));
                 }
                 end => return answer_of(end).map(drop).map_err(Into::into),

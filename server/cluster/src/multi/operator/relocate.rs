@@ -14,8 +14,8 @@ use crate::entry::layout::{Goal, NO_NEIGHBOURS, TOO_MUCH};
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::error::{OperationError, refused};
 use crate::groups::map::Map;
-use crate::groups::retry::ROUTING_TIMEOUT;
 use crate::multi::program::queue::IfStalled;
+use crate::request::retry::ROUTING_TIMEOUT;
 
 /// Each shift visits all keys of the upper group, so a merge has no more shifts than this, if they fit.
 const SHIFTS_AIM: u16 = 16;

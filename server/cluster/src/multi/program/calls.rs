@@ -12,7 +12,6 @@ use holdfast_engine::transaction::Watch;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::GroupId;
 
-use crate::client::job::{Call, Job};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
 use crate::entry::lease::LeaseStep;
@@ -20,6 +19,7 @@ use crate::entry::program::{KEPT_LEN_MAX, Kept, Move, StepId, Work};
 use crate::multi::leases::{self, Courier, Holders};
 use crate::multi::merge::merge;
 use crate::multi::plan::expiry_for;
+use crate::request::job::{Call, Job};
 
 /// All other programs wait for a program, so a script may take no more rounds than this.
 const ROUNDS_MAX: u32 = 100_000;

@@ -10,17 +10,18 @@ use holdfast_raft::runtime::tasks;
 use tokio::time::{Instant, sleep};
 
 use super::rehearse::{self, Copied, Rehearsed};
-use crate::client::job::Job;
-use crate::client::reader::watches_of;
-use crate::client::session::Access;
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
-use crate::entry::outcome::{Bounce, End, Outcome};
+use crate::entry::outcome::{Outcome, RetryReason};
 use crate::entry::program::Program;
 use crate::groups::gossip::Gossip;
 use crate::groups::map::Map;
 use crate::groups::retry::pause;
+use crate::multi::dispatch::JobResult;
+use crate::request::job::Job;
+use crate::request::read::watches_of;
+use crate::request::session::Access;
 
 /// How long a job waits for a locked key, besides the round trips, before it makes way for others.
 const READ_TIME: Duration = Duration::from_millis(100);
@@ -33,7 +34,7 @@ pub(super) enum Stop {
     Large,
     /// This key is locked, or its group does not serve.
     Blocked(DbIndex, Vec<u8>),
-    Ended(End),
+    Ended(JobResult),
 }
 
 /// What the thread of a rehearsal tells its task.
@@ -106,7 +107,9 @@ impl Copier<'_> {
                     .ok()?
                     .pop()?
                 {
-                    Outcome::Bounced(Bounce::Locked) if began.elapsed() < patience => tries += 1,
+                    Outcome::NotExecuted(RetryReason::Locked) if began.elapsed() < patience => {
+                        tries += 1
+                    }
                     outcome => return Answer::of(&outcome),
                 }
                 pause(tries).await;

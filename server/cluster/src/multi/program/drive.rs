@@ -14,13 +14,14 @@ use super::calls::{Halt, Owners, Round};
 use super::interpret::{self, Finished};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
+use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::entry::program::{Kept, Move, Program};
 use crate::groups::gossip::Gossip;
-use crate::groups::retry::{ROUTING_TIMEOUT, STAYS_LOCKED, pause};
+use crate::groups::retry::pause;
 use crate::groups::table::Groups;
-use crate::multi::dispatch::Dispatcher;
+use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::protocol::rpc::numbered_requests;
+use crate::request::retry::{ROUTING_TIMEOUT, STAYS_LOCKED};
 use crate::sync::locked;
 
 /// Delay before a step is sent again to a group that does not serve.
@@ -77,7 +78,7 @@ pub(crate) struct Driver<'a> {
     drivers: &'a Drivers,
     number: u64,
     /// The client, until it is answered.
-    client: Option<oneshot::Sender<End>>,
+    client: Option<oneshot::Sender<JobResult>>,
     /// The groups that were sent a step.
     groups: BTreeSet<GroupId>,
     may_have_written: bool,
@@ -94,7 +95,7 @@ impl<'a> Driver<'a> {
     pub(super) fn new(
         drivers: &'a Drivers,
         number: u64,
-        client: Option<oneshot::Sender<End>>,
+        client: Option<oneshot::Sender<JobResult>>,
     ) -> Self {
         locked(&drivers.driven).insert(number);
         Self {
@@ -106,7 +107,7 @@ impl<'a> Driver<'a> {
         }
     }
 
-    fn answer(&mut self, end: End) {
+    fn answer(&mut self, end: JobResult) {
         if let Some(client) = self.client.take() {
             let _ = client.send(end);
         }
@@ -182,8 +183,9 @@ impl<'a> Driver<'a> {
             }
             let open: Vec<usize> = (0..steps.len()).filter(|nth| results[*nth].is_none()).collect();
             let ends = join_all(open.iter().map(|nth| send(drivers, &steps[*nth]))).await;
-            let has_not_run =
-                |end: &End| matches!(end, Ok(Outcome::Bounced(_)) | Err(Refusal::NoQuorum));
+            let has_not_run = |end: &JobResult| {
+                matches!(end, Ok(Outcome::NotExecuted(_)) | Err(Refusal::NoQuorum))
+            };
             self.may_have_written |= may_write && !ends.iter().all(has_not_run);
             let mut obstacle = None;
             for (nth, end) in open.into_iter().zip(ends) {
@@ -193,11 +195,11 @@ impl<'a> Driver<'a> {
                     (_, Err(Refusal::TooLarge)) => {
                         return Err(Halt::Failed(Refusal::TooLarge.into()));
                     }
-                    (_, Ok(Outcome::Bounced(Bounce::Moved | Bounce::NotRun))) => {
+                    (_, Ok(Outcome::NotExecuted(RetryReason::Moved | RetryReason::NotRun))) => {
                         pause(2).await;
                         return Err(Halt::Moved(self.owners().await));
                     }
-                    (_, Ok(Outcome::Bounced(_))) => {
+                    (_, Ok(Outcome::NotExecuted(_))) => {
                         obstacle = obstacle.or(Some(Ok(STAYS_LOCKED.into())))
                     }
                     (_, Err(Refusal::Unknown)) => obstacle = Some(Err(Refusal::NoQuorum)),
@@ -225,7 +227,7 @@ impl<'a> Driver<'a> {
     }
 
     /// Answers a client whose program cannot go on at present. Fails if the program is over then.
-    async fn give_up(&mut self, error: End) -> Result<(), Halt> {
+    async fn give_up(&mut self, error: JobResult) -> Result<(), Halt> {
         if !self.may_have_written && self.drivers.cancel(self.number).await {
             self.answer(error);
             self.release().await;
@@ -238,7 +240,7 @@ impl<'a> Driver<'a> {
     }
 }
 
-async fn send(drivers: &Drivers, (group, items): &(GroupId, Items)) -> End {
+async fn send(drivers: &Drivers, (group, items): &(GroupId, Items)) -> JobResult {
     let map = drivers.groups.map();
     let route = map.group(*group).ok_or(Refusal::NoQuorum)?;
     drivers.dispatcher.propose(route, items).await?.pop().ok_or(Refusal::Unknown)

@@ -18,7 +18,6 @@ use holdfast_engine::transaction::{Replies, is_refusal};
 use holdfast_engine::{CommandError, CommandResult, Reply};
 
 use super::calls::{Calls, Halt, Owners, Round, Tally};
-use crate::client::job::{Call, Form, Job, run_on_nothing};
 use crate::entry::action::Action;
 use crate::entry::batch::{Decoder, Items, Seen};
 use crate::entry::codec::Wire;
@@ -26,6 +25,7 @@ use crate::entry::outcome::Outcome;
 use crate::entry::program::{Kept, Move, Program, Work};
 use crate::host::{self, Environment};
 use crate::machine::command_host::CommandHost;
+use crate::request::job::{Call, Form, Job, run_on_nothing};
 use crate::state::ledger::Needs;
 
 /// A program that has made all its calls.

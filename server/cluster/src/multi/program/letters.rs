@@ -16,8 +16,8 @@ use holdfast_engine::value::stream::StreamId;
 use holdfast_engine::{CommandError, Reply};
 
 use super::calls::{Calls, Halt, Task};
-use crate::client::job::Call;
 use crate::entry::program::{Kept, Work};
+use crate::request::job::Call;
 
 impl Calls<'_> {
     /// Runs a command that may send dead letters.

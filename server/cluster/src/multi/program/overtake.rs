@@ -18,19 +18,19 @@ use super::queue::{IfStalled, NO_TURN, ProgramQueue};
 use super::rehearse::{Made, Rehearsed};
 use super::reserve::Reservation;
 use super::shortcut::found_nothing;
-use crate::client::job::{Form, Job};
-use crate::client::read_points::ReadPoint;
 use crate::entry::action::{Action, Answer, Attempt};
 use crate::entry::codec::Wire;
-use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
+use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::entry::program::KEPT_LEN_MAX;
 use crate::groups::gossip::Gossip;
 use crate::groups::map::Map;
-use crate::groups::retry::ROUTING_TIMEOUT;
 use crate::groups::table::Groups;
-use crate::multi::dispatch::Dispatcher;
+use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::multi::transactions::Transactions;
 use crate::multi::{leases, plan};
+use crate::request::job::{Form, Job};
+use crate::request::read::index::ReadLocation;
+use crate::request::retry::ROUTING_TIMEOUT;
 
 /// A job whose values take more bytes than this is large.
 const SMALL_LEN_MAX: usize = 4 << 20;
@@ -70,20 +70,20 @@ impl Overtaker {
     }
 
     /// Makes one attempt at a job that is best run as a program. A bounce means that nothing was done.
-    pub(crate) async fn run_stepwise(&self, job: &Job<'_>, map: &Map) -> End {
+    pub(crate) async fn run_stepwise(&self, job: &Job<'_>, map: &Map) -> JobResult {
         if !self.programs.are_programs_stalled() {
             return self.programs.run_program(job.bytes, IfStalled::Leave).await;
         }
         if !map.is_complete() {
-            return Ok(Outcome::Bounced(Bounce::Moved));
+            return Ok(Outcome::NotExecuted(RetryReason::Moved));
         }
         // This node has the functions that its replica of group 0 has applied.
         let names_function = job.calls.iter().any(|call| call.row.script == ScriptName::Function);
         if names_function
             && self.programs.is_home_up()
-            && !matches!(self.groups.home().reader.barrier().await, Ok(ReadPoint::Here(_)))
+            && !matches!(self.groups.home().reader.barrier().await, Ok(ReadLocation::Here(_)))
         {
-            return Ok(Outcome::Bounced(Bounce::Moved));
+            return Ok(Outcome::NotExecuted(RetryReason::Moved));
         }
         let mut end =
             match job.calls.iter().any(|call| matches!(call.row.handler, Handler::Script(_))) {
@@ -155,7 +155,7 @@ impl Overtaker {
                     break;
                 }
             }
-            Ok(Outcome::Bounced(Bounce::Locked))
+            Ok(Outcome::NotExecuted(RetryReason::Locked))
         };
         let end = tries.await;
         reserved.release().await;
@@ -218,15 +218,15 @@ impl Overtaker {
         parts.iter_mut().for_each(|part| part.reservation = reservation);
         // In the order of the slots, so that of several attempts on the same keys one commits.
         match self.transactions.commit(job, &parts, (Duration::ZERO, u32::MAX)).await {
-            Ok(Outcome::Bounced(Bounce::Lacks)) => Err(Stop::Unfit),
+            Ok(Outcome::NotExecuted(RetryReason::Lacks)) => Err(Stop::Unfit),
             end => end.map_err(|refusal| Stop::Ended(Err(refusal))),
         }
     }
 
     /// Waits until a key can be read, and bounces its job then. Otherwise it ends as a read of that key does.
-    pub(super) async fn wait_for_key(&self, db: DbIndex, key: &[u8]) -> End {
+    pub(super) async fn wait_for_key(&self, db: DbIndex, key: &[u8]) -> JobResult {
         let look = question(db, key, &Action::Copy { len_max: 0, reservation: None });
         let outcome = self.dispatcher.run_part(look).await?;
-        Ok(Answer::of(&outcome).map_or(outcome, |_| Outcome::Bounced(Bounce::Locked)))
+        Ok(Answer::of(&outcome).map_or(outcome, |_| Outcome::NotExecuted(RetryReason::Locked)))
     }
 }

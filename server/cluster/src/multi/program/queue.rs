@@ -12,18 +12,18 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::drive::{Driver, Drivers, IsDriving};
-use crate::client::job::Job;
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
+use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::entry::program::{Move, Program};
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
-use crate::groups::retry::{ROUTING_TIMEOUT, STAYS_LOCKED};
 use crate::groups::table::Groups;
-use crate::multi::dispatch::Dispatcher;
+use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::multi::transactions::has_programs;
 use crate::protocol::requests::Executed;
+use crate::request::job::Job;
+use crate::request::retry::{ROUTING_TIMEOUT, STAYS_LOCKED};
 use crate::state::programs::Programs;
 
 /// How often the leader of group 0 looks whether the first program is still the same.
@@ -92,14 +92,18 @@ impl ProgramQueue {
             sleep(LOOK_EVERY).await;
             // Without group 0 it could not be cancelled, and its outcome would be unknown.
             if if_stalled == IfStalled::Leave && self.has_long_program() && self.is_home_up() {
-                return Outcome::Bounced(Bounce::Locked);
+                return Outcome::NotExecuted(RetryReason::Locked);
             }
         }
         NO_TURN.into()
     }
 
     /// Runs a client's job as a program.
-    pub(crate) async fn run_program(self: &Arc<Self>, job: &[u8], if_stalled: IfStalled) -> End {
+    pub(crate) async fn run_program(
+        self: &Arc<Self>,
+        job: &[u8],
+        if_stalled: IfStalled,
+    ) -> JobResult {
         let (queue, job, wait) =
             (Arc::clone(self), Bytes::copy_from_slice(job), (Instant::now(), if_stalled));
         let (client, answer) = oneshot::channel();
@@ -174,7 +178,7 @@ impl ProgramQueue {
         &self,
         job: Bytes,
         wait: (Instant, IfStalled),
-    ) -> Result<(u64, Program), End> {
+    ) -> Result<(u64, Program), JobResult> {
         self.wait_in_queue(
             self.groups.home().client.write(&self.beginning(job)).await.map_err(Err)?,
             wait,
@@ -186,7 +190,7 @@ impl ProgramQueue {
         &self,
         Executed { next, mut outcomes }: Executed,
         wait: (Instant, IfStalled),
-    ) -> Result<(u64, Program), End> {
+    ) -> Result<(u64, Program), JobResult> {
         let outcome: Outcome = outcomes.pop().ok_or(Err(Refusal::Unknown))?;
         let Some(Answer::Numbers { numbers }) = Answer::of(&outcome) else {
             return Err(Ok(outcome));

@@ -19,13 +19,13 @@ use holdfast_engine::value::Object;
 
 use super::calls::{Halt, Owners, Round};
 use super::interpret;
-use crate::client::job::{Call, Form, Job};
 use crate::entry::action::Action;
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
 use crate::entry::outcome::Outcome;
 use crate::entry::program::{Kept, Move, Program, Work};
 use crate::host::Environment;
+use crate::request::job::{Call, Form, Job};
 
 /// A key with its version, and the time of its group.
 pub(super) type Copied = (Loan, u64, UnixMillis);

@@ -12,7 +12,6 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::types::GroupId;
 
-use crate::client::job::Job;
 use crate::entry::action::{Action, Answer, Attempt};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
@@ -20,6 +19,7 @@ use crate::groups::gossip::Gossip;
 use crate::groups::map::Map;
 use crate::multi::dispatch::Dispatcher;
 use crate::multi::transactions::{PREPARED_PATIENCE, Transactions};
+use crate::request::job::Job;
 
 /// The locks of one job.
 pub(super) struct Reservation<'a> {

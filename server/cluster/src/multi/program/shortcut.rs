@@ -16,16 +16,16 @@ use holdfast_engine::host::Alone;
 use holdfast_engine::transaction::Watch;
 use holdfast_engine::{CommandError, Reply};
 
-use crate::client::job::{Call, Form, Job, run_on_nothing};
-use crate::client::reader::{ask_for_version, watches_of, with_versions};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
+use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::groups::map::Map;
 use crate::groups::table::Groups;
-use crate::multi::dispatch::Dispatcher;
+use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::multi::plan;
 use crate::multi::transactions::Transactions;
 use crate::replica::Replica;
+use crate::request::job::{Call, Form, Job, run_on_nothing};
+use crate::request::read::{ask_for_version, watches_of, with_versions};
 
 /// Answers what needs no program.
 pub(crate) struct Shortcuts {
@@ -97,7 +97,7 @@ impl Shortcuts {
         }
         // A waiting command gets its turn before the commit. At a follower it would find nothing, and get no other.
         let Ok(mut watches) = self.versions_at_leaders(watches_of(call.db, &keys)).await else {
-            return Ok(Some(Outcome::Bounced(Bounce::Moved)));
+            return Ok(Some(Outcome::NotExecuted(RetryReason::Moved)));
         };
         // The version of an absent key is odd.
         match watches.iter().position(|of| of.version & 1 == 0) {
@@ -116,8 +116,8 @@ impl Shortcuts {
     }
 
     /// Runs a pop of one key, if the keys before it are still absent. Bounces it otherwise, or if it finds nothing.
-    async fn pop_if_unchanged(&self, pop: &Items, absent: Vec<Watch>, map: &Map) -> End {
-        const AGAIN: Outcome = Outcome::Bounced(Bounce::Locked);
+    async fn pop_if_unchanged(&self, pop: &Items, absent: Vec<Watch>, map: &Map) -> JobResult {
+        const AGAIN: Outcome = Outcome::NotExecuted(RetryReason::Locked);
         let engine = self.groups.home().engine();
         let mut job = Job::all(pop.bytes(), engine)
             .ok()

@@ -12,11 +12,11 @@ use holdfast_engine::handler::{Command, Spread};
 
 use self::parked::{Parked, QueueEvent};
 use self::turns::wait_for_slot;
-use crate::entry::outcome::{Bounce, Outcome};
+use crate::entry::outcome::{Outcome, RetryReason};
 use crate::groups::local::Group;
 use crate::groups::table::Groups;
 use crate::protocol::message::Park;
-use crate::router::WaitingClient;
+use crate::request::router::WaitingClient;
 
 /// Where a blocking command on keys of several groups waits: each group that may serve it, with the command
 /// for that group's keys. `None` if an owner is not known.
@@ -80,10 +80,10 @@ pub(super) async fn take_turns(
         // For a read, and for a command on keys of several groups, a turn is only a hint.
         let (group, queued) = &queues[nth];
         let turn = (*queued == command.args && !command.is_read()).then_some(group);
-        places[nth].waits_on(match wait.send(command, turn).await {
+        places[nth].waits_on(match wait.send(command, turn.map(|group| group.client())).await {
             Outcome::Reply { reply, took_us, .. } => return Some(Served { reply, took_us }),
             Outcome::Wait(wait) => wait,
-            Outcome::Bounced(Bounce::Locked) => wait_for_slot(groups.home().clock()),
+            Outcome::NotExecuted(RetryReason::Locked) => wait_for_slot(groups.home().clock()),
             _ => return None,
         });
         wait.notify(Progress::StillWaiting);

@@ -14,13 +14,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::remote::keep_place;
-use crate::client::{LeaderClient, RETRY};
 use crate::entry::outcome::Refusal;
 use crate::leader::LeaderHandle;
 use crate::peers::Peers;
 use crate::peers::link::Line;
 use crate::peers::links::Target;
 use crate::protocol::message::{Park, Request, Response};
+use crate::request::client::LeaderClient;
+use crate::request::retry::RETRY;
 
 /// News for a parked command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -22,7 +22,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::entry::batch::DecodedBatch;
-use crate::entry::outcome::{Bounce, NOT_RUN, Outcome, Refusal};
+use crate::entry::outcome::{NOT_RUN, Outcome, Refusal, RetryReason};
 use crate::leader::LeaderHandle;
 use crate::leader::delegated::Delegations;
 use crate::leader::executor::Executor;
@@ -314,11 +314,11 @@ impl Turns {
                 queues.release(arrival);
                 self.wake_later(arrival);
             }
-            Ok(Outcome::Bounced(Bounce::Locked)) => {
+            Ok(Outcome::NotExecuted(RetryReason::Locked)) => {
                 queues.release(arrival);
                 return Some(wait_for_slot(self.replica.clock()));
             }
-            Ok(Outcome::Bounced(_)) | Err(Refusal::NotLeader | Refusal::NoQuorum) => {
+            Ok(Outcome::NotExecuted(_)) | Err(Refusal::NotLeader | Refusal::NoQuorum) => {
                 queues.dismiss(arrival)
             }
             Ok(Outcome::Transaction(_)) => unreachable!("Invariant: no transaction waits"),

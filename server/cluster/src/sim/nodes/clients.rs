@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::cluster::Nodes;
 use crate::entry::batch::Items;
-use crate::{Access, Cluster, Outcome, Refusal};
+use crate::{Access, Cluster, CommandResult, Completion, Reason, Refusal};
 
 const CLIENTS: usize = 3;
 const LISTS: u64 = 8;
@@ -91,14 +91,18 @@ pub(super) async fn send_to(cluster: &Nodes, id: NodeId, lines: &str) -> Result<
     let end = on(id, async move { node.router.run_one(access, items).await });
     let end = tokio::time::timeout(ANSWER_LIMIT, end);
     match end.await.unwrap_or_else(|_| panic!("node {id} does not answer {lines}")) {
-        Err(_) | Ok(Err(Refusal::Unknown)) => Err(Failure::Unknown),
-        Ok(Err(Refusal::NoQuorum | Refusal::NotLeader)) => Err(Failure::Refused),
-        Ok(Ok(Outcome::Reply { reply: Reply::Error(error), .. })) => {
+        Err(_) | Ok(CommandResult::Unknown) => Err(Failure::Unknown),
+        Ok(CommandResult::NotExecuted(Reason::Refused(Refusal::NoQuorum | Refusal::NotLeader))) => {
+            Err(Failure::Refused)
+        }
+        Ok(CommandResult::Done(Completion::Command { reply: Reply::Error(error), .. })) => {
             assert!(error.text().starts_with("TRYAGAIN"), "{lines}: {error}");
             Err(Failure::Refused)
         }
-        Ok(Ok(Outcome::Reply { reply, .. })) => Ok(reply),
-        Ok(Ok(Outcome::Transaction(Some((all, _))))) => Ok(Reply::Array(all.replies)),
+        Ok(CommandResult::Done(Completion::Command { reply, .. })) => Ok(reply),
+        Ok(CommandResult::Done(Completion::Transaction(Some((all, _))))) => {
+            Ok(Reply::Array(all.replies))
+        }
         Ok(other) => panic!("{lines}: {other:?}"),
     }
 }

@@ -15,7 +15,7 @@ use holdfast_raft::sim::network;
 use super::clients::{insist, numbers};
 use super::cluster::{Counts, Nodes};
 use crate::entry::batch::Items;
-use crate::{Access, Outcome, Position, Refusal};
+use crate::{Access, CommandResult, Completion, Position};
 
 const SEEDS: u64 = 200;
 
@@ -64,11 +64,13 @@ async fn send_pipeline(nodes: Arc<Nodes>, history: Shared) {
     let mut history = history.lock().expect("the history");
     for (number, end) in appended.into_iter().zip(ends.unwrap_or_default()) {
         let told = match (number, end) {
-            (_, Err(Refusal::Unknown)) => continue,
-            (Some(number), Ok(Outcome::Reply { reply, .. })) if !reply.is_error() => {
+            (_, CommandResult::Unknown) => continue,
+            (Some(number), CommandResult::Done(Completion::Command { reply, .. }))
+                if !reply.is_error() =>
+            {
                 Told::Appended { number, len: numbers(&reply)[0] }
             }
-            (None, Ok(Outcome::Reply { reply, .. })) if !reply.is_error() => {
+            (None, CommandResult::Done(Completion::Command { reply, .. })) if !reply.is_error() => {
                 Told::Last { number: numbers(&reply)[0] }
             }
             (Some(number), _) => Told::Refused { number },
@@ -111,7 +113,7 @@ pub(super) fn strike_leader(nodes: &Nodes) {
         1 => executor::hang(id),
         2 => drop(on(id, async move { raft.succession.hand_over(None).await })),
         // As after a command that has panicked.
-        3 => raft.applied().access.tenure().iter().for_each(|tenure| tenure.spoil()),
+        3 => raft.applied().access.tenure().iter().for_each(|tenure| tenure.mark_diverged()),
         4 => cut(&others.map(|other| (other, id))),
         5 => cut(&others.map(|other| (id, other))),
         6 => nodes.cut_power(id),

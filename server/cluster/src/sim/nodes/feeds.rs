@@ -18,8 +18,8 @@ use super::cluster::{Counts, Nodes};
 use super::deposals::strike_leader;
 use super::faults;
 use super::waiters::batches::{batch, blocked};
-use crate::router::blocking::KeyWait;
-use crate::{Access, Outcome};
+use crate::request::blocked::KeyWait;
+use crate::{Access, CommandResult, Completion};
 
 const SEEDS: u64 = 12;
 
@@ -84,9 +84,10 @@ impl Scene {
         let ((id, node), line) =
             (self.nodes.any()?, format!("xread block 0 streams {SHORT} {}", position.id));
         let read = on(id, async move {
-            match node.router.run_one(Access::Read, batch(&[&line])).await.ok()? {
-                Outcome::Reply { reply, .. } => return Some(reply),
-                other => assert!(matches!(other, Outcome::Wait(_)), "{line}: {other:?}"),
+            match node.router.run_one(Access::Read, batch(&[&line])).await {
+                CommandResult::Done(Completion::Command { reply, .. }) => return Some(reply),
+                other if other.is_given_up() => return None,
+                other => assert!(other.is_blocked(), "{line}: {other:?}"),
             }
             let mut wait = KeyWait::new(&node.router, blocked(&line, Arc::new(Waiting), "reader"));
             if let Ok(end) = timeout(Duration::from_millis(500), wait.end()).await {

@@ -22,8 +22,7 @@ use super::cluster::{Counts, Nodes};
 use super::deposals::strike_leader;
 use crate::cluster::Cluster;
 use crate::entry::batch::Items;
-use crate::entry::outcome::End;
-use crate::{Access, Outcome, Overlap, Pipeline, Position, Refusal};
+use crate::{Access, CommandResult, Completion, Overlap, Pipeline, Position, Reason, Refusal};
 
 const SEEDS: u64 = 100;
 const ONE_WAY: Duration = Duration::from_millis(20);
@@ -66,9 +65,9 @@ impl<T> Connection<T> {
 
     /// The next ends, unless `until` comes first and there is room for another batch. Without it, `None` means that all
     /// commands have ended.
-    async fn next(&mut self, until: Option<Instant>) -> Option<Vec<(T, End)>> {
+    async fn next(&mut self, until: Option<Instant>) -> Option<Vec<(T, CommandResult)>> {
         let has_room = self.pipeline.has_room();
-        let ends = poll_fn(|context| self.pipeline.poll_ends(context, &mut self.position));
+        let ends = poll_fn(|context| self.pipeline.poll_results(context, &mut self.position));
         let ends = match until {
             Some(until) => tokio::select! {
                 biased;
@@ -84,11 +83,11 @@ impl<T> Connection<T> {
 /// Sends these batches one after the other, `gap` apart. Returns the mean latency in round trips.
 async fn latency(node: Arc<Cluster>, gap: Duration, batches: Vec<(Access, Vec<String>)>) -> f64 {
     let (mut connection, mut latencies) = (Connection::new(&node), Vec::new());
-    let mut note = |ended: Vec<(Instant, End)>| {
+    let mut note = |ended: Vec<(Instant, CommandResult)>| {
         for (sent, end) in ended {
             let is_done = match &end {
-                Ok(Outcome::Reply { reply, .. }) => !reply.is_error(),
-                end => matches!(end, Ok(Outcome::Transaction(Some(_)))),
+                CommandResult::Done(Completion::Command { reply, .. }) => !reply.is_error(),
+                end => matches!(end, CommandResult::Done(Completion::Transaction(Some(_)))),
             };
             assert!(is_done, "{end:?}");
             latencies.push(sent.elapsed());
@@ -173,17 +172,17 @@ enum Asked {
 }
 
 /// Sends random batches for some time, or until an outcome is unknown. Returns the ends.
-async fn converse(nodes: Arc<Nodes>, id: NodeId, list: String) -> Vec<(Asked, End)> {
+async fn converse(nodes: Arc<Nodes>, id: NodeId, list: String) -> Vec<(Asked, CommandResult)> {
     let node = nodes.node(id);
     let (mut connection, mut ended, mut number) = (Connection::new(&node), Vec::new(), 0);
     let mut batches_left = 40;
     loop {
-        let is_told = ended.iter().any(|(_, end)| *end == Err(Refusal::Unknown));
+        let is_told = ended.iter().any(|(_, end)| *end == CommandResult::Unknown);
         let until = (batches_left > 0 && !is_told)
             .then(|| Instant::now() + Duration::from_millis(below(4)));
         match connection.next(until).await {
             Some(ends) => {
-                let blocked = ends.iter().find(|(_, end)| matches!(end, Ok(Outcome::Wait(_))));
+                let blocked = ends.iter().find(|(_, end)| matches!(end, CommandResult::Blocked(_)));
                 if let Some((Asked::Block(number), _)) = blocked {
                     // Whatever was in flight behind it has had time to run.
                     if let Ok(all) = send_to(&nodes, id, &format!("lrange {list} 0 -1")).await {
@@ -221,18 +220,18 @@ async fn converse(nodes: Arc<Nodes>, id: NodeId, list: String) -> Vec<(Asked, En
     }
 }
 
-fn check(nodes: &Nodes, ended: &[(Asked, End)], list: &[usize]) {
+fn check(nodes: &Nodes, ended: &[(Asked, CommandResult)], list: &[usize]) {
     assert!(list.is_sorted_by(|a, b| a < b), "a command ran twice, or out of order: {list:?}");
     let mut counter = 0;
     for (asked, end) in ended {
         let told = match end {
-            Ok(Outcome::Reply { reply: Reply::Error(error), .. }) => {
+            CommandResult::Done(Completion::Command { reply: Reply::Error(error), .. }) => {
                 assert!(error.text().starts_with("TRYAGAIN"), "{asked:?}: {error}");
                 None
             }
-            Err(Refusal::NoQuorum) => None,
-            Ok(Outcome::Reply { reply, .. }) => Some(numbers(reply)[0]),
-            Ok(Outcome::Wait(_)) | Err(Refusal::Unknown) => continue,
+            CommandResult::NotExecuted(Reason::Refused(Refusal::NoQuorum)) => None,
+            CommandResult::Done(Completion::Command { reply, .. }) => Some(numbers(reply)[0]),
+            CommandResult::Blocked(_) | CommandResult::Unknown => continue,
             end => panic!("{asked:?}: {end:?}"),
         };
         nodes.count(if told.is_some() { "replies" } else { "errors" });
@@ -321,11 +320,11 @@ fn a_write_of_unknown_outcome_does_not_run_after_the_next_command() {
                 // The head of the frame that revokes its ticket.
                 network::hold_back(&[17, 0, 0, 0, REVOKE], Duration::from_secs(9));
                 connection.push(Access::Write, [("set k 777777".to_owned(), ())]);
-                assert_eq!(connection.next(None).await, Some(vec![((), Err(Refusal::Unknown))]));
+                assert_eq!(connection.next(None).await, Some(vec![((), CommandResult::Unknown)]));
                 connection.push(access, [(line.to_owned(), ())]);
                 connection.next(None).await.expect("an end").remove(0).1
             });
-            let Ok(Ok(Outcome::Reply { reply, .. })) = ended.await else {
+            let Ok(CommandResult::Done(Completion::Command { reply, .. })) = ended.await else {
                 panic!("{line} has failed")
             };
             sleep(Duration::from_secs(10)).await;

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use holdfast_cluster::client::session::Presence;
-use holdfast_cluster::peers::outages::{Moment, Outages};
+use holdfast_cluster::Presence;
+use holdfast_cluster::outages::{Moment, Outages};
 
 use crate::net::connection::state::Connection;
 use crate::net::stream::Peer;

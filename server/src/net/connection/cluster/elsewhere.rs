@@ -5,10 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use holdfast_cluster::client::read_points::ReadPoint;
-use holdfast_cluster::groups::local::Group;
 use holdfast_cluster::protocol::requests::Replication;
-use holdfast_cluster::{Cluster, LocalGroup, Refusal};
+use holdfast_cluster::{Cluster, Group, LocalGroup, ReadLocation, Refusal};
 use holdfast_engine::{CommandError, Reply};
 use tokio::time::Instant;
 
@@ -137,7 +135,7 @@ impl Connection {
         let point = self.finishing(raft.reader.barrier()).await?;
         // A node that loads tells which scripts it has so far. Clients then load the others.
         let is_loading = point.is_ok() && raft.applied().is_loading();
-        if !is_loading && !matches!(point, Ok(ReadPoint::Here(_))) {
+        if !is_loading && !matches!(point, Ok(ReadLocation::Here(_))) {
             self.reply_in_order(&Reply::error(point.err().unwrap_or(Refusal::NoQuorum).into()));
             return Ok(());
         }

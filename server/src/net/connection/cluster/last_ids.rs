@@ -2,25 +2,21 @@
 //! worker answers in the stream, sooner than a round trip of this node.
 
 use holdfast_blocking::may_block;
-use holdfast_cluster::entry::outcome::End as CommandEnd;
-use holdfast_cluster::{Cluster, Outcome};
-use holdfast_engine::command::Args;
-use holdfast_engine::context::Touch;
-use holdfast_engine::time::DbIndex;
+use holdfast_cluster::{Cluster, CommandResult};
 use holdfast_engine::{CommandError, Reply};
 
-use super::gathered::{Gathered, Sent, Slot, Way};
-use super::packed::PackedCommand;
+use super::plan::Way;
+use super::queue::{CommandQueue, Slot};
 use crate::net::connection::state::{Connection, End};
 use crate::route::CommandEntry;
 
 /// A `$` among the arguments of a blocking read.
 pub(super) struct LastId<'a> {
-    place: usize,
-    stream: &'a [u8],
+    pub(super) place: usize,
+    pub(super) stream: &'a [u8],
 }
 
-/// Those of a command.
+/// Finds the `$` arguments of a command, if it is a blocking read.
 pub(super) fn of<'a>(entry: &CommandEntry, args: &[&'a [u8]]) -> Vec<LastId<'a>> {
     let mut keys = Vec::new();
     if entry.row.waits_with.is_some() && may_block(entry.row, args) {
@@ -30,16 +26,17 @@ pub(super) fn of<'a>(entry: &CommandEntry, args: &[&'a [u8]]) -> Vec<LastId<'a>>
     ids.filter(|id| args.get(id.place).is_some_and(|arg| arg == b"$")).collect()
 }
 
-/// Whether they are looked up before this batch is sent. A batch that runs in one piece at the leader looks them up itself,
+/// Whether these ids are looked up before the batch is sent. A batch that runs in one piece at the leader looks them up itself,
 /// and so does one that may add to the streams.
-pub(super) fn come_before(batch: &Gathered, ids: &[LastId<'_>]) -> bool {
+pub(super) fn come_before(queue: &CommandQueue, ids: &[LastId<'_>]) -> bool {
     let is_stream = |arg: &[u8]| ids.iter().any(|id| id.stream == arg);
     let may_add = |slot: &Slot| matches!(slot, Slot::Sent(sent) if sent.transaction.is_some() || sent.command.args().into_iter().any(is_stream));
-    !batch.slots.is_empty()
-        && (batch.way == Way::Publish || batch.is_alone && !batch.slots.iter().any(may_add))
+    queue.batch_way().is_some_and(|way| {
+        way == Way::Publish || queue.is_batch_alone() && !queue.batch_slots().any(may_add)
+    })
 }
 
-/// Looks up those of the next command. If that fails, they get their meaning when the command waits.
+/// Looks up the `$` arguments of the next command. If that fails, they get their meaning when the command waits.
 pub(super) async fn look_up_now(connection: &mut Connection, cluster: &Cluster) -> Result<(), End> {
     let Some(command) = connection.aside.front().cloned() else { return Ok(()) };
     let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
@@ -50,32 +47,9 @@ pub(super) async fn look_up_now(connection: &mut Connection, cluster: &Cluster) 
     Ok(())
 }
 
-/// Appends a look-up for each to a batch, which the read must join next.
-pub(super) fn look_up_in(
-    batch: &mut Gathered,
-    entry: &'static CommandEntry,
-    db: DbIndex,
-    ids: &[LastId<'_>],
-) {
-    batch.items.sent_by(None);
-    for id in ids {
-        let args: Args<'_> = &[b"xinfo", b"stream", id.stream];
-        batch.items.command(db, Touch::No, args);
-        batch.slots.push_back(Slot::Sent(Sent {
-            entry,
-            command: PackedCommand::default(),
-            db,
-            transaction: None,
-            may_block: false,
-            last_id_for: Some(id.place),
-        }));
-    }
-}
-
-/// The id that such a look-up has found.
-pub(super) fn id_in(end: &CommandEnd) -> Option<Vec<u8>> {
-    let Ok(Outcome::Reply { reply, .. }) = end else { return None };
-    match reply {
+/// The id that a look-up within a batch has found.
+pub(super) fn id_in(result: &CommandResult) -> Option<Vec<u8>> {
+    match result.reply()? {
         Reply::Error(error) if **error == CommandError::NO_SUCH_KEY => Some(b"0-0".into()),
         Reply::Map(fields) => fields.iter().find_map(|(name, value)| match value {
             Reply::Bulk(id) if *name == Reply::bulk(b"last-generated-id") => Some(id.to_vec()),

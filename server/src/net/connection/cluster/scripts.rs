@@ -7,9 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::client::read_points::ReadPoint;
 use holdfast_cluster::protocol::requests::Executed;
-use holdfast_cluster::{LocalGroup, Outcome, Refusal};
+use holdfast_cluster::{LocalGroup, Outcome, ReadLocation, Refusal};
 use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, Reply};
 use tokio::time::{Instant, timeout};
@@ -34,14 +33,14 @@ impl Connection {
         let until = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
             match self.finishing(raft.reader.barrier()).await? {
-                Ok(ReadPoint::Here(_)) => return Ok(None),
+                Ok(ReadLocation::Here(_)) => return Ok(None),
                 // Outside a transaction NOSCRIPT does no harm, because nothing else has run.
-                Ok(ReadPoint::AtLeader)
+                Ok(ReadLocation::AtLeader)
                     if self.session.queue.is_some() && Instant::now() < until =>
                 {
                     self.finishing(tokio::time::sleep(RETRY)).await?;
                 }
-                Ok(ReadPoint::AtLeader) => return Ok(Some(Refusal::NoQuorum)),
+                Ok(ReadLocation::AtLeader) => return Ok(Some(Refusal::NoQuorum)),
                 Err(refusal) => return Ok(Some(refusal)),
             }
         }
@@ -91,7 +90,7 @@ impl Connection {
         let Some(raft) = self.node.replica.raft().map(Arc::clone) else { return Ok(()) };
         let next = raft.known().answered();
         if changes.contains(&Change::Flush) {
-            self.finishing(route::shared::others_reach(&raft, next)).await?;
+            self.finishing(route::cluster::shared::others_reach(&raft, next)).await?;
         }
         let limit = if raft.is_stuck() { Duration::ZERO } else { CATCH_UP_TIMEOUT };
         let applied = timeout(limit, raft.applied().reaches(next));

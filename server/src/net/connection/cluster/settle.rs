@@ -1,20 +1,19 @@
-//! Turns the outcome of a command into its reply, and sends the messages that need no log.
+//! Turns the result of a command into its reply, and sends the messages that need no log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_cluster::events::liveness;
 use holdfast_cluster::protocol::message::Publication;
-use holdfast_cluster::{Cluster, Outcome, Queued, Refusal};
+use holdfast_cluster::{Cluster, CommandResult, Completion, Queued, Reason, Refusal, liveness};
 use holdfast_engine::command::{Args, Group};
 use holdfast_engine::{CommandError, Reply};
 
-use super::gathered::{Sent, Slot};
+use super::queue::{Sent, Slot};
 use crate::net::connection::state::{Connection, End, owned};
-use crate::route::exec::Transaction;
-use crate::route::{self, At, CommandEntry, admit, deliver, exec};
+use crate::route::exec::{self, Transaction};
+use crate::route::{self, At, CommandEntry, admit, deliver};
 
 /// A tracking client waits at most this long until this node has applied its writes.
 const OWN_WRITES_PATIENCE: Duration = Duration::from_secs(1);
@@ -118,22 +117,27 @@ impl Connection {
         route::after_command(&mut self.session);
     }
 
-    /// Answers a command that has ended, or lets it wait for its keys.
+    /// Answers a command that has its result, or lets it wait for its keys.
     pub(super) async fn answer(
         &mut self,
         cluster: &Arc<Cluster>,
         sent: &mut Sent,
-        end: Result<Outcome, Refusal>,
+        mut result: CommandResult,
         queued: Option<Queued>,
     ) -> Result<(), End> {
-        let outcome = end.unwrap_or_else(|refusal| outcome_of(refusal, sent));
         // Later commands may have begun a transaction, or selected another database.
-        let (queue, db) =
-            (self.session.queue.take(), std::mem::replace(&mut self.session.db, sent.db));
+        let queue = self.session.queue.take();
+        let db = std::mem::replace(&mut self.session.db, sent.db);
         let entry = sent.entry;
-        match (sent.transaction.take(), outcome) {
-            (Some(transaction), outcome) => self.answer_exec(sent, transaction, outcome).await?,
-            (None, Outcome::Reply { ref reply, hits, misses, took_us }) => {
+        if result.is_given_up() {
+            result = error_of(result, sent).into();
+        }
+        match (sent.transaction.take(), result) {
+            (Some(transaction), result) => self.answer_exec(sent, transaction, result).await?,
+            (
+                None,
+                CommandResult::Done(Completion::Command { ref reply, hits, misses, took_us }),
+            ) => {
                 let args = sent.command.args();
                 let Self { node, session, scratch, .. } = self;
                 scratch.tally.lookups(hits, misses);
@@ -150,12 +154,12 @@ impl Connection {
                 }
                 self.answer_in_order(entry, &args, reply);
             }
-            (None, Outcome::Wait(wait)) => {
+            (None, CommandResult::Blocked(wait)) => {
                 let timeout = wait.timeout_ms.map(Duration::from_millis);
                 let command = owned(&sent.command.args());
                 Box::pin(self.park(cluster, entry, command, timeout, queued)).await?;
             }
-            (None, Outcome::Transaction(_) | Outcome::Bounced(_)) => {
+            (None, _) => {
                 self.reply_in_order(&Reply::error(CommandError::from(Refusal::Unknown)));
             }
         }
@@ -170,10 +174,10 @@ impl Connection {
         &mut self,
         Sent { entry, command, .. }: &Sent,
         mut transaction: Box<Transaction>,
-        outcome: Outcome,
+        result: CommandResult,
     ) -> Result<(), End> {
-        let (reply, took_ns) = match outcome {
-            Outcome::Transaction(Some((done, took_us))) => {
+        let (reply, took_ns) = match result {
+            CommandResult::Done(Completion::Transaction(Some((done, took_us)))) => {
                 if transaction.has_server_commands() {
                     Box::pin(self.share_scripts(&mut transaction)).await?;
                 }
@@ -183,9 +187,11 @@ impl Connection {
                     took_ns,
                 )
             }
-            Outcome::Transaction(None) => (Reply::NilArray, 0),
-            Outcome::Reply { reply, took_us, .. } => (reply, took_us * 1000),
-            Outcome::Wait(_) | Outcome::Bounced(_) => (Reply::error(Refusal::Unknown.into()), 0),
+            CommandResult::Done(Completion::Transaction(None)) => (Reply::NilArray, 0),
+            CommandResult::Done(Completion::Command { reply, took_us, .. }) => {
+                (reply, took_us * 1000)
+            }
+            _ => (Reply::error(Refusal::Unknown.into()), 0),
         };
         let args = command.args();
         let Self { node, session, scratch, .. } = self;
@@ -209,9 +215,10 @@ impl Connection {
     }
 }
 
-fn outcome_of(refusal: Refusal, sent: &Sent) -> Outcome {
-    match sent.transaction {
-        Some(_) if refusal != Refusal::Unknown => admit::discarded(&refusal.into()).into(),
-        _ => CommandError::from(refusal).into(),
-    }
+/// The error of a command that was given up. EXECABORT promises that nothing has run, so it is never unknown.
+fn error_of(result: CommandResult, sent: &Sent) -> CommandError {
+    let CommandResult::NotExecuted(Reason::Refused(refusal)) = result else {
+        return Refusal::Unknown.into();
+    };
+    if sent.transaction.is_some() { admit::discarded(&refusal.into()) } else { refusal.into() }
 }

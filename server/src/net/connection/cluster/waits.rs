@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use holdfast_blocking::BlockingCommand;
-use holdfast_cluster::peers::outages::Outages;
-use holdfast_cluster::router::blocking::{BlockedCommand, KeyWait, WaitEnd};
-use holdfast_cluster::{Cluster, Queued, Refusal};
+use holdfast_cluster::outages::Outages;
+use holdfast_cluster::{BlockedCommand, Cluster, KeyWait, Queued, Refusal, WaitResult};
 use holdfast_engine::Reply;
 use tokio::time::Instant;
 
@@ -49,7 +48,7 @@ impl Connection {
         let began = outages.now();
         let watched = Some(outages).filter(|_| self.closes_at_outage() && entry.row.is_write());
         let ended = self.end_of(&mut wait, until, watched).await;
-        let WaitEnd { reply, blocked, was_remote } = match ended {
+        let WaitResult { reply, blocked, was_remote } = match ended {
             Ok(end) => end,
             Err(end) => {
                 wait.abandon();
@@ -95,7 +94,7 @@ impl Connection {
         wait: &mut KeyWait,
         until: Option<Instant>,
         watched: Option<&Outages>,
-    ) -> Result<WaitEnd, End> {
+    ) -> Result<WaitResult, End> {
         let ended = tokio::select! {
             biased;
             end = wait.end() => Ok(Some(end)),

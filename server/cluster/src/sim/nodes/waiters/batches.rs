@@ -12,7 +12,7 @@ use holdfast_raft::sim::executor::below;
 use crate::Position;
 use crate::entry::batch::Items;
 use crate::entry::reply::put_reply;
-use crate::router::blocking::BlockedCommand;
+use crate::request::blocked::BlockedCommand;
 
 pub(in crate::sim::nodes) fn batch(lines: &[&str]) -> Items {
     let mut items = Items::default();

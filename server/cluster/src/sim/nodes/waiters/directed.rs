@@ -19,10 +19,10 @@ use tokio::time::{Instant, sleep, timeout};
 use super::super::cluster::Nodes;
 use super::super::server::{ATTEMPTS, RUNS};
 use super::batches::{batch, blocked, jobs};
-use crate::entry::outcome::{Outcome, Refusal};
+use crate::entry::outcome::Refusal;
 use crate::peers::links::Target;
-use crate::router::blocking::KeyWait;
-use crate::{Access, Position};
+use crate::request::blocked::KeyWait;
+use crate::{Access, CommandResult, Completion, Position};
 
 pub(super) const ONE_WAY: Duration = Duration::from_millis(20);
 /// With the millisecond that the simulated network adds on average.
@@ -105,7 +105,7 @@ impl Three {
         on(id, async move {
             let ends = node.router.run(&mut Position::default(), Access::Write, &items).await;
             let reply = |end| match end {
-                Ok(Outcome::Reply { reply, .. }) => reply,
+                CommandResult::Done(Completion::Command { reply, .. }) => reply,
                 other => panic!("{other:?}"),
             };
             ends.into_iter().map(reply).collect()
@@ -247,7 +247,7 @@ fn the_first_request_queues_a_command_and_an_unclaimed_place_gives_its_job_back(
             sent.send(end).expect("the test");
             leaves.await
         }));
-        assert!(matches!(has_sent.await, Ok(Ok(Outcome::Wait(_)))));
+        assert!(matches!(has_sent.await, Ok(CommandResult::Blocked(_))));
         assert_eq!(jobs(&three.run(three.leader, "rpush k <job1>;lpop k").await), []);
         leave.send(()).expect("it waits");
         assert_eq!(three.jobs_left().await, [1]);
@@ -506,7 +506,7 @@ fn what_a_wait_with_an_unknown_outcome_has_taken_is_given_back() {
         assert_eq!(three.run(three.leader, "rpush k <job1>;llen k").await, Reply::Integer(0));
         assert_eq!(three.run(three.leader, "llen k2").await, Reply::Integer(0));
         waiter.leave(Leave::TimesOut);
-        assert_eq!(pop.await, Ok(Err(Refusal::Unknown)));
+        assert_eq!(pop.await, Ok(CommandResult::Unknown));
         assert_eq!(waiter.end().await, Some(Reply::error(Refusal::Unknown.into())));
         assert_eq!(three.jobs_left().await, [1]);
         assert_eq!(jobs(&three.run(three.leader, "lpop k2").await), [2]);

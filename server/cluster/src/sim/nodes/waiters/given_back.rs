@@ -14,7 +14,7 @@ use super::batches::{batch, jobs};
 use super::directed::{Leave, ONE_WAY, Three, play};
 use super::send_blocking;
 use crate::Access;
-use crate::router::blocking::give_back;
+use crate::request::give_back::give_back;
 
 /// Longer than any client waits for an outcome.
 const OUTAGE: Duration = Duration::from_secs(15);
@@ -25,7 +25,7 @@ fn pop_twice(three: &Three, id: NodeId) {
     on(id, async move {
         let lone = node.router.run_one(Access::Write, batch(&["blpop k 0"]));
         let ((sequenced, _), lone) = tokio::join!(send_blocking(&node, "blpop k 0", ""), lone);
-        assert!(sequenced.is_err() && lone.is_err(), "{sequenced:?}, {lone:?}");
+        assert!(sequenced.is_given_up() && lone.is_given_up(), "{sequenced:?}, {lone:?}");
     });
 }
 

@@ -5,6 +5,7 @@ pub(super) mod batches;
 mod directed;
 mod given_back;
 mod history;
+mod rules;
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -26,9 +27,9 @@ use super::cluster::{Counts, Nodes};
 use super::count_seeds;
 use super::server::ATTEMPTS;
 use crate::cluster::Cluster;
-use crate::entry::outcome::{Outcome, Refusal};
-use crate::router::blocking::{BlockedCommand, KeyWait};
-use crate::{Access, Overlap, Pipeline, Position, Queued};
+use crate::entry::outcome::Refusal;
+use crate::request::blocked::{BlockedCommand, KeyWait};
+use crate::{Access, CommandResult, Completion, Overlap, Pipeline, Position, Queued, Reason};
 
 const WAITERS: usize = 6;
 const LOCK_TTL: Duration = Duration::from_secs(3);
@@ -65,14 +66,10 @@ struct Client {
 }
 
 /// Sends a blocking command as a connection does.
-async fn send_blocking(
-    node: &Cluster,
-    line: &str,
-    user: &str,
-) -> (Result<Outcome, Refusal>, Option<Queued>) {
+async fn send_blocking(node: &Cluster, line: &str, user: &str) -> (CommandResult, Option<Queued>) {
     let mut pipeline = Pipeline::new(&node.router);
     pipeline.push(Access::Write, batch(&[line]), Overlap::MayQueue(user.as_bytes().into()));
-    let ends = poll_fn(|context| pipeline.poll_ends(context, &mut Position::default())).await;
+    let ends = poll_fn(|context| pipeline.poll_results(context, &mut Position::default())).await;
     (ends.expect("an end").remove(0), pipeline.take_queued())
 }
 
@@ -125,10 +122,12 @@ impl Client {
         };
         let (end, queued) = send_blocking(&node, &line, &self.user()).await;
         match end {
-            Ok(Outcome::Wait(_)) => {}
-            Ok(Outcome::Reply { reply, .. }) => return Ok(reply),
-            Err(Refusal::Unknown) => return Err(End::Unknown),
-            Err(Refusal::NoQuorum) => return Err(End::Nothing),
+            CommandResult::Blocked(_) => {}
+            CommandResult::Done(Completion::Command { reply, .. }) => return Ok(reply),
+            CommandResult::Unknown => return Err(End::Unknown),
+            CommandResult::NotExecuted(Reason::Refused(Refusal::NoQuorum)) => {
+                return Err(End::Nothing);
+            }
             other => panic!("{line}: {other:?}"),
         }
         let blocked =
@@ -247,7 +246,10 @@ impl Scene {
         })
         .await
         .expect("no crash");
-        let is_granted = matches!(&ends[1], Ok(Outcome::Reply { reply: Reply::Record(_), .. }));
+        let is_granted = matches!(
+            &ends[1],
+            CommandResult::Done(Completion::Command { reply: Reply::Record(_), .. })
+        );
         let history = self.history();
         assert!(
             !is_granted || history.count(End::Waits) + history.served().count() == 0,

@@ -1,0 +1,74 @@
+//! The way of a sequence to a leader on another node, and how long its replies are waited for.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use holdfast_raft::types::NodeId;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::peers::REPLY_TIMEOUT;
+use crate::peers::link::Link;
+use crate::protocol::requests::{BatchState, GetBatchState};
+use crate::protocol::rpc::{Rpc, RpcReply};
+use crate::request::client::{IfLost, LeaderClient};
+use crate::request::recover::IssuedTicket;
+
+/// After this time a follower asks whether its batches are still running.
+pub(super) const LONG_RUN: Duration = Duration::from_millis(500);
+
+/// The link and the ticket that all batches of a forwarded sequence share.
+pub(super) struct Remote {
+    pub(super) leader: NodeId,
+    pub(super) link: Arc<Link>,
+    /// Whether the link is the one for large requests.
+    pub(super) takes_large: bool,
+    pub(super) issued: IssuedTicket,
+}
+
+/// Ends once the reply to batches of `len` bytes counts as lost: the leader is deposed, or has been silent for too long.
+///
+/// A script may run for longer than anybody waits for a commit, so the leader is asked whether the batch still runs.
+/// These questions also show whether the link still carries anything.
+pub(super) fn watchdog(
+    client: &Arc<LeaderClient>,
+    &Remote { leader, ref link, ref issued, .. }: &Remote,
+    since: Instant,
+    len: usize,
+    runs_long: &Arc<AtomicBool>,
+) -> BoxFuture<'static, ()> {
+    let client = Arc::clone(client);
+    let link = Arc::clone(link);
+    let runs_long = Arc::clone(runs_long);
+    let question = GetBatchState(issued.ticket().number);
+    let limit = client.reply_limit(len);
+    Box::pin(async move {
+        let overdue = async {
+            let heard = link.heard();
+            let mut deadline = since + limit;
+            sleep_until(since + LONG_RUN).await;
+            while Instant::now() < deadline {
+                let next = deadline.min(Instant::now() + client.peers.answer_timeout());
+                let response = timeout_at(next, link.ask(question.to_request())).await;
+                if let Ok(Ok(state)) = response.map(|response| BatchState::from_response(response?))
+                {
+                    runs_long.store(state.is_running, Relaxed);
+                    if state.is_running {
+                        deadline = Instant::now() + limit;
+                    }
+                }
+                sleep_until(next).await;
+            }
+            if limit >= REPLY_TIMEOUT {
+                client.peers.close_if_broken(leader, &link, heard);
+            }
+        };
+        tokio::select! {
+            biased;
+            () = overdue => {}
+            () = client.deposed(leader, IfLost::Retry) => {}
+        }
+    })
+}

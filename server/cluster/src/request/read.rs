@@ -1,0 +1,423 @@
+//! Reads, which need no entry in the log.
+//!
+//! A read runs on this node's replica if it has one, and otherwise on the leader. It is tried again if
+//! a transaction has locked one of its slots, because that transaction may be committed already.
+//! It is also tried again if one of them is locked while it runs, because it may then see a part of the
+//! transaction.
+
+pub(crate) mod index;
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use holdfast_engine::command::Args;
+use holdfast_engine::context::{Context, Touch};
+use holdfast_engine::engine::Engine;
+use holdfast_engine::host::Alone;
+use holdfast_engine::keyspace::Lookups;
+use holdfast_engine::slots::SlotRange;
+use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::transaction::{Step, Watch};
+use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::threads::{LongWork, park_while, run_copy};
+use tokio::time::{Instant, timeout};
+
+use self::index::{Barrier, Lease, ReadIndexSource, ReadLocation, ReadState};
+use super::client::LeaderClient;
+use super::job::runs_without_log;
+use super::session::{Access, Demand};
+use crate::election::Election;
+use crate::entry::action::{Action, Answer};
+use crate::entry::batch::{DecodedBatch, Decoder, Item, Items, Proposal};
+use crate::entry::codec::Wire;
+use crate::entry::outcome::{Outcome, REPLIES_LEN_MAX, Refusal, RetryReason};
+use crate::leader::{LeaderHandle, expiry};
+use crate::protocol::requests::{Executed, Query};
+use crate::replica::Replica;
+use crate::replica::rounds::SharedRounds;
+use crate::state::disturbances::DataVersion;
+use crate::state::ledger::{Ledger, Needs};
+
+/// A read that may be stale waits at most this long for the writes of its own client.
+const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The first reads of a batch, which this replica has run. They count only once they are settled.
+pub(crate) struct LocalReads {
+    outcomes: Vec<Outcome>,
+    /// Whether only the leader can answer the next read.
+    needs_leader: bool,
+    /// Whether a majority must confirm this leader, whose lease does not suffice.
+    needs_majority: bool,
+    /// The term of this node, if it had all records of earlier ones.
+    term: Option<u64>,
+    /// The time at which a read has treated something as expired. It must be committed before the reply leaves.
+    due_at: Option<UnixMillis>,
+    /// Shows whether the data was replaced during the reads, see [`Replica::settle_reads`].
+    mark: Option<DataVersion>,
+    /// The last record that the reads may have seen, which must be committed before they are answered.
+    last_seen: u64,
+}
+
+fn names_due_key(engine: &Engine, read: &Item<'_>, now: UnixMillis) -> bool {
+    let mut is_due = read.watches().iter().any(|watch| engine.is_due(watch.db, &watch.key, now));
+    for Step { db, row, args } in read.steps(engine.table()) {
+        row.each_named_key(args, |key| is_due |= engine.is_due(db, key, now));
+    }
+    is_due
+}
+
+/// Answers reads from the data of one replica.
+pub struct Reader {
+    replica: Arc<Replica>,
+    leader: Arc<LeaderHandle>,
+    client: Arc<LeaderClient>,
+    source: Arc<ReadIndexSource>,
+    /// One round trip releases every read that waits.
+    rounds: SharedRounds<ReadState>,
+}
+
+impl Reader {
+    pub(crate) fn new(
+        leader: &Arc<LeaderHandle>,
+        client: &Arc<LeaderClient>,
+        election: &Arc<Election>,
+    ) -> Self {
+        let (replica, client) = (Arc::clone(leader.replica()), Arc::clone(client));
+        let source = Arc::new(ReadIndexSource {
+            replica: Arc::clone(&replica),
+            client: Arc::clone(&client),
+            election: Arc::clone(election),
+        });
+        let (rounds, task) = SharedRounds::new({
+            let source = Arc::clone(&source);
+            move || Arc::clone(&source).round()
+        });
+        replica.spawn(task);
+        Self { replica, leader: Arc::clone(leader), client, source, rounds }
+    }
+
+    /// Waits until a read is linearizable, no matter which node leads. Returns where it may run.
+    ///
+    /// # Errors
+    /// When there is no leader that reaches a majority.
+    pub fn barrier<'a>(&'a self) -> BoxFuture<'a, Result<ReadLocation, Refusal>> {
+        Box::pin(async { Ok(self.source.confirm(Instant::now()).await?.point) })
+    }
+
+    /// Runs the reads that another node has sent to the leader.
+    pub(crate) async fn serve(&self, Query { slots, items }: Query) -> Result<Executed, Refusal> {
+        let now = self.replica.read_barrier().await?;
+        self.wait_for_shards(&items).await;
+        match self
+            .settle(
+                self.run(ReadLocation::Here(now).into(), slots, Access::Read.into(), &items),
+                &items,
+            )
+            .await?
+        {
+            LocalReads { needs_leader: true, .. } => Err(Refusal::NotLeader),
+            LocalReads { outcomes, .. } => Ok(Executed { next: 0, outcomes }),
+        }
+    }
+
+    /// Runs reads in one group.
+    pub(crate) async fn query(
+        &self,
+        slots: SlotRange,
+        demand: Demand,
+        items: &Items,
+    ) -> Result<Vec<Outcome>, Refusal> {
+        let read_state = self.locate(demand).await?;
+        if read_state.point != ReadLocation::AtLeader {
+            self.wait_for_shards(items.bytes()).await;
+        }
+        Ok(self.finish(self.run(read_state, slots, demand, items.bytes()), slots, items).await?.0)
+    }
+
+    /// Lets linearizable reads that have arrived by now wait for their read point.
+    pub(crate) fn enqueue(&self) -> Barrier {
+        match self.source.by_lease().now_or_never().flatten() {
+            Some(read_state) => Barrier::Passed(Ok(read_state)),
+            None => Barrier::Waiting(self.rounds.join()),
+        }
+    }
+
+    /// Waits until reads of any kind that have arrived by now may run.
+    async fn locate(
+        &self,
+        Demand { access, written, follows_unknown, .. }: Demand,
+    ) -> Result<ReadState, Refusal> {
+        let replica = &*self.replica;
+        let is_stale = access == Access::StaleRead && replica.may_read_stale();
+        if follows_unknown && !is_stale {
+            Box::pin(self.client.wait_for_revocations()).await?;
+        }
+        if replica.running().is_none() || access == Access::LeaderRead && !replica.leads() {
+            return Ok(ReadLocation::AtLeader.into());
+        }
+        if is_stale {
+            let own =
+                Box::pin(timeout(OWN_WRITES_TIMEOUT, replica.applied().reaches(written))).await;
+            let point = own.map_or(ReadLocation::AtLeader, |()| {
+                ReadLocation::Here(replica.applied().settled_time())
+            });
+            return Ok(ReadState { is_stale, ..point.into() });
+        }
+        let mut barrier = self.enqueue();
+        poll_fn(|context| barrier.poll_passed(context)).await
+    }
+
+    /// Whether reads must wait for their shards as a task, because many threads are stalled.
+    pub(crate) fn must_park(&self, items: &[u8]) -> bool {
+        let engine = self.replica.engine();
+        engine.keyspace().stalls().are_many()
+            && DecodedBatch::new(items, None)
+                .is_ok_and(|batch| batch.items.iter().any(|item| item.would_wait(engine)))
+    }
+
+    async fn wait_for_shards(&self, items: &[u8]) {
+        park_while(|| self.must_park(items)).await;
+    }
+
+    /// The outcomes of reads that need not wait for anything. Otherwise [`Self::finish`] must follow.
+    pub(crate) fn try_finish(&self, here: LocalReads) -> Result<Vec<Outcome>, LocalReads> {
+        let is_settled = !here.needs_leader
+            && !here.needs_majority
+            && here.due_at.is_none()
+            && self.replica.settle_reads(here.mark, here.last_seen).now_or_never() == Some(Ok(()));
+        if is_settled { Ok(here.outcomes) } else { Err(here) }
+    }
+
+    /// Settles the reads that have run here, and has the leader run the others. Also returns whether it was asked.
+    pub(crate) async fn finish(
+        &self,
+        here: LocalReads,
+        slots: SlotRange,
+        items: &Items,
+    ) -> Result<(Vec<Outcome>, bool), Refusal> {
+        let LocalReads { mut outcomes, needs_leader, .. } =
+            self.settle(here, items.bytes()).await?;
+        if needs_leader {
+            let rest = items.after(outcomes.len());
+            outcomes.extend(Box::pin(self.client.read_at_leader(slots, &rest)).await?);
+        }
+        Ok((outcomes, needs_leader))
+    }
+
+    /// Runs reads on a replica that is believed to own `slots`, up to the first one that needs the leader.
+    pub(crate) fn run(
+        &self,
+        ReadState { point, lease, is_stale }: ReadState,
+        slots: SlotRange,
+        demand: Demand,
+        items: &[u8],
+    ) -> LocalReads {
+        let replica = &*self.replica;
+        let (applied, engine) = (replica.applied(), replica.engine());
+        let mark = applied.disturbances.mark();
+        // A node that was elected after its barrier may lack the last records of its predecessor.
+        let term =
+            applied.last_leader().map(|leader| leader.term).filter(|term| *term == replica.term());
+        let mut here = LocalReads {
+            outcomes: Vec::with_capacity(1),
+            needs_leader: false,
+            needs_majority: false,
+            term,
+            due_at: None,
+            mark,
+            last_seen: 0,
+        };
+        let ReadLocation::Here(now) = point else {
+            return LocalReads { needs_leader: true, ..here };
+        };
+        let colocation = engine.keyspace().colocation();
+        let mut decoder = Decoder::over(items);
+        let mut work = None;
+        let mut replies_len = 0;
+        let mut checks_token = false;
+        while replies_len < demand.replies_len_max
+            && let Ok(Some(read)) = Item::next(&mut decoder)
+        {
+            if !decoder.rest().is_empty() {
+                let now_us = replica.env().monotonic_us();
+                work.get_or_insert(LongWork::new(now_us)).go_on(now_us);
+            }
+            let mut needs = Needs::default();
+            let mut command = None;
+            for step in read.steps(engine.table()) {
+                needs.add_command(step.row, step.args, &colocation);
+                command = Some(step).filter(|step| {
+                    read.proposal == Proposal::Command && runs_without_log(step.row, read.sender)
+                });
+            }
+            read.watches().iter().for_each(|watch| needs.add_key(&watch.key, &colocation));
+            // Taken before the locks are looked at, so that no lock falls between the two.
+            let mark = applied.disturbances.mark_of(&needs);
+            // A later read of a pipeline must not see older data than one that is tried again.
+            let is_held_up = mark.is_none()
+                || replies_len > REPLIES_LEN_MAX && !replica.is_partial()
+                || matches!(here.outcomes.last(), Some(Outcome::NotExecuted(_)))
+                || is_locked_out(&read, &needs, &applied.ledger());
+            let now = now.max(if is_stale { applied.settled_time() } else { applied.now() });
+            // Taken before the read, so that it sees all records up to the floor.
+            let is_final = now <= applied.floor();
+            let (outcome, lookups) = match read.proposal {
+                _ if is_held_up => (Outcome::NotExecuted(RetryReason::Locked), Lookups::default()),
+                Proposal::Across { action, .. } => {
+                    let was_due = names_due_key(engine, &read, now);
+                    let answer = question(engine, action, &read, now)
+                        .map_or_else(Outcome::from, Outcome::from);
+                    let overdue = was_due || names_due_key(engine, &read, now);
+                    (answer, Lookups { overdue, ..Lookups::default() })
+                }
+                _ if command.is_some() => replica.env().read(engine, &decoder, now),
+                _ => (NO_READ.into(), Lookups::default()),
+            };
+            replies_len += command.as_ref().map_or(0, |_| outcome.weight());
+            // Invariant: only the leader acts on time. It may have renewed what is due here.
+            let is_early = lookups.overdue && !is_final;
+            if !is_stale && (is_early || lookups.unreplicated) {
+                if !self.leads_in(term) {
+                    here.needs_leader = true;
+                    break;
+                }
+                here.due_at = here.due_at.max(is_early.then_some(now));
+            }
+            // Invariant: the check of a token relies on no clock. The leader asks a majority for a read that it is sent.
+            checks_token |= lookups.checks_token;
+            if checks_token && lease == Lease::OfLeader {
+                here.needs_leader = true;
+                break;
+            }
+            let seen =
+                command.map_or(u64::MAX, |Step { row, args, db }| engine.last_seen(row, args, db));
+            here.last_seen = here.last_seen.max(seen);
+            let has_slots =
+                replica.slots() == slots || !needs.all && applied.ledger().has_grown_from(slots);
+            let is_moved = !has_slots
+                || !needs.are_within(slots)
+                || engine.keyspace().colocation() != colocation;
+            here.outcomes.push(match outcome {
+                _ if is_moved => Outcome::NotExecuted(RetryReason::Moved),
+                _ if applied.disturbances.mark_of(&needs) != mark => {
+                    Outcome::NotExecuted(RetryReason::Locked)
+                }
+                outcome => outcome,
+            });
+        }
+        // The lease must have outlasted the reads.
+        here.needs_majority = lease == Lease::Own && (checks_token || !replica.has_lease());
+        here
+    }
+
+    fn leads_in(&self, term: Option<u64>) -> bool {
+        term.is_some_and(|term| self.replica.leads_in(term))
+    }
+
+    /// Waits until the reads that have run may be answered. If they must run again, they count as not executed.
+    async fn settle(&self, here: LocalReads, items: &[u8]) -> Result<LocalReads, Refusal> {
+        if here.outcomes.is_empty() {
+            return Ok(here);
+        }
+        let confirmed = match here.needs_majority {
+            true => Box::pin(self.replica.read_barrier())
+                .await
+                .and_then(|_| self.leads_in(here.term).then_some(()).ok_or(Refusal::ReadAgain)),
+            false => Ok(()),
+        };
+        let timed = match here.due_at {
+            Some(now) if confirmed.is_ok() => {
+                Box::pin(expiry::commit_time(&self.leader, now)).await
+            }
+            _ => confirmed,
+        };
+        match self.replica.settle_reads(here.mark, here.last_seen).await.and(timed) {
+            Err(Refusal::ReadAgain | Refusal::NotLeader) => {
+                // The reads that need the leader must not overtake those that run again.
+                let all = DecodedBatch::new(items, None).ok().filter(|_| here.needs_leader);
+                let count = all.map_or(here.outcomes.len(), |all| all.items.len());
+                let outcomes = vec![Outcome::NotExecuted(RetryReason::Locked); count];
+                Ok(LocalReads { outcomes, needs_leader: false, ..here })
+            }
+            settled => settled.map(|()| here),
+        }
+    }
+}
+
+const NO_READ: CommandError = CommandError::known("ERR only reads run without the log");
+
+pub(crate) fn watches_of(db: DbIndex, keys: Args<'_>) -> Vec<Watch> {
+    keys.iter().map(|key| Watch { db, key: key.to_vec(), version: 0 }).collect()
+}
+
+/// The answer to an action, or the error for a client.
+pub(crate) fn answer_of(answer: Result<Outcome, Refusal>) -> Result<Answer, CommandError> {
+    match answer? {
+        Outcome::Reply { reply: Reply::Error(error), .. } => Err(*error),
+        outcome => Answer::of(&outcome).ok_or_else(|| Refusal::NoQuorum.into()),
+    }
+}
+
+fn question(
+    engine: &Engine,
+    action: &[u8],
+    read: &Item<'_>,
+    now: UnixMillis,
+) -> Result<Answer, CommandError> {
+    match (Action::decoded(action), read.steps(engine.table()).next(), read.watches().first()) {
+        (Ok(Action::Versions), _, Some(first)) => {
+            let keys: Vec<&[u8]> = read.watches().iter().map(|watch| &watch.key[..]).collect();
+            let watches = engine.watch(&keys, Context::in_db(first.db, now), &Alone)?;
+            Ok(Answer::Numbers { numbers: watches.iter().map(|watch| watch.version).collect() })
+        }
+        (Ok(Action::Copy { len_max, .. }), _, Some(Watch { db, key, .. })) => {
+            let len_max = len_max as usize;
+            let copy =
+                run_copy(len_max, || engine.copy_key(key, len_max, Context::in_db(*db, now)))?;
+            Ok(copy.map_or(Answer::Done, |(loan, version)| Answer::Copied {
+                loan,
+                version,
+                at: now,
+            }))
+        }
+        (Ok(Action::Arguments), Some(Step { db, row, args }), _) => {
+            let changed = engine.arguments_of_wait(row, args, Context::in_db(db, now));
+            let args = changed.unwrap_or_else(|| args.iter().map(|arg| arg.to_vec()).collect());
+            Ok(Answer::Arguments { args: args.into_iter().map(Bytes::from).collect() })
+        }
+        _ => Err(NO_READ),
+    }
+}
+
+fn is_locked_out(read: &Item<'_>, needs: &Needs, ledger: &Ledger) -> bool {
+    let own = || {
+        let Proposal::Across { action, .. } = read.proposal else { return None };
+        let Ok(Action::Copy { reservation, .. }) = Action::decoded(action) else { return None };
+        ledger.prepared.get(&reservation?)
+    };
+    ledger.holds_up(needs)
+        && !own().is_some_and(|own| needs.slots.iter().all(|slot| own.locks.slots.contains(slot)))
+}
+
+/// The read that asks for the version of a key.
+pub(crate) fn ask_for_version(watch: &Watch, items: &mut Items) {
+    items.across(Touch::No, &Action::Versions.encoded(), &[], std::slice::from_ref(watch));
+}
+
+/// Gives each watch the answer to [`ask_for_version`].
+pub(crate) fn with_versions(
+    mut watches: Vec<Watch>,
+    answers: Vec<Result<Outcome, Refusal>>,
+) -> Result<Vec<Watch>, CommandError> {
+    for (watch, answer) in watches.iter_mut().zip(answers) {
+        match answer_of(answer)? {
+            Answer::Numbers { numbers } if numbers.len() == 1 => watch.version = numbers[0],
+            _ => return Err(Refusal::NoQuorum.into()),
+        }
+    }
+    Ok(watches)
+}

@@ -1,0 +1,305 @@
+//! Drives a connection's pipeline, and answers its commands in order.
+//!
+//! Invariant: a subscriber or a tracking client gets messages only while none of its commands is in flight. Otherwise an
+//! invalidation could overtake the value that it is about. Once a message waits, the connection takes no more commands.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use holdfast_blocking::{BlockingCommand, undoing};
+use holdfast_cluster::{Cluster, CommandResult, Pipeline, Position, Reason, Refusal, give_back};
+use holdfast_raft::runtime::tasks;
+
+use super::client_watch::ClientWatch;
+use super::last_ids;
+use super::queue::{CommandQueue, Sent, Slot};
+use crate::net::connection::outage::owed_replies;
+use crate::net::connection::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
+use crate::route::{CommandEntry, rights};
+
+/// What a connection waits for before it takes more commands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) enum Until {
+    /// New input, and room for it.
+    #[default]
+    Input,
+    /// Room for the input that it has.
+    Room,
+    /// All replies.
+    Answered,
+}
+
+/// Pairs the results of a connection's pipeline with the commands in its queue.
+pub(super) struct InFlight {
+    pub(super) queue: CommandQueue,
+    cluster: Arc<Cluster>,
+    pipeline: Pipeline,
+    watch: Option<ClientWatch>,
+}
+
+impl InFlight {
+    pub(super) fn new(cluster: &Arc<Cluster>) -> Self {
+        Self {
+            queue: CommandQueue::default(),
+            cluster: Arc::clone(cluster),
+            pipeline: Pipeline::new(&cluster.router),
+            watch: None,
+        }
+    }
+
+    /// Whether the cluster lets batches be in flight together.
+    pub(super) fn may_overlap(&self) -> bool {
+        self.pipeline.overlaps()
+    }
+
+    pub(super) fn is_crowded(&self) -> bool {
+        self.pipeline.is_crowded()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.queue.has_room() && self.pipeline.has_room()
+    }
+
+    /// Notes that commands may have arrived, which an outage could delay.
+    pub(super) fn watch_client(&mut self) {
+        self.watch.get_or_insert_with(|| ClientWatch::begin(self.cluster.home().peers().outages()));
+    }
+
+    /// Notes that all commands are answered, so that the next one is new.
+    pub(super) fn stop_watching_client(&mut self) {
+        self.watch = None;
+        self.pipeline.presence().stop_withholding();
+    }
+
+    /// Hands the batch that has been built to the pipeline.
+    pub(super) fn send_batch(&mut self) {
+        self.queue.send_batch(&mut self.pipeline);
+    }
+
+    /// Answers commands until the connection may take more, and serves its socket meanwhile. The caller must release the
+    /// client's messages afterwards.
+    pub(super) async fn answer(
+        &mut self,
+        connection: &mut Connection,
+        mut until: Until,
+    ) -> Result<(), End> {
+        loop {
+            self.answer_known(connection);
+            if connection.has_dropped_reply {
+                self.abandon();
+            }
+            if connection.has_unread_output() && self.pipeline.may_pause() {
+                Box::pin(connection.wait_for_reader()).await?;
+            }
+            if self.queue.is_empty() {
+                self.queue.shrink();
+                return Ok(());
+            }
+            let takes_more = until != Until::Answered
+                && connection.takes_commands()
+                && self.has_room()
+                && !connection.has_held_messages();
+            if takes_more && until == Until::Room {
+                return Ok(());
+            }
+            if let Some(results) =
+                poll_fn(|context| self.poll_results(context, connection, takes_more)).await?
+            {
+                if self.queue.has_writes() && connection.session.tracking.is_some() {
+                    connection.wait_for_tracked_keys(&self.cluster).await;
+                }
+                self.answer_results(connection, results).await?;
+            }
+            // A command that has blocked has read meanwhile, too.
+            until = until.max(Until::Room);
+        }
+    }
+
+    /// The results of the oldest commands, or `None` if the client sends more input first.
+    fn poll_results(
+        &mut self,
+        context: &mut Context<'_>,
+        connection: &mut Connection,
+        takes_more: bool,
+    ) -> Poll<Result<Option<Vec<CommandResult>>, End>> {
+        if connection.may_message_itself() {
+            connection.session.client.hold_pushes(true);
+        }
+        loop {
+            if let Some(watch) = &mut self.watch {
+                watch.check(
+                    self.cluster.home().peers().outages(),
+                    connection,
+                    self.pipeline.presence(),
+                );
+            }
+            let results = self.pipeline.poll_results(context, &mut connection.session.position);
+            connection.held_len = self.pipeline.held_len();
+            if results.is_pending() && connection.held_len > 0 {
+                connection.check_output_limit()?;
+            }
+            let presence = self.pipeline.presence();
+            // With held messages nothing is sent, because the reply to a write must bring its invalidation along.
+            if results.is_ready() || presence.is_gone() || connection.has_held_messages() {
+                return results.map(Ok);
+            }
+            // Without input it reads to notice a hang-up. Where batches run alone, it also gathers the next one.
+            let has_input = !connection.input.is_empty() || !connection.aside.is_empty();
+            let has_enough = connection.input.len() >= READ_AHEAD_MAX
+                || has_input && !presence.is_paused() && (self.may_overlap() || self.is_crowded());
+            let reads = !presence.has_input_ended() && (takes_more || !has_enough);
+            match ready!(connection.poll_event(context, None, reads)) {
+                Ok(Event::Read) => return Poll::Ready(Ok(None)),
+                Ok(Event::Flushed | Event::Unblocked | Event::Deadline) => {}
+                Err(End::Gone) if std::mem::take(&mut connection.has_input_ended) => {
+                    presence.end_input()
+                }
+                // As in Redis, what it has sent still runs, unless that has to wait.
+                Err(End::Failed(_)) => presence.leave(),
+                Err(closed) => return Poll::Ready(Err(closed)),
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn answer_known(&mut self, connection: &mut Connection) {
+        while self.queue.is_next_known()
+            && let Some(Slot::Known(reply)) = self.queue.pop()
+        {
+            connection.reply_in_order(&reply);
+        }
+    }
+
+    async fn answer_results(
+        &mut self,
+        connection: &mut Connection,
+        results: Vec<CommandResult>,
+    ) -> Result<(), End> {
+        // With several groups, the commands of a pipeline fail independently.
+        let owed = if self.may_overlap() { owed_replies(&results) } else { 0 };
+        let unowed = results.len() - owed;
+        let mut results = results.into_iter();
+        while let Some(mut result) = results.next() {
+            self.answer_known(connection);
+            let Some(Slot::Sent(mut sent)) = self.queue.pop() else {
+                unreachable!("Invariant: each result belongs to a command")
+            };
+            if let Some(place) = sent.last_id_for {
+                if let Some(id) = last_ids::id_in(&result) {
+                    self.queue.set_last_id(place, &id);
+                }
+                continue;
+            }
+            let is_taken_back = sent.may_block && self.take_back(&sent, &mut result);
+            connection.owes_reply = results.len() >= unowed + usize::from(is_taken_back);
+            let is_blocked = result.is_blocked();
+            let presence = self.pipeline.presence();
+            let is_gone = match &result {
+                CommandResult::Done(_) => false,
+                CommandResult::Blocked(_) => presence.has_input_ended(),
+                CommandResult::NotExecuted(Reason::Refused(Refusal::Withdrawn)) => true,
+                CommandResult::NotExecuted(_) | CommandResult::Unknown => presence.is_gone(),
+            };
+            let undo = undo_of(&sent, &result);
+            if is_blocked {
+                connection.session.client.hold_pushes(false);
+            }
+            if !is_gone {
+                connection
+                    .answer(&self.cluster, &mut sent, result, self.pipeline.take_queued())
+                    .await?;
+            }
+            connection.owes_reply = false;
+            self.queue.recycle(sent.command);
+            if let Some(undo) = undo
+                && let Err(gone) = connection.undo_if_gone(Box::new(undo)).await
+            {
+                self.abandon_with(results.collect());
+                return Err(gone);
+            }
+            // A connection that is ending gives a command that has blocked no reply, so no later one may get one.
+            if is_gone
+                || connection.has_dropped_reply
+                || is_blocked && (connection.is_ending() || self.has_lost_rights(connection))
+            {
+                connection.session.closing = true;
+                self.abandon_with(results.collect());
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a command that has taken a job or would wait for one, if its client may have been dropped unnoticed.
+    /// Returns whether it has done so.
+    fn take_back(&self, sent: &Sent, result: &mut CommandResult) -> bool {
+        let presence = self.pipeline.presence();
+        if !presence.is_withheld() || presence.has_input_ended() {
+            return false;
+        }
+        match undo_of(sent, result) {
+            Some(undo) => give_back(&self.cluster.router, undo),
+            None if result.is_blocked() => {}
+            None => return false,
+        }
+        *result = Refusal::NoQuorum.into();
+        true
+    }
+
+    /// Whether the client may no longer run one of the commands that were admitted before it blocked.
+    fn has_lost_rights(&self, Connection { node, session, .. }: &mut Connection) -> bool {
+        session.refresh_user(&node.acl);
+        let is_refused = |(entry, command): (&'static CommandEntry, &OwnedCommand)| {
+            let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+            rights::recheck(node, session, entry, &args).is_some()
+        };
+        let has_refused = |slot: &Slot| match slot {
+            Slot::Known(_) | Slot::Sent(Sent { last_id_for: Some(_), .. }) => false,
+            Slot::Sent(Sent { transaction: Some(transaction), .. }) => {
+                transaction.steps().any(is_refused)
+            }
+            Slot::Sent(sent) => {
+                rights::recheck(node, session, sent.entry, &sent.command.args()).is_some()
+            }
+        };
+        !session.unrestricted && self.queue.slots().any(has_refused)
+    }
+
+    pub(super) fn abandon(&mut self) {
+        self.abandon_with(Vec::new());
+    }
+
+    /// Answers no more commands. What those in flight take is given back. `results` are those of the first ones.
+    fn abandon_with(&mut self, mut results: Vec<CommandResult>) {
+        let Self { cluster, mut pipeline, queue, .. } =
+            std::mem::replace(self, Self::new(&self.cluster));
+        let mut sent = queue.into_sent();
+        if !sent.iter().any(|sent| sent.may_block) {
+            return;
+        }
+        pipeline.abandon();
+        tasks::spawn(async move {
+            let mut position = Position::default();
+            loop {
+                for (result, sent) in results.iter().zip(sent.drain(..results.len())) {
+                    if let Some(undo) = undo_of(&sent, result) {
+                        give_back(&cluster.router, undo);
+                    }
+                }
+                let Some(more) =
+                    poll_fn(|context| pipeline.poll_results(context, &mut position)).await
+                else {
+                    return;
+                };
+                results = more;
+            }
+        });
+    }
+}
+
+/// The command that gives back what a command that may block has taken.
+fn undo_of(sent: &Sent, result: &CommandResult) -> Option<BlockingCommand> {
+    let reply = result.reply().filter(|_| sent.may_block)?;
+    undoing((sent.entry.row, &sent.command.args()), sent.db, reply)
+}

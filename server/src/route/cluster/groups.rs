@@ -1,0 +1,142 @@
+//! The server's side of the Raft groups: one [`Node`] for each, and how to find it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use holdfast_cluster::{Applied, BuildReplica, LocalGroup, ReplicaFactory};
+use holdfast_engine::CommandError;
+use holdfast_engine::keyspace::DbSize;
+use holdfast_engine::keyspace::locks::LockCounts;
+use holdfast_engine::slots::SlotRange;
+use holdfast_engine::time::DbIndex;
+
+use super::member::Member;
+use crate::node::Node;
+use crate::node::replica::Replica;
+
+/// The node with the data of a replica.
+pub fn node_of(home: &Node, replica: &LocalGroup) -> Arc<Node> {
+    Arc::clone(
+        home.replica_nodes
+            .lock()
+            .get(&replica.group())
+            .expect("Invariant: each replica is attached"),
+    )
+}
+
+/// Gives a node the replica that was made from it.
+pub fn attach(node: &Arc<Node>, replica: &Arc<LocalGroup>) {
+    node.replica.set_raft(Arc::clone(replica));
+    node.replica_nodes.lock().insert(replica.group(), Arc::clone(node));
+}
+
+/// Calls `visit` with the node of each group that this process holds. `home` is that of group 0.
+pub fn each(home: &Node, mut visit: impl FnMut(&Node)) {
+    match home.groups.get() {
+        Some(cluster) => {
+            cluster.groups.replicas().iter().for_each(|raft| visit(&node_of(home, raft)))
+        }
+        None => visit(home),
+    }
+}
+
+/// The sum of a number over the groups that this process holds.
+pub fn sum<T: Default + std::ops::AddAssign>(home: &Node, number: impl Fn(&Replica) -> T) -> T {
+    let mut sum = T::default();
+    each(home, |node| sum += number(&node.replica));
+    sum
+}
+
+/// How many clients wait for locks in the whole cluster. Other nodes' queues count as of their last
+/// probes.
+#[must_use]
+pub fn lock_waiters(home: &Node) -> usize {
+    let has_all_queues = |raft: &LocalGroup| raft.leads() && raft.slots() == SlotRange::ALL;
+    let raft = home.replica.raft().filter(|raft| !has_all_queues(raft));
+    let elsewhere = raft.map_or(0, |raft| raft.peers().queued_for_locks_elsewhere());
+    // This node's own clients count at once, also at a leader whose release does not report its queues.
+    let own_elsewhere = sum(home, |replica| replica.blocked.elsewhere().lock_waiters());
+    sum(home, |replica| replica.blocked.locks().len()).saturating_add(elsewhere.max(own_elsewhere))
+}
+
+/// The statistics of locks in the groups that this process holds.
+#[must_use]
+pub fn lock_counts(home: &Node) -> LockCounts {
+    let total = |count: fn(&LockCounts) -> &AtomicU64| {
+        sum(home, |replica| count(&replica.engine.keyspace().locks().counts).load(Relaxed)).into()
+    };
+    LockCounts {
+        granted: total(|counts| &counts.granted),
+        released: total(|counts| &counts.released),
+        expired: total(|counts| &counts.expired),
+        broken: total(|counts| &counts.broken),
+    }
+}
+
+/// The sizes of the databases in the groups that this process holds, without the mean TTL.
+#[must_use]
+pub fn sizes(home: &Node) -> Vec<(DbIndex, DbSize)> {
+    let mut all: BTreeMap<DbIndex, DbSize> = BTreeMap::new();
+    each(home, |node| {
+        for (db, size) in node.replica.engine.keyspace().sizes(node.now()) {
+            let sum = all.entry(db).or_default();
+            sum.keys += size.keys;
+            sum.expires += size.expires;
+            sum.expiring_hashes += size.expiring_hashes;
+            sum.expired += size.expired;
+            sum.table_bytes += size.table_bytes;
+            sum.expiry_bytes += size.expiry_bytes;
+        }
+    });
+    all.into_iter().collect()
+}
+
+/// The greatest token that a group of this process has given out.
+#[must_use]
+pub fn last_token(home: &Node) -> u64 {
+    let mut last = 0;
+    each(home, |node| last = last.max(node.replica.engine.keyspace().locks().token()));
+    last
+}
+
+/// The node with this process's copy of a slot.
+///
+/// # Errors
+/// If this process does not hold the slot's group.
+pub fn holding(home: &Arc<Node>, slot: u16) -> Result<Arc<Node>, CommandError> {
+    let Some(cluster) = home.groups.get() else { return Ok(Arc::clone(home)) };
+    cluster
+        .groups
+        .owner_of(&[slot])
+        .and_then(|owner| Some(node_of(home, owner.local()?)))
+        .ok_or_else(|| {
+            CommandError::new(format!(
+                "ERR this node does not hold slot {slot}: see RAFT.GROUP LIST"
+            ))
+        })
+}
+
+/// Creates the nodes of further groups, beside that of group 0.
+#[derive(Debug)]
+pub struct NodeFactory(pub Arc<Node>);
+
+impl NodeFactory {
+    /// A node with an empty engine.
+    #[must_use]
+    pub fn empty(&self, applied: Arc<Applied>) -> Arc<Node> {
+        let databases = self.0.replica.engine.keyspace().databases();
+        Arc::new(self.0.with_replica(Replica::new(databases, self.0.hash_seed, Some(applied))))
+    }
+}
+
+impl ReplicaFactory for NodeFactory {
+    fn create(&self, build: BuildReplica<'_>) -> Arc<LocalGroup> {
+        let applied = Arc::default();
+        let node = self.empty(Arc::clone(&applied));
+        let replica = build(applied, Member::environment(&node));
+        attach(&node, &replica);
+        replica
+    }
+}

@@ -1,0 +1,315 @@
+//! This node as its Raft state machine and other members see it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use holdfast_cluster::entry::batch::{Decoder, Sender};
+use holdfast_cluster::host::{
+    Changes, Environment, EvictionGoal, Memory, Missed, Runner, TrackedClient,
+};
+use holdfast_cluster::protocol::held_lock::HeldLock;
+use holdfast_cluster::protocol::message::{Listeners, Publication, Response};
+use holdfast_cluster::protocol::requests::Subscriptions;
+use holdfast_cluster::{Cluster, LocalGroup, Outcome, Refusal, RetryReason};
+use holdfast_engine::CommandError;
+use holdfast_engine::context::Touch;
+use holdfast_engine::effects::{Audience, Effects, EventClass, Straying};
+use holdfast_engine::engine::Engine;
+use holdfast_engine::handler::Handler;
+use holdfast_engine::host::Host;
+use holdfast_engine::keyspace::{Candidate, Lookups};
+use holdfast_engine::script::Sha;
+use holdfast_engine::time::UnixMillis;
+use parking_lot::Mutex;
+
+use super::{forwarded, shared};
+use crate::acl::{User, Users};
+use crate::context;
+use crate::node::{CHANGES, Node, steady_us};
+use crate::route::live::Live;
+use crate::route::table::table;
+use crate::route::track::{each_use, track_reads};
+use crate::route::{cluster, deliver, memory};
+use crate::session::tracking::{Reads, Tracked};
+
+/// This node, as the state machine sees it.
+pub struct Member {
+    node: Arc<Node>,
+    users: BoundUsers,
+}
+
+/// Cache of users whose rules came with proposals. The rules are the key.
+#[derive(Default)]
+struct BoundUsers(Mutex<HashMap<Box<[u8]>, Arc<User>>>);
+
+impl BoundUsers {
+    /// Returns the user with these rules. If they cannot be parsed, the user may do nothing.
+    fn get(&self, rules: &[u8], users: &Users) -> Arc<User> {
+        /// Limit on the users in the cache.
+        const KEPT_MAX: usize = 256;
+        let mut known = self.0.lock();
+        if let Some(user) = known.get(rules) {
+            return Arc::clone(user);
+        }
+        let user = User::from_rules(rules, users.catalogue());
+        let user = Arc::new(user.unwrap_or_else(|| User::new(b"unknown", &users.reading())));
+        if known.len() >= KEPT_MAX {
+            known.clear();
+        }
+        known.insert(rules.into(), Arc::clone(&user));
+        user
+    }
+}
+
+impl Member {
+    /// What the cluster is given for the replica of this node.
+    #[must_use]
+    pub fn environment(node: &Arc<Node>) -> Arc<Environment> {
+        Arc::new(Environment {
+            engine: Arc::clone(&node.replica.engine),
+            waiters: Arc::clone(&node.replica.blocked),
+            pause: Arc::clone(&node.pause),
+            settings: (&node.config).into(),
+            host: Arc::new(Self { node: Arc::clone(node), users: BoundUsers::default() }),
+        })
+    }
+
+    /// The user with the rules that came with a request.
+    fn user_of(&self, rules: &[u8]) -> Arc<User> {
+        self.users.get(rules, &self.node.acl)
+    }
+
+    /// The cluster and this replica, if a node without a replica needs its changes.
+    fn recorded(&self) -> Option<(&Cluster, &LocalGroup)> {
+        let (cluster, raft) = (self.node.groups.get()?, self.node.replica.raft()?);
+        (raft.group() != 0 && cluster.multi.streams.records_changes()).then_some((cluster, raft))
+    }
+
+    /// Counts and sends the effects of an entry. `by` is the client that proposed them, if it is a
+    /// tracking client of this node. `changes` names it if it is one of another node.
+    fn deliver_by(
+        &self,
+        effects: &mut Effects,
+        by: Option<&Tracked>,
+        changes: impl FnOnce() -> Changes,
+    ) {
+        if let Some((cluster, raft)) = self.recorded()
+            && let Some(changes) = deliver::with_changed_keys(&effects.notices, changes())
+        {
+            cluster.multi.streams.keep_changes(raft, changes);
+        }
+        self.node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
+        self.node.observe.stats.add_expired(effects);
+        if !effects.is_quiet() {
+            deliver::deliver(&self.node, effects, by);
+        }
+    }
+}
+
+/// A tracking client of this node, while its proposal is applied.
+struct Proposer<'a> {
+    member: &'a Member,
+    tracked: Tracked,
+}
+
+impl TrackedClient for Proposer<'_> {
+    fn runs(&self, args: &[&[u8]]) {
+        if self.tracked.reads() == Reads::Tracked
+            && let Ok(entry) = table().resolve(args)
+        {
+            track_reads(&self.member.node, &self.tracked, entry.row, args);
+        }
+    }
+
+    fn deliver(&self, effects: &mut Effects) {
+        self.member.deliver_by(effects, Some(&self.tracked), Changes::default);
+    }
+}
+
+/// A tracking client of another node, which may lack a replica, while its proposal is applied.
+struct RemoteProposer<'a> {
+    member: &'a Member,
+    sender: Sender,
+    used: Mutex<Vec<(Bytes, bool)>>,
+}
+
+impl TrackedClient for RemoteProposer<'_> {
+    fn runs(&self, args: &[&[u8]]) {
+        if self.sender.reads_tracked
+            && let Ok(entry) = table().resolve(args)
+        {
+            each_use(entry.row, args, |(key, is_read)| {
+                self.used.lock().push((Bytes::copy_from_slice(key), is_read));
+            });
+        }
+    }
+
+    fn deliver(&self, effects: &mut Effects) {
+        let client = Some((self.sender.node, self.sender.client));
+        let used = std::mem::take(&mut *self.used.lock());
+        self.member.deliver_by(effects, None, || Changes { client, used, ..Changes::default() });
+    }
+}
+
+impl holdfast_cluster::host::Host for Member {
+    fn with_host(&self, runner: Runner<'_>, work: &mut dyn FnMut(&dyn Host)) {
+        match runner {
+            Runner::ThisNode => work(&Live::new(&self.node)),
+            Runner::Waiter(name) => {
+                // A deleted user may do nothing.
+                let users = &self.node.acl;
+                let user =
+                    users.get(name).unwrap_or_else(|| Arc::new(User::new(name, &users.reading())));
+                work(&Live::new(&self.node).on_every_member(Some(&user)))
+            }
+            Runner::EveryMember { rules } => work(
+                &Live::new(&self.node)
+                    .on_every_member(rules.map(|rules| self.user_of(rules)).as_deref()),
+            ),
+        }
+    }
+
+    fn read(&self, engine: &Engine, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, Lookups) {
+        let args = &decoder.args[..];
+        let (node, Some(raft), Ok(entry)) =
+            (&self.node, self.node.replica.raft(), table().resolve(args))
+        else {
+            return (CommandError::from(Refusal::NoQuorum).into(), Lookups::default());
+        };
+        if cluster::lacks_script(node, entry, args) {
+            // Each group has a cache of its own.
+            match Sha::parse(args[1])
+                .and_then(|sha| node.groups.get()?.home().engine().scripts().find(&sha))
+            {
+                Some(script) => engine.remember_script(&script.body),
+                None => {
+                    return (Outcome::NotExecuted(RetryReason::NeedsScript), Lookups::default());
+                }
+            }
+        }
+        let is_here = |id| raft.running().is_some_and(|running| running.id == id);
+        let tracked = match decoder.sender.filter(|sender| sender.reads_tracked) {
+            Some(sender) if is_here(sender.node) => {
+                Some(Tracked::in_log(sender.client, Reads::Tracked))
+            }
+            // The router then runs the script as a write, whose record tells the client's node what it has read.
+            Some(_) => return (Outcome::NotExecuted(RetryReason::NotRun), Lookups::default()),
+            None => None,
+        };
+        let caller = decoder.rules.map(|rules| (self.user_of(rules), forwarded::stand_in(node)));
+        let context = context::new(decoder.db, now, decoder.touch);
+        let mut effects = Effects::new(deliver::wanted_events(node));
+        effects.straying = Straying::Allowed;
+        let began_us = node.clock.monotonic_us();
+        let live = Live::new(node).by(caller).tracked(tracked.as_ref());
+        let read = engine.run(entry.row, args, context, &live, &mut effects);
+        let took_us = node.clock.monotonic_us().saturating_sub(began_us);
+        if effects.straying == Straying::Happened {
+            return (Outcome::NotExecuted(RetryReason::Strayed), Lookups::default());
+        }
+        if let Some(wait) = effects.wait.take() {
+            return (Outcome::Wait(wait), read.lookups);
+        }
+        if decoder.touch == Touch::Counts && read.lookups.hits > 0 {
+            crate::route::memory::uses::note(node, decoder.db, entry.row, args);
+        }
+        if read.lookups.misses > 0 && matches!(entry.row.handler, Handler::Read(_)) {
+            deliver::note_misses(node, decoder.db, entry.row, args, &mut effects);
+        }
+        if !effects.is_quiet() {
+            deliver::deliver(node, &mut effects, None);
+        }
+        let (hits, misses) = (read.lookups.hits, read.lookups.misses);
+        (Outcome::Reply { reply: read.reply, hits, misses, took_us }, read.lookups)
+    }
+
+    fn memory(&self) -> Memory {
+        memory::level(&self.node)
+    }
+
+    fn evict(&self, goal: EvictionGoal, evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
+        match goal {
+            EvictionGoal::Room => memory::make_room_by(&self.node, evict),
+            EvictionGoal::Keys(count) => memory::evict_keys(&self.node, count, evict) > 0,
+        }
+    }
+
+    fn publish(&self, Publication { audience, channel, payload }: &Publication) -> u64 {
+        match audience {
+            Audience::Channel => self.node.pubsub.publish(channel, payload) as u64,
+            Audience::Shard => self.node.pubsub.publish_shard(channel, payload) as u64,
+        }
+    }
+
+    fn subscriptions(&self, asked: &Listeners) -> Subscriptions {
+        forwarded::look_for_listeners(&self.node, asked)
+    }
+
+    fn new_client_id(&self) -> u64 {
+        self.node.next_client_id()
+    }
+
+    fn lock_holders(&self, after: u64) -> (u64, Vec<HeldLock>) {
+        self.node.holders.news(after)
+    }
+
+    fn run_command(&self, args: Vec<Vec<u8>>) -> BoxFuture<'_, Response> {
+        Box::pin(async move { forwarded::run(&self.node, &args).await })
+    }
+
+    fn wanted_events(&self) -> EventClass {
+        let wanted = deliver::wanted_events(&self.node);
+        if self.recorded().is_some() { wanted.with(CHANGES) } else { wanted }
+    }
+
+    fn deliver(&self, effects: &mut Effects) {
+        self.deliver_by(effects, None, Changes::default);
+    }
+
+    fn tracked_client(&self, sender: Sender) -> Option<Arc<dyn TrackedClient + '_>> {
+        let this = self.node.replica.raft()?.running()?.id;
+        if sender.node != this {
+            self.recorded()?;
+            return Some(Arc::new(RemoteProposer { member: self, sender, used: Mutex::default() }));
+        }
+        let reads = if sender.reads_tracked { Reads::Tracked } else { Reads::Untracked };
+        Some(Arc::new(Proposer { member: self, tracked: Tracked::in_log(sender.client, reads) }))
+    }
+
+    fn monotonic_us(&self) -> u64 {
+        steady_us()
+    }
+
+    fn wall_ms(&self) -> i64 {
+        // Not the server's clock, which takes hours to follow a wall clock that was set.
+        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        since.as_millis() as i64
+    }
+
+    fn change_settings(&self, pairs: &[&[u8]]) -> Result<(), CommandError> {
+        shared::change_settings(&self.node, pairs)
+    }
+
+    fn has_tracking_clients(&self) -> bool {
+        self.node.tracking.any()
+    }
+
+    fn invalidate(&self, changes: Changes) {
+        crate::route::track::replay(&self.node, changes);
+    }
+
+    fn disconnect(&self, missed: Missed) {
+        match missed {
+            Missed::Messages(ago) => deliver::end_subscribers(&self.node, ago),
+            Missed::Everything => deliver::end_waiting_clients(&self.node),
+        }
+    }
+
+    fn change_user(&self, name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
+        shared::change_user(&self.node, name_and_rules)
+    }
+}

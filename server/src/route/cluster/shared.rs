@@ -1,0 +1,225 @@
+//! Settings and users that all members of a cluster share: one node proposes a change, all apply
+//! it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::protocol::requests::{Executed, PublishAfter, RunCommand};
+use holdfast_cluster::{LocalGroup, Outcome, Refusal};
+use holdfast_config::commands;
+use holdfast_config::settings::Origin;
+use holdfast_config::table::is_sensitive;
+use holdfast_engine::{CommandError, Reply};
+
+use crate::acl::User;
+use crate::node::{Node, import};
+use crate::route::table::{At, CommandEntry};
+use crate::session::Kill;
+
+/// The setting that stands for the password of the user `default`.
+const REQUIREPASS: &[u8] = b"requirepass";
+/// Brings a new `requirepass` for CONFIG GET, outside the log. See [`peers`](super::peers).
+pub(in crate::route) const PASSWORD: &[u8] = b"member.requirepass";
+
+/// Whether a command would propose a change of users or settings.
+pub fn proposes(node: &Node, entry: &CommandEntry, args: &[&[u8]]) -> bool {
+    node.replica.raft().filter(|raft| raft.running().is_some()).is_some_and(|raft| match entry.at {
+        At::Settings => commands::split(&node.config, &args[2..], Origin::Local)
+            .is_ok_and(|split| !stays_here(raft, &split)),
+        at => at == At::Users,
+    })
+}
+
+/// Whether a member takes these settings without the log. That includes the one which lets clients read from what
+/// is left of a cluster, because without a majority the members cannot agree on it.
+pub fn stays_here(raft: &LocalGroup, split: &commands::Split) -> bool {
+    match &split.shared[..] {
+        [name, _] => name == b"raft-stale-reads" && !raft.monitor.sees_quorum(),
+        pairs => pairs.is_empty(),
+    }
+}
+
+/// Appends a change of shared settings. `pairs` holds names in lower case and values alternately.
+///
+/// Invariant: only changes of users decide who can log in. So a new `requirepass` is one, too, and the
+/// log gets only its hash.
+pub fn add_settings(node: &Node, items: &mut Items, pairs: &[&[u8]]) {
+    let others = without_password(pairs);
+    if !others.is_empty() {
+        items.settings(&others);
+    }
+    if let Some(password) = password_in(pairs) {
+        add_user(items, &node.acl.default_with_password(password));
+    }
+}
+
+/// The value of `requirepass` among names and values.
+#[must_use]
+pub fn password_in<'a>(pairs: &[&'a [u8]]) -> Option<&'a [u8]> {
+    pairs.as_chunks::<2>().0.iter().find(|[name, _]| *name == REQUIREPASS).map(|[_, value]| *value)
+}
+
+fn without_password<'a>(pairs: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    let others = pairs.as_chunks::<2>().0.iter().filter(|[name, _]| *name != REQUIREPASS);
+    others.flatten().copied().collect()
+}
+
+/// Lets CONFIG GET show a password as `requirepass`, if it works.
+pub(in crate::route) fn show_password(node: &Node, password: &[u8]) {
+    if node.acl.default_user().has_password(password) {
+        node.config.note_requirepass(password);
+    }
+}
+
+/// Waits until the other members have a new `requirepass`, and lets CONFIG GET show it until they restart.
+pub async fn spread_password(node: &Node, raft: &LocalGroup, password: &[u8]) {
+    show_password(node, password);
+    spread_users(raft).await;
+    raft.call_others(&RunCommand(vec![PASSWORD.to_vec(), password.to_vec()])).await;
+}
+
+/// Appends a change of a user: its name and all its rules, with hashed passwords.
+pub fn add_user(items: &mut Items, user: &User) {
+    // `user name rule …`
+    let line = user.line();
+    items.user(&line.split(|byte| *byte == b' ').skip(1).collect::<Vec<_>>());
+}
+
+/// Applies settings on this node. `pairs` holds names and values alternately.
+///
+/// # Errors
+/// As CONFIG SET.
+pub fn change_settings(node: &Node, pairs: &[&[u8]]) -> Result<(), CommandError> {
+    let others = without_password(pairs);
+    if !others.is_empty() {
+        // The proposing node has checked that they may be changed.
+        commands::set(&node.config, &others, Origin::Local)?;
+    }
+    // Earlier releases have logged it, before its user. In a replay, a later change of that user may be in force.
+    match password_in(pairs) {
+        Some(password) if node.persist.loading.is_active() => show_password(node, password),
+        Some(password) => node.config.note_requirepass(password),
+        None => {}
+    }
+    for [name, value] in others.as_chunks::<2>().0 {
+        node.agreement.note_logged(&node.config, name);
+        if *name == import::SETTING.as_bytes() {
+            node.import.note(value);
+        }
+        if is_sensitive(name) && !value.is_empty() {
+            warn_of_clear_secret(node, name);
+        }
+    }
+    // Not left to a hook: one runs only if the value differs from this node's own.
+    if pairs.iter().step_by(2).any(|name| name.eq_ignore_ascii_case(b"lock-token-floor")) {
+        node.replica.engine.keyspace().locks().raise_token(node.settings.lock_token_floor());
+    }
+    Ok(())
+}
+
+/// A secret with which the leader logs in elsewhere cannot be hashed, and backups copy the log.
+fn warn_of_clear_secret(node: &Node, name: &[u8]) {
+    if !node.settings.backup_url().is_empty() && node.settings.backup_key_file().is_empty() {
+        tracing::warn!(
+            "WARNING CONFIG SET has put '{}' into the Raft log, so the backup has it in clear: set \
+             backup-key-file, or keep this secret only in the configuration files",
+            name.escape_ascii()
+        );
+    }
+}
+
+/// Replaces a user's rules by these. A name without rules removes the user.
+///
+/// # Errors
+/// When a rule is unknown.
+pub fn change_user(node: &Node, name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
+    match name_and_rules {
+        [] => Ok(()),
+        [name] => {
+            node.agreement.note_user_removed(name);
+            if node.acl.remove(name) {
+                end_clients(node, name);
+            }
+            Ok(())
+        }
+        [name, rules @ ..] => {
+            let rules: Vec<&[u8]> = std::iter::once(&b"reset"[..]).chain(rules.to_vec()).collect();
+            let user = node.acl.set(name, &rules)?;
+            node.agreement.note_user_logged(name);
+            if user.is_default() && !user.has_password(&node.settings.requirepass()) {
+                // CONFIG GET must not show a password that does not work.
+                node.config.note_requirepass(b"");
+                show_password(node, node.agreement.configured("requirepass").unwrap_or_default());
+            }
+            end_listeners(node, &user);
+            Ok(())
+        }
+    }
+}
+
+/// Disconnects clients of a user that are subscribed to channels which it may no longer use.
+pub fn end_listeners(node: &Node, user: &User) {
+    if user.is_unrestricted() {
+        return;
+    }
+    for id in node.pubsub.listeners(|name, is_pattern| !user.may_listen(name, is_pattern)) {
+        if let Some(client) = node.clients.get(id)
+            && *client.user() == **user.name()
+        {
+            client.kill(how(&client));
+        }
+    }
+}
+
+/// Disconnects all clients of a deleted user.
+pub fn end_clients(node: &Node, user: &[u8]) {
+    for client in node.clients.all() {
+        if *client.user() == *user {
+            client.kill(how(&client));
+        }
+    }
+}
+
+/// A client that changed the users itself gets its reply before it is disconnected.
+fn how(client: &crate::session::Client) -> Kill {
+    if client.changes_users() { Kill::AfterReply } else { Kill::Now }
+}
+
+/// Proposes shared changes. When this returns, they are applied on this node.
+///
+/// # Errors
+/// When the change was rejected, or its outcome is unknown.
+pub async fn propose(raft: &Arc<LocalGroup>, items: Items) -> Result<(), CommandError> {
+    let Executed { next, outcomes } =
+        raft.client.write(&items).await.map_err(CommandError::from)?;
+    raft.applied().reaches(next).await;
+    for outcome in outcomes {
+        match outcome {
+            Outcome::Reply { reply: Reply::Ok, .. } => {}
+            Outcome::Reply { reply: Reply::Error(error), .. } => return Err(*error),
+            _ => return Err(Refusal::Unknown.into()),
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the other nodes have the users that this one has, because each checks the rights of its own clients.
+pub async fn spread_users(raft: &LocalGroup) {
+    others_reach(raft, raft.applied().next_index()).await;
+}
+
+/// Waits until the other members have applied the entries below `next`, unless they are lost or take too long.
+pub async fn others_reach(raft: &LocalGroup, next: u64) {
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    const RETRY: Duration = Duration::from_millis(20);
+    // Without messages, this request only waits for the index.
+    let request = PublishAfter(next, Vec::new());
+    let alive = || raft.monitor.status().members.iter().filter(|member| !member.is_lost).count();
+    let reached = async {
+        while raft.call_others(&request).await.len() + 1 < alive() {
+            tokio::time::sleep(RETRY).await;
+        }
+    };
+    let _ = tokio::time::timeout(TIMEOUT, reached).await;
+}
