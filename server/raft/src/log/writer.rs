@@ -10,19 +10,19 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_os::durations::Durations;
 use holdfast_os::{files, pacing};
+use tokio::time::Instant;
 
 use super::activity::Activity;
 use super::frame::Frame;
 use super::index::{EntryPlace, Greatest, Segments, locked};
 use super::record::{LogNumber, Record, SEGMENT_HEADER_LEN, State};
-use super::recover;
 use super::room::lacks_room;
-use super::segment;
 use super::spares::Spares;
+use super::{recover, segment};
 use crate::types::LogId;
 
 /// A frame takes no more orders once it has this many bytes.
