@@ -5,8 +5,8 @@ use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -43,12 +43,10 @@ pub(crate) fn place() -> Option<Place> {
 }
 
 /// Writes numbered keys until the server dies. Records the acknowledged ones.
-fn write_until_it_dies(
-    addr: SocketAddr,
-    writer: usize,
-    told: &Mutex<Vec<String>>,
-    stop: &AtomicBool,
-) {
+fn write_until_it_dies(addr: SocketAddr, told: &Mutex<Vec<String>>, stop: &AtomicBool) {
+    // A key of an earlier round would hide the loss of a write with the same name.
+    static NEXT_WRITER: AtomicUsize = AtomicUsize::new(0);
+    let writer = NEXT_WRITER.fetch_add(1, Relaxed);
     let Ok(mut client) = Client::connect(addr) else { return };
     for number in 0.. {
         let key = format!("key:{writer}:{number}");
@@ -72,9 +70,9 @@ fn fail_amid_writes(nodes: &mut [Node], addr: SocketAddr, slow: bool) -> Vec<Str
     }
     let mut undone = 0;
     std::thread::scope(|scope| {
-        for writer in 0..WRITERS {
+        for _ in 0..WRITERS {
             let (told, stop) = (&told, &stop);
-            scope.spawn(move || write_until_it_dies(addr, writer, told, stop));
+            scope.spawn(move || write_until_it_dies(addr, told, stop));
         }
         // The clients write for a while.
         std::thread::sleep(TIME);
