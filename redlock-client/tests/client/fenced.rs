@@ -195,7 +195,8 @@ async fn dropped_while_waiting_in_queues() {
     let nodes = FakeNode::native(3).await;
     let redlock = patient(&nodes).build().unwrap();
     drop_at_every_await(&nodes, async || {
-        let guard = redlock.lock("k", LONG).acquire().await.unwrap();
+        // The last dropped request may arrive only now, and hold the lock until its release follows.
+        let guard = redlock.lock("k", LONG).acquire_before(Instant::now() + BOUND).await.unwrap();
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(10)).await;
             drop(guard);
