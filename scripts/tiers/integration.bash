@@ -67,7 +67,7 @@ build_release() {
     [[ -z $program ]] || export HOLDFAST_PREVIOUS_SERVER_BIN=$program
 }
 
-# Uses the processor time that the tests of single servers leave. Later parts report what has failed.
+# Uses the processor time that the tests leave. Later parts report what has failed.
 prepare_clients() {
     renice -n 19 "$BASHPID"
     unset HOLDFAST_RESULTS
@@ -107,8 +107,8 @@ integration() {
         part "single servers" nextest servers
         part simulation nextest simulation
         part "the last release" build_release
-        part "preparing clients" wait "$preparation"
         part clusters nextest clusters
+        part "preparing clients" wait "$preparation"
     else
         part "the last release" build_release
         HOLDFAST_TEST_TIMEOUT=1800 part "all tests of cargo" cargo_test --tests -- --skip languages::
