@@ -2,7 +2,7 @@
 # The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
 # scales the number of seeds.
 
-soak_parts=(mutants torture porcupine locks seeds compat fuzz packages dist windows kubernetes large)
+soak_parts=(mutants torture porcupine locks seeds compat fuzz packages dist windows kubernetes large upgrades)
 minutes=${HOLDFAST_SOAK_MINUTES:-10}
 seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
 
@@ -106,6 +106,18 @@ soak_kubernetes() { scripts/checks/chart --controller; }
 
 soak_large() {
     build && HOLDFAST_TEST_TIMEOUT=1800 cargo_test --test cluster -- --ignored --test-threads 1 memory:: progress::
+}
+
+# The first three releases share no cluster with this one, so all members stop for the upgrade.
+soak_upgrades() {
+    local commits programs program status=0
+    mapfile -t commits < <(grep -o -m 3 '^[0-9a-f]\{40\}' tests/releases/commits.txt)
+    build && programs=$(scripts/previous-release "${commits[@]}") || return
+    [[ -n $programs ]] || { unsupported "upgrades from the first releases" "this checkout lacks their commits"; return 0; }
+    while read -r program; do
+        HOLDFAST_OLDER_SERVER_BIN=$program cargo_test --test cluster -- --ignored upgraded_all_at_once </dev/null || status=1
+    done <<<"$programs"
+    return $status
 }
 
 soak() {
