@@ -7,14 +7,14 @@ import sys
 
 from matplotlib.figure import Figure
 
-# Greys for the peers and blues for Holdfast. They differ in brightness too.
-COLOURS = ("#57606a", "#afb8c1", "#0969da", "#0a3069", "#80ccff")
+# Greys for the peers and blue for Holdfast. They differ in brightness too.
+COLOURS = ("#57606a", "#afb8c1", "#0969da")
 
 
 def bars(title: str, panels: dict[str, dict[str, float]], sides: list[str]) -> Figure:
     """One panel for each load, with a scale of its own and a bar for each side that it has."""
     lines = (len(panels) + 1) // 2
-    figure = Figure(figsize=(10, 0.5 + 1.7 * lines))
+    figure = Figure(figsize=(10, 0.5 + (0.45 + 0.25 * len(sides)) * lines))
     figure.set_layout_engine("constrained", h_pad=0.1, w_pad=0.1)
     figure.suptitle(title, x=0.01, horizontalalignment="left", fontweight="bold")
     for nth, (name, rates) in enumerate(panels.items(), 1):

@@ -27,12 +27,21 @@ LEASE_READS = ["--raft-lease-reads", "yes"]
 
 
 @dataclass(frozen=True)
+class Credentials:
+    """What a client needs for nodes that accept only TLS."""
+
+    authority: Path
+    password: str
+
+
+@dataclass(frozen=True)
 class Site:
     """What the nodes of a benchmark share. They end when `stack` does."""
 
     stack: ExitStack
     directory: Path
     network: Network
+    credentials: Credentials | None = None
 
 
 class Node:
@@ -43,10 +52,14 @@ class Node:
         self.port = port or free_port()
         # The arguments with which redis-cli and redis-benchmark reach it.
         self.target = ["-h", host.address, "-p", self.port]
+        ports = ["--port", self.port]
+        if site.credentials:
+            self.target += ["--tls", "--cacert", str(site.credentials.authority), "-a", site.credentials.password]
+            ports = ["--port", "0", "--tls-port", self.port]
         self.address = f"{host.address}:{self.port}"
         directory = directory or tempfile.mkdtemp(prefix=f"{Path(command[0]).name}-{self.port}-", dir=site.directory)
         self.log = Path(directory, "log")
-        self.command = [*host.prefix, *command, "--port", self.port, "--bind", host.address, "--dir", directory,
+        self.command = [*host.prefix, *command, *ports, "--bind", host.address, "--dir", directory,
                         "--save", "", "--protected-mode", "no"]
         self.start()
 
@@ -190,7 +203,30 @@ class Deployment:
         return round_trip_ms
 
 
-class Cluster(Deployment):
+class RaftDeployment(Deployment):
+    """Nodes that elect their leader."""
+
+    def wait_until_caught_up(self) -> None:
+        wait_until("all nodes have caught up",
+                   lambda: all(node.info("raft")["raft_caught_up"] == "yes" for node in self.nodes))
+
+    def leader(self, but: Node | None = None) -> Node:
+        """Waits until a node leads group 0 with a majority. Does not ask `but`, which may hang."""
+        found: list[Node] = []
+
+        def look() -> list[Node]:
+            states = ((node, node.info("raft")) for node in self.nodes if node is not but and node.is_running())
+            found.extend(node for node, info in states if (info["raft_role"], info["raft_quorum"]) == ("leader", "yes"))
+            return found
+
+        wait_until("a node leads", look)
+        return found[0]
+
+    def term(self) -> int:
+        return int(self.leader().info("raft")["raft_term"])
+
+
+class Cluster(RaftDeployment):
     """Holdfast, with a node on each host of the network. The first one leads all groups until `rebalance`."""
 
     def __init__(self, site: Site, command: Sequence[str], groups: int = 1,
@@ -213,27 +249,8 @@ class Cluster(Deployment):
         self.nodes = [*self.nodes, node]
         return node
 
-    def wait_until_caught_up(self) -> None:
-        wait_until("all nodes have caught up",
-                   lambda: all(node.info("raft")["raft_caught_up"] == "yes" for node in self.nodes))
-
     def rebalance(self) -> None:
         wait_until("the cluster is balanced", lambda: not self.nodes[0].ask("RAFT.CLUSTER", "REBALANCE"))
-
-    def leader(self, but: Node | None = None) -> Node:
-        """Waits until a node leads group 0 with a majority. Does not ask `but`, which may hang."""
-        found: list[Node] = []
-
-        def look() -> list[Node]:
-            states = ((node, node.info("raft")) for node in self.nodes if node is not but and node.is_running())
-            found.extend(node for node, info in states if (info["raft_role"], info["raft_quorum"]) == ("leader", "yes"))
-            return found
-
-        wait_until("a node leads", look)
-        return found[0]
-
-    def term(self) -> int:
-        return int(self.leader().info("raft")["raft_term"])
 
 
 def primary_with_replicas(site: Site, command: Sequence[str]) -> Deployment:

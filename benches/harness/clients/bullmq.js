@@ -3,7 +3,7 @@
 
 const assert = require('node:assert/strict');
 const { Queue, Worker } = require('bullmq');
-const { fail, serve, waitAof } = require('./turns.js');
+const { credentials, fail, serve, waitAof } = require('./turns.js');
 
 // Jobs that are added and not yet completed: enough that no worker waits, and few enough to finish soon after the deadline.
 const BACKLOG = 200;
@@ -29,7 +29,7 @@ function confirmScripts(redis, count) {
  * @returns {Promise<import('./turns.js').Turn>}
  */
 async function prepare(host, port, variant) {
-  const connection = { host, port };
+  const connection = { host, port, ...credentials(variant) };
   /** @type {number[]} How often each job has run. */
   const runs = [];
   /** @type {(job: import('bullmq').Job<{ number: number }>) => Promise<void>} */

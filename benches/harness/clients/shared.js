@@ -3,7 +3,7 @@
 
 const assert = require('node:assert/strict');
 const { Redis } = require('ioredis');
-const { fail, serve, waitAof } = require('./turns.js');
+const { credentials, fail, serve, waitAof } = require('./turns.js');
 
 const KEYS = 1000;
 // Nothing expires during a turn.
@@ -128,7 +128,7 @@ const WORKS = { rateLimiter, setAndPublish, lock, get };
  */
 async function prepare(host, port, variant) {
   // After a reconnect ioredis would send commands again.
-  const redis = new Redis({ host, port, retryStrategy: () => fail('the server closed a connection') }).on('error', fail);
+  const redis = new Redis({ host, port, ...credentials(variant), retryStrategy: () => fail('the server closed a connection') }).on('error', fail);
   /** @type {Setting['durable']} */
   const durable = (write) => (variant === 'waitaof' ? write.then((reply) => waitAof(redis).then(() => reply)) : write);
   await redis.ping();

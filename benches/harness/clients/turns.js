@@ -1,6 +1,7 @@
 'use strict';
 // Takes turns at a load, as `Program` in ../loads.py orders them.
 
+const fs = require('node:fs');
 const readline = require('node:readline');
 
 /**
@@ -13,6 +14,16 @@ const readline = require('node:readline');
  * @property {(deadlineMs: number) => Promise<number>} run Starts operations until the deadline, and counts them when all have ended.
  * @property {() => Promise<void>} check Throws if the result is wrong. Closes the connections.
  */
+
+/**
+ * The options of ioredis for a Holdfast that needs TLS and a password, if the harness has named them.
+ * @param {Variant} variant
+ * @returns {{ tls?: { ca: Buffer }, password?: string }}
+ */
+function credentials(variant) {
+  const { BENCH_CA: authority, BENCH_PASSWORD: password } = process.env;
+  return authority && variant === 'native' ? { tls: { ca: fs.readFileSync(authority) }, password } : {};
+}
 
 /**
  * @param {unknown} error
@@ -63,4 +74,4 @@ async function serve(prepare) {
   process.exit();
 }
 
-module.exports = { fail, serve, waitAof };
+module.exports = { credentials, fail, serve, waitAof };

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
 from .. import charts, libraries
-from ..deployments import LEASE_READS, has_lease_reads, primary_with_replicas
-from ..loads import Program, Sample, noting_elections, turn
+from ..deployments import primary_with_replicas
+from ..loads import Program, Sample, turn
+from ..production import ProductionCluster
 from ..suite import Bench, Results, Row, Suite
 from ..table import middle, ratio, value_of
 
@@ -17,9 +19,9 @@ LINK_DELAY_MS = 1
 SYNC_DELAY_MS = 1
 # The set-ups of Redis, each with its variant of `clients/turns.js`.
 PEERS = {"Redis": "", "WAITAOF": "waitaof"}
-# A follower's read costs one round trip with the lease too, so the lease is measured only at the leader.
-LEADER, LEASE, FOLLOWER = ENTRIES = ("leader", "leader, lease", "follower")
-COLUMNS = ("", "through", *PEERS, "Holdfast", *(f"÷ {peer}" for peer in PEERS))
+# Where the application runs. It talks to the primary or leader, as it does behind HAProxy, or to its zone's follower.
+NEAR, FAR, FOLLOWER = PLACES = ("same zone", "other zone", "other zone, at its follower")
+COLUMNS = ("", "application", *PEERS, "Holdfast", *(f"÷ {peer}" for peer in PEERS))
 CHART = "zones.png"
 
 # Installs a program of `clients/`, and returns its command.
@@ -31,38 +33,41 @@ def in_zones(bench: Bench) -> Bench:
 
 
 def take_turns(client: Client, peers: Sequence[str], bench: Bench) -> dict[str, list[Sample]]:
+    ours = ProductionCluster(bench.site, bench.options.ours, bench.disk, shlex.split(bench.options.ours_args))
+    # Over TLS, Redis syncs after each record that it reads, which can cost it most of its throughput.
     redis = primary_with_replicas(bench.site, bench.peer())
-    ours = bench.cluster()
     ours.delayed_round_trip_ms(LINK_DELAY_MS)
-    program = Program(bench.site.stack, bench.site.network.clients, client())
-    native = program.in_variant("native")
-    turns = {peer: partial(turn, program.in_variant(PEERS[peer]), redis, redis.leader) for peer in peers}
-    turns[LEADER] = partial(turn, native, ours, ours.leader)
-    if has_lease_reads(bench.options.ours):
-        leased = bench.cluster(*LEASE_READS)
-        turns[LEASE] = partial(turn, native, leased, leased.leader)
-    turns[FOLLOWER] = partial(turn, native, ours, ours.follower)
-    return bench.alternate(turns)
+    follower = next(node for node in ours.nodes if node.host not in (ours.leader().host, redis.leader().host))
+    command = ["env", f"BENCH_CA={ours.credentials.authority}", f"BENCH_PASSWORD={ours.credentials.password}", *client()]
+    programs = {NEAR: Program(bench.site.stack, bench.site.network.clients, command),
+                FAR: Program(bench.site.stack, follower.host, command)}
+    turns = {}
+    for place, program in programs.items():
+        for peer in peers:
+            turns[f"{peer}, {place}"] = partial(turn, program.in_variant(PEERS[peer]), redis, redis.leader)
+        turns[place] = partial(turn, program.in_variant("native"), ours, ours.leader)
+    turns[FOLLOWER] = partial(turn, programs[FAR].in_variant("native"), ours, lambda: follower)
+    # A new leader could be in the zone of the far application.
+    with ours.without_elections():
+        return bench.alternate(turns)
 
 
 def measure(client: Client, peers: Sequence[str], bench: Bench) -> None:
     samples = take_turns(client, peers, in_zones(bench))
     rates = {side: [sample.rate for sample in taken] for side, taken in samples.items()}
-    for through in (entry for entry in ENTRIES if entry in rates):
-        bench.report(COLUMNS, bench.row.title, noting_elections(through, samples[through]),
-                     *(middle(rates[side], "/s") if side in rates else "" for side in (*PEERS, through)),
-                     *(ratio(rates[through], rates[peer]) if peer in rates else "" for peer in PEERS))
+    for place in PLACES:
+        theirs = [rates.get(f"{peer}, {NEAR if place == NEAR else FAR}") for peer in PEERS]
+        bench.report(COLUMNS, bench.row.title, place,
+                     *(middle(side, "/s") if side else "" for side in (*theirs, rates[place])),
+                     *(ratio(rates[place], side) if side else "" for side in theirs))
 
 
 def illustrate(results: Results, directory: Path) -> str:
-    peers = ["Redis", "Redis with WAITAOF"]
-    panels: dict[str, dict[str, float]] = {}
-    for title, through, *cells in results.tables[COLUMNS]:
-        # A note of elections may follow the name.
-        rates = zip([*peers, f"Holdfast, {through.partition(' (')[0]}"], cells)
-        panels.setdefault(title, {}).update((side, value_of(cell)) for side, cell in rates if cell)
-    charts.draw(directory / CHART, panels=panels, sides=[*peers, *(f"Holdfast, {entry}" for entry in ENTRIES)],
-                title="Three nodes in three zones: operations per second, each load on its own scale")
+    sides = ["Redis", "Redis with WAITAOF", "Holdfast"]
+    panels = {f"{title}: {place}": {side: value_of(cell) for side, cell in zip(sides, cells, strict=False) if cell}
+              for title, place, *cells in results.tables[COLUMNS] if place != FOLLOWER}
+    charts.draw(directory / CHART, panels=panels, sides=sides,
+                title="Three nodes in three zones: operations per second, each panel on its own scale")
     return f"![Operations per second in three zones]({CHART})"
 
 
@@ -79,11 +84,12 @@ def reads(name: str, title: str, client: Client, *aliases: str) -> Row:
     return Row(name, title, partial(measure, client, ["Redis"]), [client], aliases)
 
 
-SUITE = Suite("zones", "three zones with and without the read lease, beside Redis with and without WAITAOF; needs root", [
+SUITE = Suite("zones", "the recommended cluster in three zones, beside Redis with and without WAITAOF; needs root", [
     writes("RATE_LIMITER", "rate limiter", shared("rateLimiter")),
     writes("SET_PUBLISH", "SET, PUBLISH", shared("setAndPublish")),
     writes("LOCK", "lock", shared("lock"), "LOCK_SCRIPT"),
+    writes("LOCK_1", "lock, one task", shared("lock", tasks=1)),
     writes("BULLMQ_C50", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), "BULLMQ"),
     reads("GET", "GET", shared("get")),
     reads("GET_1", "GET, one task", shared("get", tasks=1), "GET_LEASE"),
-], has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
+], seconds=3, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
