@@ -235,6 +235,20 @@ fn commands_in_documents_work() {
 }
 
 #[test]
+fn the_classic_lock_of_the_readme_answers_as_its_comments_say() {
+    let Some(_turn) = turn() else { return };
+    let server = Server::start(Kind::Ours, &[]);
+    let mut hosts = Hosts::new(&server.dir().join("reader"), (server.addr().port(), 0), &[]);
+    let block =
+        blocks(&page("README.md")).into_iter().find(|block| block.contains(" NX ")).unwrap();
+    let promised = block.lines().filter_map(|line| line.split_once(" # ")?.1.split(':').next());
+    let promised: Vec<_> = promised.map(|reply| reply.replace("(nil)", "")).collect();
+    let printed = String::from_utf8(hosts.run(&block).stdout).unwrap();
+    assert_eq!(promised.len(), 4);
+    assert_eq!(printed.lines().collect::<Vec<_>>(), promised);
+}
+
+#[test]
 fn going_to_production_works_word_for_word() {
     let Some(_turn) = turn() else { return };
     let Some(mut machines) = Machines::new() else { return };

@@ -60,8 +60,11 @@ impl Hosts {
         let old = self.old.addr().port();
         let mut hosts = format!("old) port={old} ;;\n");
         let mut addresses = format!("6380) arg={tls_port} ;;\n7002) arg={port} ;;\n");
+        // The reader has set the cluster's password once, as the page for production says.
+        let login =
+            if self.args.contains(&PASSWORD) { r#"export REDISCLI_AUTH="$PASSWORD";"# } else { "" };
         for (host, node) in HOSTS.iter().zip(&self.cluster.nodes) {
-            hosts.push_str(&format!("{host}) port={} ;;\n", node.port));
+            hosts.push_str(&format!("{host}) {login} port={} ;;\n", node.port));
             addresses.push_str(&format!("{host}:6379) arg={} ;;\n", node.addr()));
         }
         let new = port;
@@ -102,6 +105,9 @@ exit 1
 "#
         );
         write_program(&self.reader.join("redis-cli"), &text);
+        let benchmark =
+            format!("#!/bin/sh\nPATH=$READERS_PATH\nexec redis-benchmark -p {port} \"$@\"\n");
+        write_program(&self.reader.join("redis-benchmark"), &benchmark);
     }
 
     fn write_others(&self) {
@@ -160,7 +166,7 @@ while [ -e "$request" ]; do sleep 0.05; done
     }
 
     /// Runs a block of commands, and stops and starts servers as they say.
-    fn run(&mut self, block: &str) -> Output {
+    pub(super) fn run(&mut self, block: &str) -> Output {
         let path = std::env::var("PATH").unwrap();
         // Files, because a pipe that is full would stop the block.
         let [out, err] = ["out", "err"].map(|name| self.reader.join(name));
