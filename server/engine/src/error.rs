@@ -16,6 +16,18 @@ enum Text {
     Made(String),
     /// The statistics have already counted it; see [`CommandError::counted`].
     Counted(Box<str>),
+    KnownOutage(&'static (Outage, &'static str)),
+    MadeOutage(Box<(Outage, String)>),
+}
+
+/// What has become of a command that a cluster could not serve. An error's code cannot tell that it is about an outage,
+/// because scripts choose their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outage {
+    /// The command has not run.
+    NotRun,
+    /// The command has run or may have, and its reply is lost.
+    ReplyLost,
 }
 
 impl CommandError {
@@ -91,6 +103,28 @@ impl CommandError {
         Self { text: Text::Made(text) }
     }
 
+    /// As [`Self::known`], for a command that a cluster could not serve.
+    #[must_use]
+    pub const fn known_outage(outage_and_text: &'static (Outage, &'static str)) -> Self {
+        Self { text: Text::KnownOutage(outage_and_text) }
+    }
+
+    /// Marks the error as that of a command which a cluster could not serve.
+    #[must_use]
+    pub fn of_outage(self, outage: Outage) -> Self {
+        Self { text: Text::MadeOutage(Box::new((outage, self.text().to_owned()))) }
+    }
+
+    /// Returns `None` if the command itself has failed, and not its cluster.
+    #[must_use]
+    pub fn outage(&self) -> Option<Outage> {
+        match &self.text {
+            Text::KnownOutage(known) => Some(known.0),
+            Text::MadeOutage(made) => Some(made.0),
+            Text::Known(_) | Text::Made(_) | Text::Counted(_) => None,
+        }
+    }
+
     /// `ERR wrong number of arguments for 'name' command`
     #[must_use]
     pub fn wrong_arity(name: &str) -> Self {
@@ -126,6 +160,8 @@ impl CommandError {
             Text::Known(text) => text,
             Text::Made(text) => text,
             Text::Counted(text) => text,
+            Text::KnownOutage(known) => known.1,
+            Text::MadeOutage(made) => &made.1,
         }
     }
 

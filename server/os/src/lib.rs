@@ -13,12 +13,14 @@ pub mod pacing;
 #[cfg_attr(target_os = "linux", allow(unreachable_pub))]
 mod portable;
 pub mod reclaim;
+mod tcp;
 
 pub use cpu::{Cpu, CpuTimes};
 #[cfg(target_os = "linux")]
 pub use linux::*;
 #[cfg(not(target_os = "linux"))]
 pub use portable::*;
+pub use tcp::{Keepalive, Silence};
 
 /// The name of this machine.
 #[must_use]
@@ -41,6 +43,20 @@ mod tests {
         assert!(portable::disable_huge_pages().is_ok());
         let file = std::fs::File::open("/dev/null").expect("a file");
         assert!(!portable::is_open_only_here(&file) && portable::clear_file(&file, 0..1).is_err());
+    }
+
+    #[test]
+    fn linux_tells_the_silence_of_a_connection_and_sets_its_probes() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let addr = listener.local_addr().expect("an address");
+        let stream = std::net::TcpStream::connect(addr).expect("a connection");
+        let socket = std::os::fd::AsRawFd::as_raw_fd(&stream);
+        assert_eq!(linux::tcp_silence(socket).map(|silence| silence.unanswered), Some(0));
+        assert!(linux::tcp_silence(-1).is_none() && portable::tcp_silence(socket).is_none());
+        let most = super::Keepalive { idle_s: 1, interval_s: 1, count: 127 };
+        assert!(linux::set_keepalive(socket, most).is_ok());
+        assert!(linux::set_keepalive(socket, super::Keepalive { count: 128, ..most }).is_err());
+        assert!(portable::set_keepalive(socket, most).is_err());
     }
 
     #[test]

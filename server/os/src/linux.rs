@@ -1,6 +1,7 @@
 //! Linux: `/proc`, control groups, the boot clock and abstract sockets.
 
 mod lease;
+mod tcp;
 
 use std::ops::Range;
 use std::os::linux::net::SocketAddrExt;
@@ -12,6 +13,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::cpu::{Cpu, CpuTimes};
 pub use lease::is_open_only_here;
+pub use tcp::{set_keepalive, tcp_silence};
 
 /// Makes a part of a file read as zeros, without writing or freeing its blocks.
 ///

@@ -3,11 +3,27 @@
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::fd::RawFd;
 use std::os::unix::net::SocketAddr;
 
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::cpu::CpuTimes;
+use crate::tcp::{Keepalive, Silence};
+
+/// The silence of a connection is unknown.
+#[must_use]
+pub fn tcp_silence(_: RawFd) -> Option<Silence> {
+    None
+}
+
+/// Keep-alives stay as they are.
+///
+/// # Errors
+/// Always.
+pub fn set_keepalive(_: RawFd, _: Keepalive) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
 
 /// The other readers of a file are unknown.
 #[must_use]

@@ -1,0 +1,49 @@
+//! Reads and sets the keep-alive state of a TCP socket. The functions take a plain descriptor, because their caller
+//! watches sockets that other threads own, and keeps them from being closed meanwhile.
+
+#![allow(unsafe_code)]
+
+use std::io;
+use std::os::fd::RawFd;
+use std::time::Duration;
+
+use crate::tcp::{Keepalive, Silence};
+
+/// Returns `None` if the descriptor is no TCP socket.
+#[must_use]
+pub fn tcp_silence(socket: RawFd) -> Option<Silence> {
+    // SAFETY: the struct has only integers, for which zero is valid.
+    let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+    let mut len = size_of_val(&info) as libc::socklen_t;
+    let place = (&raw mut info).cast();
+    // SAFETY: the kernel writes at most `len` bytes, which is the size of `info`.
+    let status =
+        unsafe { libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, place, &raw mut len) };
+    let silent_ms = info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv);
+    (status == 0).then(|| Silence {
+        duration: Duration::from_millis(silent_ms.into()),
+        unanswered: info.tcpi_probes.max(info.tcpi_retransmits),
+    })
+}
+
+/// Changes the schedule of a socket that has keep-alives. One that is silent for long enough already is probed at once.
+///
+/// # Errors
+/// If the descriptor is no TCP socket, or a number is too large.
+pub fn set_keepalive(socket: RawFd, keepalive: Keepalive) -> io::Result<()> {
+    // The idle time comes last, because it starts the timer.
+    let options = [
+        (libc::TCP_KEEPCNT, keepalive.count),
+        (libc::TCP_KEEPINTVL, keepalive.interval_s),
+        (libc::TCP_KEEPIDLE, keepalive.idle_s),
+    ];
+    for (name, value) in options {
+        let len = size_of_val(&value) as libc::socklen_t;
+        let place = (&raw const value).cast();
+        // SAFETY: the kernel reads `len` bytes, which is the size of `value`.
+        if unsafe { libc::setsockopt(socket, libc::IPPROTO_TCP, name, place, len) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,23 @@
+//! What the operating system knows about the other end of a TCP connection, and how it asks that end.
+
+use std::time::Duration;
+
+/// For how long a connection has heard nothing from its other end.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Silence {
+    /// The time since the last packet, whether that had data or only an acknowledgement.
+    pub duration: Duration,
+    /// How many probes or retransmissions in a row have had no answer.
+    pub unanswered: u8,
+}
+
+/// The schedule of keep-alive probes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Keepalive {
+    /// The first probe follows a silence of this length.
+    pub idle_s: u32,
+    /// The time between two probes.
+    pub interval_s: u32,
+    /// The connection ends once so many have had no answer. Linux allows 127.
+    pub count: u32,
+}
