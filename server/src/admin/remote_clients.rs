@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use holdfast_cluster::liveness::ask_all;
+use holdfast_cluster::liveness::{ask_all, is_cut_off};
 use holdfast_cluster::protocol::requests::RunCommand;
 use holdfast_cluster::protocol::rpc::{Rpc, RpcError};
 use holdfast_engine::{CommandError, Reply};
@@ -73,7 +73,7 @@ impl Members {
         let Some(raft) = raft else { return own.into() };
         let request = RunCommand(call.args.iter().map(|arg| arg.to_vec()).collect());
         if self.skips_silent {
-            return ask(call, self.ids, request, |replies| {
+            return ask_reachable(call, self.ids, request, |replies| {
                 // A node without the client answers "No such client".
                 replies.into_iter().filter(|reply| !reply.is_error()).fold(own, merged)
             });
@@ -115,6 +115,34 @@ pub(super) fn ask<Q: Rpc + Send + Sync + 'static>(
     };
     Answer::Wait(Waiting::Later(Later(Box::pin(async move {
         ask_all(&cluster.groups, &ids, &request).await.map_or_else(Reply::error, merge)
+    }))))
+}
+
+/// As [`ask`], for the commands with which an operator inspects and ends clients and scripts. They are needed most
+/// without a majority, so they then cover the nodes that still answer.
+pub(super) fn ask_reachable(
+    call: &Call<'_>,
+    ids: Vec<NodeId>,
+    request: RunCommand,
+    merge: impl FnOnce(Vec<Reply>) -> Reply + Send + 'static,
+) -> Answer {
+    let Some(cluster) = call.node.groups.get().filter(|_| !ids.is_empty()).map(Arc::clone) else {
+        return merge(Vec::new()).into();
+    };
+    let patience = peers::patience(call.node);
+    Answer::Wait(Waiting::Later(Later(Box::pin(async move {
+        let (groups, raft) = (&cluster.groups, cluster.home());
+        if is_cut_off(groups) {
+            // A call of a node that is down fails at once.
+            let answers = join_all(ids.iter().map(|id| raft.call(*id, &request, patience))).await;
+            return merge(answers.into_iter().flatten().collect());
+        }
+        match ask_all(groups, &ids, &request).await {
+            Ok(replies) => merge(replies),
+            // The majority was lost meanwhile. A KILL must not run twice, so nobody is asked again.
+            Err(_) if is_cut_off(groups) => merge(Vec::new()),
+            Err(error) => Reply::error(error),
+        }
     }))))
 }
 

@@ -49,7 +49,7 @@ fn kill_elsewhere(call: &Call<'_>) -> Answer {
         return CommandError::NOT_BUSY.into();
     }
     let request = RunCommand(call.args.iter().map(|arg| arg.to_vec()).collect());
-    remote_clients::ask(call, remote_clients::others(call), request, |answers| {
+    remote_clients::ask_reachable(call, remote_clients::others(call), request, |answers| {
         let mut reply = Reply::error(CommandError::NOT_BUSY);
         for answer in answers {
             match answer {

@@ -22,8 +22,8 @@ const PUBSUB: [&str; 5] = [
     "PUBSUB SHARDCHANNELS",
     "PUBSUB NUMPAT",
 ];
-const OTHERS: [&str; 5] =
-    ["PUBLISH news x", "SPUBLISH news x", "CLIENT LIST", "CLIENT KILL NAME nobody", "SCRIPT KILL"];
+const PUBLISH: [&str; 2] = ["PUBLISH news x", "SPUBLISH news x"];
+const OF_OPERATORS: [&str; 3] = ["CLIENT LIST", "CLIENT KILL NAME nobody", "SCRIPT KILL"];
 
 fn subscriber(node: &Node) -> Client {
     let mut client = node.client();
@@ -103,7 +103,7 @@ fn nothing_waits_for_a_node_that_is_known_to_be_down() {
     // One prompt round suffices, because the machine may stall.
     let rounds = [(); 3].map(|()| {
         let began = Instant::now();
-        for line in PUBSUB.iter().chain(&OTHERS) {
+        for line in PUBSUB.iter().chain(&PUBLISH).chain(&OF_OPERATORS) {
             let reply = client.line(line);
             assert!(!reply.is_any_error() || reply.is_error("NOTBUSY"), "{line}: {reply:?}");
         }
@@ -121,12 +121,54 @@ fn a_node_that_is_cut_off_does_not_answer_for_the_cluster() {
     let [mut client, mut publisher] = [(); 2].map(|()| cluster.nodes[2].client());
     cluster.nodes[..2].iter().for_each(|node| node.signal("STOP"));
     publisher.send(&["PUBLISH", "news", "x"]).unwrap();
-    for line in PUBSUB.iter().chain(&OTHERS) {
+    for line in PUBSUB.iter().chain(&PUBLISH) {
         let reply = client.line(line);
         assert!(reply.is_error("CLUSTERDOWN"), "{line}: {reply:?}");
     }
     assert!(publisher.read().is_any_error(), "no other node has the message");
-    run(&mut client, "CLIENT LIST NODE MYSELF");
+}
+
+#[test]
+fn without_a_majority_an_operator_still_lists_and_kills_clients() {
+    for (after_leader, outage, signal) in [(0, "disconnect", "KILL"), (1, "error", "STOP")] {
+        let mut cluster = Cluster::new(3, &[STANDALONE, ["--raft-outage", outage]].concat());
+        cluster.catch_up();
+        let own = (cluster.leader() + after_leader) % 3;
+        [1, 2].iter().for_each(|nth| cluster.nodes[(own + nth) % 3].signal(signal));
+        let mut operator = cluster.nodes[own].client();
+        let filters =
+            ["ADDR {addr}", "NAME victim", "ID {id}", "TYPE normal NAME victim", "{addr}"];
+        for filter in filters {
+            let mut victim = cluster.nodes[own].client();
+            run(&mut victim, "CLIENT SETNAME victim");
+            let filter = filter
+                .replace("{addr}", &victim.local_addr().unwrap().to_string())
+                .replace("{id}", &victim.line("CLIENT ID").int().to_string());
+            for options in ["", "TYPE normal", "NAME victim", "NODE MYSELF"] {
+                let list = operator.line(&format!("CLIENT LIST {options}"));
+                assert!(!list.is_any_error() && list.text().contains(" name=victim "), "{list:?}");
+            }
+            let killed = operator.line(&format!("CLIENT KILL {filter}"));
+            assert!(!killed.is_any_error() && (killed.is_ok() || killed.int() == 1), "{killed:?}");
+            assert!(victim.closed_within(TIME_LIMIT), "{filter}");
+        }
+        assert_eq!(operator.line("CLIENT KILL ADDR 127.0.0.1:1").int(), 0);
+        assert!(operator.line("CLIENT KILL 127.0.0.1:1").is_error("ERR No such client"));
+        assert!(operator.line("SCRIPT KILL").is_error("NOTBUSY"));
+    }
+}
+
+#[test]
+fn without_a_majority_an_operator_reaches_the_clients_of_the_nodes_that_are_left() {
+    let mut cluster = Cluster::new(4, &STANDALONE);
+    cluster.catch_up();
+    let [mut operator, mut victim] = [0, 1].map(|at| cluster.nodes[at].client());
+    run(&mut victim, "CLIENT SETNAME victim");
+    cluster.nodes[2..].iter_mut().for_each(|node| node.kill());
+    wait_until("the node is cut off", || operator.line(PUBSUB[0]).is_error("CLUSTERDOWN"));
+    assert!(operator.line("CLIENT LIST").text().contains(" name=victim "));
+    assert_eq!(operator.line("CLIENT KILL NAME victim").int(), 1);
+    assert!(victim.closed_within(TIME_LIMIT));
 }
 
 #[test]
