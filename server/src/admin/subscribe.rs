@@ -14,9 +14,8 @@ use holdfast_engine::{CommandError, Reply};
 
 use super::remote_clients;
 use crate::pubsub::census::Elsewhere;
-use crate::route::cluster::census;
 use crate::route::cluster::forwarded::look_for_listeners;
-use crate::route::{Answer, At, Call, ServerCommand, Waiting};
+use crate::route::{Answer, At, Call, ServerCommand};
 
 /// The three kinds of subscription.
 #[derive(Clone, Copy)]
@@ -60,33 +59,18 @@ fn enter(call: &mut Call<'_>, kind: Kind) -> Answer {
         ]));
     }
     call.session.publish();
-    listens_still(call);
-    confirm(call, replies)
-}
-
-/// In a cluster, confirmations wait until a script at any node would count the change. Those inside
-/// a transaction cannot.
-fn confirm(call: &Call<'_>, replies: Vec<Reply>) -> Answer {
-    let may_wait = !call.in_transaction && !call.session.closing;
-    match may_wait.then(|| census::counted(call.node)).flatten() {
-        Some(counted) => Answer::Wait(Waiting::Counted(counted, replies)),
-        None => Answer::Many(replies),
-    }
+    listens_still(call, kind);
+    Answer::Subscribed(replies)
 }
 
 /// Disconnects a client whose permissions were revoked while it subscribed. The command that
-/// revoked them may have searched for subscribers before this one was registered.
-fn listens_still(call: &mut Call<'_>) {
+/// revoked them may have searched for subscribers before these names were registered. It has found
+/// the earlier ones.
+fn listens_still(call: &mut Call<'_>, kind: Kind) {
     call.session.refresh_user(&call.node.acl);
     let session = &mut *call.session;
-    if session.unrestricted {
-        return;
-    }
-    let listened = &session.subscriptions;
-    let mut channels = listened.channels().chain(listened.shard_channels());
-    if !channels.all(|name| session.user.may_listen(name, false))
-        || !listened.patterns().all(|name| session.user.may_listen(name, true))
-    {
+    let may_listen = |name: &&[u8]| session.user.may_listen(name, matches!(kind, Kind::Pattern));
+    if !session.unrestricted && !call.args[1..].iter().all(may_listen) {
         session.closing = true;
     }
 }
@@ -121,7 +105,7 @@ fn leave(call: &mut Call<'_>, kind: Kind) -> Answer {
         replies.push(reply);
     }
     call.session.publish();
-    confirm(call, replies)
+    Answer::Unsubscribed(replies)
 }
 
 fn subscribe(call: &mut Call<'_>) -> Answer {

@@ -6,6 +6,17 @@ use bytes::Bytes;
 use holdfast_engine::Reply;
 use holdfast_resp::{Protocol, encode_into};
 
+use super::name::Name;
+
+/// How a message has reached this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Carrier {
+    /// It is an effect of a command. In a cluster it comes with the log, so a node that lags gets it late.
+    Log,
+    /// It has bypassed the log, as that of a plain PUBLISH does in a cluster.
+    Direct,
+}
+
 /// A push: a message that a client receives without a request.
 ///
 /// The RESP2 and RESP3 encodings mostly differ in the first byte only, but each must be contiguous.
@@ -17,6 +28,7 @@ pub struct PushMessage {
     reply_resp2: Option<Reply>,
     resp2: OnceLock<Bytes>,
     resp3: OnceLock<Bytes>,
+    carrier: Carrier,
 }
 
 impl PushMessage {
@@ -24,7 +36,7 @@ impl PushMessage {
     #[must_use]
     pub fn new(items: Vec<Reply>) -> Self {
         let (resp2, resp3) = (OnceLock::new(), OnceLock::new());
-        Self { reply: Reply::Push(items), reply_resp2: None, resp2, resp3 }
+        Self { reply: Reply::Push(items), reply_resp2: None, resp2, resp3, carrier: Carrier::Log }
     }
 
     /// `invalidate keys`: these keys have changed.
@@ -67,6 +79,27 @@ impl PushMessage {
             Reply::bulk(channel),
             Reply::bulk(payload),
         ])
+    }
+
+    pub(super) fn carried_by(self, carrier: Carrier) -> Self {
+        Self { carrier, ..self }
+    }
+
+    pub(super) fn carrier(&self) -> Carrier {
+        self.carrier
+    }
+
+    /// The subscription that a message is for; `None` for other pushes.
+    pub(super) fn subscription(&self) -> Option<Name> {
+        let Reply::Push(items) = &self.reply else { return None };
+        let [Reply::Bulk(kind), Reply::Bulk(name), ..] = &items[..] else { return None };
+        let name = Bytes::copy_from_slice(name);
+        match &kind[..] {
+            b"message" => Some(Name::Channel(name)),
+            b"smessage" => Some(Name::ShardChannel(name)),
+            b"pmessage" => Some(Name::Pattern(name)),
+            _ => None,
+        }
     }
 
     /// The encoded message. Cheap to clone; [`Output::push`](holdfast_resp::Output::push) shares long

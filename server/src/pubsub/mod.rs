@@ -6,13 +6,17 @@
 //! for a connection, nor hold a map's lock while it delivers messages.
 
 pub mod census;
+mod confirmations;
+mod inlet;
 mod message;
 mod name;
 mod registry;
 mod subscriptions;
 mod topic;
 
-pub use message::PushMessage;
+pub use confirmations::Confirmations;
+pub use message::{Carrier, PushMessage};
+pub use name::Name;
 pub use registry::Registry;
 pub use subscriptions::{Left, Subscriptions};
 pub use topic::PushSink;

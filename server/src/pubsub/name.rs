@@ -4,9 +4,12 @@ use bytes::Bytes;
 
 /// A channel, a shard channel or a pattern. Each kind is a namespace of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) enum Name {
+pub enum Name {
+    /// The name of SUBSCRIBE.
     Channel(Bytes),
+    /// The name of SSUBSCRIBE.
     ShardChannel(Bytes),
+    /// The pattern of PSUBSCRIBE.
     Pattern(Bytes),
 }
 

@@ -14,7 +14,7 @@ use holdfast_engine::value::glob::Glob;
 use smallvec::SmallVec;
 
 use super::census::{Changes, Elsewhere};
-use super::message::PushMessage;
+use super::message::{Carrier, PushMessage};
 use super::name::Name;
 use super::topic::{Entered, PushSink, Topic};
 
@@ -70,36 +70,43 @@ impl Registry {
     /// that matches.
     ///
     /// Complexity: O(subscribers + patterns).
-    pub fn publish(&self, channel: &[u8], payload: &[u8]) -> usize {
-        let mut receivers = topic(&self.channels, channel)
-            .map_or(0, |topic| topic.publish(|| PushMessage::message(channel, payload)));
+    pub fn publish(&self, channel: &[u8], payload: &[u8], carrier: Carrier) -> usize {
+        let make = || PushMessage::message(channel, payload).carried_by(carrier);
+        let mut receivers = topic(&self.channels, channel).map_or(0, |topic| topic.publish(make));
         if self.pattern_count.load(Ordering::Acquire) > 0 {
             for pattern in self.matching_patterns(channel) {
                 let text = pattern.glob.pattern();
-                receivers +=
-                    pattern.topic.publish(|| PushMessage::pattern_message(text, channel, payload));
+                let make =
+                    || PushMessage::pattern_message(text, channel, payload).carried_by(carrier);
+                receivers += pattern.topic.publish(make);
             }
         }
         receivers
     }
 
-    /// As [`Registry::publish`], with a payload that depends on the subscriber's id. `payload` must
+    /// As [`Registry::publish`], for this node's own news, with a payload that depends on the subscriber's id.
+    /// `payload` must
     /// not use this registry.
     pub fn publish_each(&self, channel: &[u8], payload: impl Fn(u64) -> Vec<u8>) {
         if let Some(topic) = topic(&self.channels, channel) {
-            topic.publish_each(|id| PushMessage::message(channel, &payload(id)));
+            topic.publish_each(|id| {
+                PushMessage::message(channel, &payload(id)).carried_by(Carrier::Direct)
+            });
         }
         for pattern in self.matching_patterns(channel) {
             let text = pattern.glob.pattern();
-            let make = |id| PushMessage::pattern_message(text, channel, &payload(id));
+            let make = |id| {
+                PushMessage::pattern_message(text, channel, &payload(id))
+                    .carried_by(Carrier::Direct)
+            };
             pattern.topic.publish_each(make);
         }
     }
 
     /// Delivers `payload` to the shard channel's subscribers. Returns their number.
-    pub fn publish_shard(&self, channel: &[u8], payload: &[u8]) -> usize {
-        topic(&self.shard_channels, channel)
-            .map_or(0, |topic| topic.publish(|| PushMessage::shard_message(channel, payload)))
+    pub fn publish_shard(&self, channel: &[u8], payload: &[u8], carrier: Carrier) -> usize {
+        let make = || PushMessage::shard_message(channel, payload).carried_by(carrier);
+        topic(&self.shard_channels, channel).map_or(0, |topic| topic.publish(make))
     }
 
     /// The channels with subscribers (patterns not counted), in no order. With `glob`, only the

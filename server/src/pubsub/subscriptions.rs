@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::inlet::Inlet;
+use super::name::Name;
 use super::registry::{Kind, Registry};
 use super::topic::PushSink;
 
@@ -24,10 +26,12 @@ pub enum Left {
 pub struct Subscriptions {
     registry: Arc<Registry>,
     client_id: u64,
-    sink: Arc<dyn PushSink>,
+    inlet: Arc<Inlet>,
     channels: HashSet<Bytes>,
     patterns: HashSet<Bytes>,
     shard_channels: HashSet<Bytes>,
+    /// What is in the registry although its command has not run. It is in none of the other sets.
+    early: HashSet<Name>,
 }
 
 impl std::fmt::Debug for Subscriptions {
@@ -43,10 +47,11 @@ impl Subscriptions {
         Self {
             registry,
             client_id,
-            sink,
+            inlet: Arc::new(Inlet::new(sink)),
             channels: HashSet::new(),
             patterns: HashSet::new(),
             shard_channels: HashSet::new(),
+            early: HashSet::new(),
         }
     }
 
@@ -55,7 +60,7 @@ impl Subscriptions {
         let Some(channel) = insert(&mut self.channels, channel) else {
             return false;
         };
-        self.registry.enter(Kind::Channel, &channel, self.client_id, &self.sink);
+        self.begin(&Name::Channel(channel));
         true
     }
 
@@ -64,7 +69,7 @@ impl Subscriptions {
         let Some(channel) = insert(&mut self.shard_channels, channel) else {
             return false;
         };
-        self.registry.enter(Kind::ShardChannel, &channel, self.client_id, &self.sink);
+        self.begin(&Name::ShardChannel(channel));
         true
     }
 
@@ -73,8 +78,63 @@ impl Subscriptions {
         let Some(pattern) = insert(&mut self.patterns, pattern) else {
             return false;
         };
-        self.registry.enter_pattern(&pattern, self.client_id, &self.sink);
+        self.begin(&Name::Pattern(pattern));
         true
+    }
+
+    fn begin(&mut self, name: &Name) {
+        if self.early.remove(name) {
+            self.inlet.admit(name);
+        } else {
+            self.register(name);
+        }
+    }
+
+    fn register(&self, name: &Name) {
+        let (registry, id) = (&self.registry, self.client_id);
+        let sink: Arc<dyn PushSink> = Arc::clone(&self.inlet) as _;
+        match name {
+            Name::Channel(channel) => registry.enter(Kind::Channel, channel, id, &sink),
+            Name::ShardChannel(channel) => registry.enter(Kind::ShardChannel, channel, id, &sink),
+            Name::Pattern(pattern) => registry.enter_pattern(pattern, id, &sink),
+        }
+    }
+
+    fn contains(&self, name: &Name) -> bool {
+        match name {
+            Name::Channel(channel) => self.channels.contains(channel),
+            Name::ShardChannel(channel) => self.shard_channels.contains(channel),
+            Name::Pattern(pattern) => self.patterns.contains(pattern),
+        }
+    }
+
+    /// Keeps the new messages of a subscription whose command has arrived, but cannot run yet.
+    pub fn listen_early(&mut self, name: Name) {
+        if !self.contains(&name) && !self.early.contains(&name) {
+            self.inlet.expect(name.clone());
+            self.register(&name);
+            self.early.insert(name);
+        }
+    }
+
+    /// Ends once such a message is kept.
+    pub fn until_early_message(&self) -> impl Future<Output = ()> + use<> {
+        let inlet = Arc::clone(&self.inlet);
+        async move { inlet.until_message().await }
+    }
+
+    /// Delivers the kept messages, once the confirmations are written. Early subscriptions whose commands have not run
+    /// end without a message.
+    pub fn stop_listening_early(&mut self) {
+        let (registry, id) = (&self.registry, self.client_id);
+        for name in std::mem::take(&mut self.early) {
+            match name {
+                Name::Channel(channel) => registry.leave(Kind::Channel, &channel, id),
+                Name::ShardChannel(channel) => registry.leave(Kind::ShardChannel, &channel, id),
+                Name::Pattern(pattern) => registry.leave_pattern(&pattern, id),
+            }
+        }
+        self.inlet.release(|name| self.contains(name));
     }
 
     /// UNSUBSCRIBE from one channel. Once this returns, no more messages of it arrive.
@@ -115,6 +175,7 @@ impl Subscriptions {
         for pattern in std::mem::take(&mut self.patterns) {
             self.registry.leave_pattern(&pattern, self.client_id);
         }
+        self.stop_listening_early();
     }
 
     /// The subscribed channels, in no order.

@@ -1,8 +1,10 @@
 use std::sync::{Arc, Barrier, Mutex};
 
+use futures_util::FutureExt;
 use holdfast_engine::value::glob::Glob;
 use holdfast_resp::Protocol;
 
+use super::Carrier::{Direct, Log};
 use super::*;
 
 /// An outbox that keeps all messages.
@@ -45,11 +47,11 @@ fn a_message_reaches_channels_and_patterns() {
     assert!(two.subscribe_shard(b"news.art"));
     assert_eq!((one.count(), one.shard_count(), two.count(), two.shard_count()), (2, 0, 1, 1));
 
-    assert_eq!(registry.publish(b"news.art", b"hi"), 3);
-    assert_eq!(registry.publish(b"news.tech", b"yo"), 2);
-    assert_eq!(registry.publish(b"else", b"?"), 0);
-    assert_eq!(registry.publish_shard(b"news.art", b"s"), 1);
-    assert_eq!(registry.publish_shard(b"news.tech", b"s"), 0);
+    assert_eq!(registry.publish(b"news.art", b"hi", Log), 3);
+    assert_eq!(registry.publish(b"news.tech", b"yo", Log), 2);
+    assert_eq!(registry.publish(b"else", b"?", Log), 0);
+    assert_eq!(registry.publish_shard(b"news.art", b"s", Log), 1);
+    assert_eq!(registry.publish_shard(b"news.tech", b"s", Log), 0);
     assert_eq!(
         one_box.texts(),
         ["message news.art hi", "pmessage news.* news.art hi", "pmessage news.* news.tech yo"]
@@ -98,12 +100,12 @@ fn leaving_leaves_nothing_behind() {
     assert_eq!(one.unsubscribe_pattern(b"*"), Left::Left);
     assert_eq!(one.unsubscribe_shard(b"s"), Left::Left);
     assert!(one.is_empty());
-    assert_eq!(registry.publish(b"a", b"x") + registry.publish_shard(b"s", b"x"), 0);
+    assert_eq!(registry.publish(b"a", b"x", Log) + registry.publish_shard(b"s", b"x", Log), 0);
     one.subscribe(b"b");
     one.subscribe_pattern(b"b*");
     one.subscribe_shard(b"b");
     drop(one);
-    assert_eq!(registry.publish(b"b", b"x"), 0);
+    assert_eq!(registry.publish(b"b", b"x", Log), 0);
     assert_eq!(registry.channel_count() + registry.shard_channel_count(), 0);
     assert_eq!(registry.pattern_count(), 0);
     assert!(outbox.texts().is_empty());
@@ -139,7 +141,7 @@ fn all_subscribers_see_messages_in_the_same_order() {
             scope.spawn(move || {
                 for n in 0..MESSAGES {
                     let payload = format!("{publisher}:{n:04}");
-                    assert_eq!(registry.publish(b"c", payload.as_bytes()), 3);
+                    assert_eq!(registry.publish(b"c", payload.as_bytes(), Log), 3);
                 }
             });
         }
@@ -167,7 +169,7 @@ fn nothing_arrives_once_a_client_has_left() {
             scope.spawn(|| {
                 barrier.wait();
                 while !done.load(std::sync::atomic::Ordering::Relaxed) {
-                    registry.publish(b"c", b"x");
+                    registry.publish(b"c", b"x", Log);
                 }
             });
         }
@@ -197,7 +199,7 @@ fn coming_and_going_at_once_loses_nobody() {
                     let (mut subscriptions, outbox) = client(registry, id);
                     subscriptions.subscribe(b"c");
                     subscriptions.subscribe_pattern(b"?");
-                    let reached = registry.publish(b"c", b"mine");
+                    let reached = registry.publish(b"c", b"mine", Log);
                     assert!(reached >= 2, "round {round}");
                     let mine = outbox.texts();
                     assert!(mine.iter().any(|text| text == "message c mine"));
@@ -208,4 +210,39 @@ fn coming_and_going_at_once_loses_nobody() {
     });
     assert_eq!(registry.channel_count() + registry.pattern_count(), 0);
     assert!(registry.channels(None).is_empty());
+}
+
+#[test]
+fn an_early_subscription_begins_with_its_first_direct_message_and_keeps_the_order() {
+    let registry = Arc::new(Registry::new());
+    let (mut one, outbox) = client(&registry, 1);
+    one.subscribe(b"kept");
+    one.subscribe(b"left");
+    for name in ["new", "quiet", "refused"] {
+        one.listen_early(Name::Channel(name.into()));
+    }
+    let publish = |messages: &[(&str, &str, Carrier)]| {
+        for (channel, text, carrier) in messages {
+            assert_eq!(registry.publish(channel.as_bytes(), text.as_bytes(), *carrier), 1);
+        }
+    };
+    publish(&[("new", "old", Log), ("left", "1", Log)]);
+    assert!(one.until_early_message().now_or_never().is_none());
+    publish(&[("new", "2", Direct), ("kept", "3", Direct), ("new", "4", Log)]);
+    publish(&[("quiet", "old", Log), ("refused", "x", Direct), ("left", "x", Direct)]);
+    assert!(one.until_early_message().now_or_never().is_some());
+    assert_eq!((outbox.texts(), one.count()), (vec!["message left 1".to_owned()], 2));
+
+    one.unsubscribe(b"left");
+    assert!(one.subscribe(b"new") && one.subscribe(b"quiet"));
+    publish(&[("quiet", "5", Log)]);
+    one.stop_listening_early();
+    publish(&[("new", "6", Log)]);
+    let expected = ["left 1", "new 2", "kept 3", "new 4", "quiet 5", "new 6"];
+    assert_eq!(outbox.texts(), expected.map(|text| format!("message {text}")));
+    assert_eq!(registry.channel_count(), 3);
+
+    one.listen_early(Name::Pattern("p*".into()));
+    drop(one);
+    assert!(registry.is_empty());
 }

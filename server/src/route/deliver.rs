@@ -21,6 +21,7 @@ use super::lazyfree;
 use super::live::Live;
 use crate::context;
 use crate::node::Node;
+use crate::pubsub::Carrier;
 use crate::session::tracking::{Cause, Reads, Tracked};
 use crate::session::{Client, Kill};
 
@@ -111,8 +112,8 @@ fn publish(node: &Node, audience: Audience, (channel, payload): (&[u8], &[u8]), 
         }
     }
     match audience {
-        Audience::Channel => node.pubsub.publish(channel, payload),
-        Audience::Shard => node.pubsub.publish_shard(channel, payload),
+        Audience::Channel => node.pubsub.publish(channel, payload, Carrier::Log),
+        Audience::Shard => node.pubsub.publish_shard(channel, payload, Carrier::Log),
     };
 }
 

@@ -352,7 +352,9 @@ pub async fn finish(
                 let before = replies.len();
                 match answer {
                     Answer::Reply(reply) | Answer::Attributed(_, reply) => replies.push(reply),
-                    Answer::Many(several) => replies.extend(several),
+                    Answer::Many(several)
+                    | Answer::Subscribed(several)
+                    | Answer::Unsubscribed(several) => replies.extend(several),
                     Answer::Wait(Waiting::Later(commit))
                         if matches!(entry.at, At::Users | At::Settings) =>
                     {

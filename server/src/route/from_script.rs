@@ -58,7 +58,9 @@ pub fn script_calls_server(node: &Arc<Node>, args: Args<'_>) -> CommandResult {
         // Scripts see no attributes.
         Answer::Reply(reply) | Answer::Attributed(_, reply) => Ok(reply),
         Answer::Many(mut replies) if replies.len() == 1 => Ok(replies.remove(0)),
-        Answer::Many(_) | Answer::Wait(_) => Err(REFUSED),
+        Answer::Many(_) | Answer::Subscribed(_) | Answer::Unsubscribed(_) | Answer::Wait(_) => {
+            Err(REFUSED)
+        }
     }
 }
 

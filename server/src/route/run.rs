@@ -163,9 +163,24 @@ fn answer_and_send(
                 send(node, session, reply, out);
             }
         }
+        Answer::Subscribed(confirmations) => confirm(node, session, &confirmations, out),
+        Answer::Unsubscribed(confirmations) => {
+            session.client.take_pushes(|bytes| out.push(&bytes));
+            confirm(node, session, &confirmations, out);
+        }
         Answer::Wait(waiting) => return Flow::Wait(Box::new(waiting)),
     }
     Flow::Done
+}
+
+/// Writes confirmations. In a cluster they are sent only once a script at any node would count their change.
+fn confirm(node: &Node, session: &mut Session, confirmations: &[Reply], out: &mut Output) {
+    if node.groups.get().is_some() && !session.closing {
+        session.confirmations.hold_from(out.len());
+    }
+    for confirmation in confirmations {
+        send(node, session, confirmation, out);
+    }
 }
 
 /// Runs or queues a command that was admitted.
@@ -223,7 +238,11 @@ pub(super) fn run_of_source(
             failed.map_or(Ok(()), Err)
         }
         Answer::Wait(_) => Err(CommandError::known("ERR the command would block")),
-        Answer::Reply(_) | Answer::Attributed(..) | Answer::Many(_) => Ok(()),
+        Answer::Reply(_)
+        | Answer::Attributed(..)
+        | Answer::Many(_)
+        | Answer::Subscribed(_)
+        | Answer::Unsubscribed(_) => Ok(()),
     }
 }
 

@@ -36,8 +36,12 @@ pub enum Answer {
     Reply(Reply),
     /// One reply, with attributes before it for RESP3 clients.
     Attributed(Vec<(Reply, Reply)>, Reply),
-    /// Several, in order (SUBSCRIBE with several channels).
+    /// Any number, in order.
     Many(Vec<Reply>),
+    /// The confirmations of new subscriptions. They precede the messages that have come meanwhile.
+    Subscribed(Vec<Reply>),
+    /// The confirmations of ended subscriptions. They follow the messages that have come meanwhile.
+    Unsubscribed(Vec<Reply>),
     /// A reply that comes later.
     Wait(Waiting),
 }

@@ -80,9 +80,6 @@ pub enum Waiting {
     Later(Later),
     /// Until this future is done, which returns the rest of the command.
     Then(Later<Continuation>),
-    /// Until the other nodes count a change of subscriptions. Then these confirmations are sent, before
-    /// any message that has come meanwhile.
-    Counted(Later<()>, Vec<Reply>),
     /// Until this future is done, which returns a file. It is sent in parts: `$length`, a line
     /// break and its bytes, without a line break at the end (SYNC).
     File(LaterFile),
@@ -103,7 +100,6 @@ impl Waiting {
             Self::Sleep(..)
             | Self::Later(_)
             | Self::Then(_)
-            | Self::Counted(..)
             | Self::File(_)
             | Self::Feed(_)
             | Self::Pause => false,

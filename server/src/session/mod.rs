@@ -20,7 +20,7 @@ use holdfast_resp::Protocol;
 pub use registry::Registry;
 
 use crate::acl::{User, Users};
-use crate::pubsub::{PushSink, Registry as PubSub, Subscriptions};
+use crate::pubsub::{Confirmations, PushSink, Registry as PubSub, Subscriptions};
 
 /// Whether replies are sent (CLIENT REPLY).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -124,6 +124,8 @@ pub struct Session {
     pub tracking: Option<Box<tracking::Choice>>,
     /// Its channels and patterns.
     pub subscriptions: Subscriptions,
+    /// In a cluster: the confirmations in its output that wait for the other nodes.
+    pub confirmations: Confirmations,
     /// Whether it is in MONITOR mode.
     pub monitor: bool,
     /// What it has said about itself before it asks for a copy of the data.
@@ -163,6 +165,7 @@ impl Session {
             touch: Touch::Counts,
             tracking: None,
             subscriptions,
+            confirmations: Confirmations::default(),
             monitor: false,
             copier: Copier::default(),
             readonly: false,

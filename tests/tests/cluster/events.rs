@@ -5,3 +5,4 @@ mod messages;
 mod moving_publisher;
 mod receivers;
 mod silent_nodes;
+mod subscriptions;

@@ -12,6 +12,7 @@ mod elsewhere;
 mod facts;
 mod in_flight;
 mod last_ids;
+mod old_messages;
 mod packed;
 mod plan;
 mod queue;
@@ -24,10 +25,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_cluster::Cluster;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::runtime::threads::park_while;
 
-use self::facts::{CROSS_SLOT, Examined, Examiner, has_stuck_replica};
+use self::facts::{CROSS_SLOT, Examined, Examiner};
 use self::in_flight::{InFlight, Until};
+use self::old_messages::OldMessages;
 use self::plan::{Action, ErrorPlan, Plan, Prerequisite, State, Way, plan, plan_error};
 use self::queue::Next;
 use super::lane::{Lane, Parts, Submitted};
@@ -55,6 +56,7 @@ pub(super) struct ReplicatedExecutor {
     may_overlap: bool,
     /// Whether this node has caught up as far as the next command requires.
     caught_up: bool,
+    old_messages: OldMessages,
     /// Whether some node lacks the client's last message, which one in the log would then overtake.
     has_late_message: bool,
     /// Whether the `$` of the next command must be looked up before the batch is sent.
@@ -80,6 +82,7 @@ impl ReplicatedExecutor {
             until: Until::default(),
             may_overlap: false,
             caught_up: false,
+            old_messages: OldMessages::default(),
             has_late_message: false,
             needs_last_ids: false,
             is_waiting: false,
@@ -102,6 +105,7 @@ impl ReplicatedExecutor {
             has_pause,
             has_late_message: self.has_late_message,
             has_caught_up: self.caught_up,
+            has_delivered_old_messages: self.old_messages.are_delivered(),
         }
     }
 
@@ -210,6 +214,9 @@ impl ReplicatedExecutor {
         let Examined { entry, args, scripts, .. } = *command;
         show_as_last_command(session, entry);
         self.caught_up = false;
+        if kind != Kind::Read {
+            self.old_messages.note_write();
+        }
         if !state.is_busy() {
             session.client.take_pushes(|bytes| output.push(&bytes));
         }
@@ -272,7 +279,9 @@ impl Lane for ReplicatedExecutor {
     }
 
     fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Wait> {
-        let submitted = self.take(parts, args);
+        let Parts { node, session, scratch, output } = parts;
+        let submitted = self.take(Parts { node, session, scratch, output }, args);
+        self.old_messages.note_submitted(session, &submitted);
         self.is_waiting = matches!(submitted, Submitted::Wait(_));
         self.until = self.until.max(match submitted {
             Submitted::Done => Until::Input,
@@ -355,10 +364,12 @@ impl Lane for ReplicatedExecutor {
             Wait::Cluster(Prerequisite::OldMessages) => {
                 connection.aside.push_front(command);
                 self.caught_up = true;
-                // A member that is loading delivers no message of a script or transaction.
-                let node = Arc::clone(&connection.node);
-                connection.waiting_for(park_while(|| node.persist.loading.is_active())).await?;
-                connection.finishing(skip_old_messages(cluster)).await
+                Box::pin(self.old_messages.wait(connection, cluster)).await
+            }
+            Wait::Cluster(Prerequisite::Confirmations) => {
+                connection.aside.push_front(command);
+                connection.wait_for_confirmations().await;
+                Ok(())
             }
             Wait::Cluster(Prerequisite::Clock) => {
                 match connection.finishing(raft.timekeeper.learn_time()).await? {
@@ -373,25 +384,6 @@ impl Lane for ReplicatedExecutor {
                 connection.catch_up(cluster).await
             }
         }
-    }
-}
-
-/// See [`Prerequisite::OldMessages`].
-async fn skip_old_messages(cluster: &Cluster) {
-    let subscribers = &cluster.subscribers;
-    let caught_up = async {
-        if subscribers.may_have_old_messages() {
-            subscribers.skip_old_messages().await;
-        }
-        if !has_stuck_replica(cluster) {
-            let _ =
-                tokio::time::timeout(elsewhere::CATCH_UP_PATIENCE, subscribers.catch_up()).await;
-        }
-    };
-    tokio::select! {
-        biased;
-        () = caught_up => {}
-        () = subscribers.until_leader_is_overdue() => {}
     }
 }
 

@@ -135,10 +135,12 @@ impl Connection {
         if client.is_unblocked() {
             return Ok(Some(Event::Unblocked));
         }
+        client.take_pushes(|bytes| self.output.push(&bytes));
+        let is_held =
+            self.session.confirmations.are_owed() && self.send_until_confirmation(context)?;
         let output = &mut self.output;
-        client.take_pushes(|bytes| output.push(&bytes));
         if !output.is_empty() || self.stream.holds_output() {
-            while !output.is_empty() {
+            while !is_held && !output.is_empty() {
                 match self.stream.poll_write_buf(context, output) {
                     Poll::Ready(Ok(0)) => return Err(End::Gone),
                     Poll::Ready(Ok(sent)) => self.scratch.tally.sent(sent),
@@ -146,7 +148,7 @@ impl Connection {
                     Poll::Pending => break,
                 }
             }
-            if output.is_empty() && self.stream.holds_output() {
+            if (is_held || output.is_empty()) && self.stream.holds_output() {
                 let flushed = Pin::new(&mut self.stream).poll_flush(context);
                 if let Poll::Ready(Err(error)) = flushed {
                     return Err(error.into());
@@ -194,6 +196,7 @@ impl Connection {
             }
         }
         match self.stream.poll_read_buf(context, &mut self.input) {
+            Poll::Ready(Ok(0)) if self.owes_confirmations() => Ok(None),
             Poll::Ready(Ok(0)) => {
                 self.has_input_ended = true;
                 Err(End::Gone)
@@ -286,7 +289,7 @@ fn bound_long_output(
     session: &mut Session,
     output: &mut Output,
 ) -> bool {
-    if !node.persist.journal.holds_replies() {
+    if !node.persist.journal.holds_replies() && !session.confirmations.are_held() {
         write_early(stream, output);
     }
     output.close_long_tail();

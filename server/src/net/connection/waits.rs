@@ -48,11 +48,6 @@ impl Connection {
                 let reply = rest(&mut self.session);
                 self.reply(&reply);
             }
-            Waiting::Counted(counted, confirmations) => {
-                // Not `waiting_for`, which would send messages meanwhile. The wait is short.
-                counted.0.await;
-                confirmations.iter().for_each(|confirmation| self.reply(confirmation));
-            }
             Waiting::File(file) => match self.waiting_for(file.0).await? {
                 Ok(file) => self.send_file(file).await?,
                 Err(error) => self.reply(&Reply::error(error)),

@@ -93,6 +93,6 @@ where
 
     async fn send_one(&mut self, report: Report) -> Option<()> {
         self.number += 1;
-        (self.send)(report).await.then_some(())
+        (self.send)(report).await.then(|| self.unsent.note_progress())
     }
 }

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::future::{Ready, ready};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use holdfast_engine::effects::Audience;
@@ -10,6 +11,8 @@ use holdfast_engine::effects::Audience;
 use super::{Elsewhere, Report, Reporter, Unsent};
 use crate::pubsub::name::Name;
 use crate::pubsub::{PushMessage, PushSink, Registry, Subscriptions};
+
+const PATIENCE: Duration = Duration::from_secs(1);
 
 struct Deaf;
 
@@ -57,8 +60,8 @@ impl Link {
     }
 }
 
-#[test]
-fn channels_patterns_and_shard_channels_are_counted_as_they_change() {
+#[tokio::test]
+async fn channels_patterns_and_shard_channels_are_counted_as_they_change() {
     let link = Link::new();
     let (mut report, mut one, mut two) = (link.reporter(7), link.client(1), link.client(2));
     one.subscribe(b"news");
@@ -68,7 +71,7 @@ fn channels_patterns_and_shard_channels_are_counted_as_they_change() {
     two.subscribe(b"news");
     two.subscribe_pattern(b"n*");
     two.subscribe_shard(b"news");
-    let mut settled = Box::pin(link.unsent.settled());
+    let mut settled = Box::pin(link.unsent.settled(PATIENCE));
     assert_eq!(settled.as_mut().now_or_never(), None);
     report();
     assert_eq!(settled.now_or_never(), Some(()));
@@ -92,7 +95,7 @@ fn after_a_failure_the_old_counts_stay_until_all_new_ones_are_there() {
     client.unsubscribe(b"old");
     report();
     assert!(link.unsent.has_failed());
-    assert_eq!(link.unsent.settled().now_or_never(), Some(()), "nobody waits for it");
+    assert_eq!(link.unsent.settled(PATIENCE).now_or_never(), Some(()), "nobody waits for it");
     let names = || (0..3000).map(|n| n.to_string());
     let counted = || names().map(|name| link.counted(&name)[0]).sum::<u64>();
     names().for_each(|name| assert!(client.subscribe(name.as_bytes())));
@@ -156,5 +159,26 @@ fn the_bytes_of_a_report_are_frozen() {
         cut[at].truncate(8);
         unknown[at][0] = 2;
         assert_eq!([Report::from_args(&cut), Report::from_args(&unknown)], [None, None]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_lasts_as_long_as_the_node_accepts_reports() {
+    for (round_trip, counted) in [(PATIENCE / 2, 5000), (PATIENCE * 2, 0)] {
+        let link = Link::new();
+        let mut client = link.client(1);
+        let names = || (0..5000).map(|n| n.to_string());
+        names().for_each(|name| assert!(client.subscribe(name.as_bytes())));
+        let link = &link;
+        let send = |report| async move {
+            tokio::time::sleep(round_trip).await;
+            link.deliver(report).await
+        };
+        let mut reporter = Reporter::new(&link.registry, &link.unsent, (1, 7), send);
+        tokio::select! {
+            () = link.unsent.settled(PATIENCE) => {}
+            () = reporter.report() => {}
+        }
+        assert_eq!(names().map(|name| link.counted(&name)[0]).sum::<u64>(), counted);
     }
 }

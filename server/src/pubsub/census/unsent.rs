@@ -2,9 +2,11 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
 
 use crate::pubsub::name::Name;
 
@@ -79,12 +81,15 @@ impl Unsent {
         self.wakeup.notified().await;
     }
 
-    /// Ends when the node has acknowledged all changes up to this call, or has failed to.
-    pub fn settled(&self) -> impl Future<Output = ()> + use<> {
+    /// Ends when the node has acknowledged all changes up to this call, or has failed to. Many changes take many
+    /// reports, so `patience` limits only the time without an accepted one.
+    pub fn settled(&self, patience: Duration) -> impl Future<Output = ()> + use<> {
         let (changes, mut settled) = (self.changes(), self.settled.subscribe());
         async move {
-            // An error means that the node is forgotten.
-            let _ = settled.wait_for(|settled| *settled >= changes).await;
+            // An error of `changed` means that the node is forgotten.
+            while *settled.borrow_and_update() < changes
+                && matches!(timeout(patience, settled.changed()).await, Ok(Ok(())))
+            {}
         }
     }
 
@@ -95,6 +100,11 @@ impl Unsent {
     /// Takes the changed names, and collects further ones.
     pub(super) fn take(&self) -> HashSet<Name> {
         self.state.lock().names.replace(HashSet::new()).unwrap_or_default()
+    }
+
+    /// Notes that the node has accepted a report, which renews the patience of those who wait.
+    pub(super) fn note_progress(&self) {
+        self.settled.send_modify(|_| {});
     }
 
     pub(super) fn note_failure(&self) {

@@ -1,7 +1,7 @@
 //! Carries the reports about subscribers ([`crate::pubsub::census`]) between the nodes of a cluster.
 //!
 //! Invariant: a client gets the confirmation of a subscription only after every node that answers
-//! promptly has counted it, or after [`patience`].
+//! promptly has counted it, or has accepted no report for [`patience`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use holdfast_cluster::liveness::until_overdue;
 use holdfast_cluster::protocol::requests::RunCommand;
 use holdfast_engine::Reply;
 use holdfast_raft::types::NodeId;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::peers::{SUBSCRIBERS, patience};
 use crate::node::{Node, random_u64};
 use crate::pubsub::census::{Report, Reporter, Unsent};
-use crate::route::waiting::Later;
 use crate::task;
 
 /// How often a node with subscribers reports without a change. A node that has restarted lacks its
@@ -38,14 +38,14 @@ pub async fn run(node: Arc<Node>, groups: Arc<Cluster>) {
     }
 }
 
-/// Ends when the other nodes count this node's subscribers as they are now. `None` if there is no
-/// node to wait for.
+/// Starts a task that ends when the other nodes count this node's subscribers as they are now.
+/// `None` if there is no node to wait for.
 #[must_use]
-pub fn counted(node: &Arc<Node>) -> Option<Later<()>> {
+pub fn counted(node: &Arc<Node>) -> Option<JoinHandle<()>> {
     let cluster = node.groups.get()?;
     let wait_for = |(id, unsent): (NodeId, Arc<Unsent>)| {
         let cluster = Arc::clone(cluster);
-        let settled = unsent.settled();
+        let settled = unsent.settled(patience(node));
         async move {
             tokio::select! {
                 biased;
@@ -57,13 +57,7 @@ pub fn counted(node: &Arc<Node>) -> Option<Later<()>> {
     let answering =
         others(node, cluster).into_iter().filter(|(id, unsent)| answers(cluster, *id, unsent));
     let settled: Vec<_> = answering.map(wait_for).collect();
-    if settled.is_empty() {
-        return None;
-    }
-    let patience = patience(node);
-    Some(Later(Box::pin(async move {
-        let _ = timeout(patience, join_all(settled)).await;
-    })))
+    (!settled.is_empty()).then(|| task::spawn(async { _ = join_all(settled).await }))
 }
 
 /// Whether a node is worth a report. A new one gets the benefit of the doubt.

@@ -30,6 +30,7 @@ use super::{forwarded, shared};
 use crate::acl::{User, Users};
 use crate::context;
 use crate::node::{CHANGES, Node, steady_us};
+use crate::pubsub::Carrier;
 use crate::route::live::Live;
 use crate::route::table::table;
 use crate::route::track::{each_use, track_reads};
@@ -239,9 +240,14 @@ impl holdfast_cluster::host::Host for Member {
     }
 
     fn publish(&self, Publication { audience, channel, payload }: &Publication) -> u64 {
+        // The events of groups on other nodes come this way too, and are old while this node is behind.
+        let may_be_old = self.node.groups.get().is_some_and(|cluster| {
+            cluster.several_groups().is_some() && cluster.subscribers.is_behind()
+        });
+        let carrier = if may_be_old { Carrier::Log } else { Carrier::Direct };
         match audience {
-            Audience::Channel => self.node.pubsub.publish(channel, payload) as u64,
-            Audience::Shard => self.node.pubsub.publish_shard(channel, payload) as u64,
+            Audience::Channel => self.node.pubsub.publish(channel, payload, carrier) as u64,
+            Audience::Shard => self.node.pubsub.publish_shard(channel, payload, carrier) as u64,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Gathers what `plan` must know about a command. It looks at the node and the session, and changes neither.
 
+use holdfast_blocking::may_block;
 use holdfast_cluster::Cluster;
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::{CommandError, Reply};
@@ -77,6 +78,8 @@ impl Examiner<'_> {
         command.redirection = cluster::moved(node, session, raft, (kind, entry), args);
         command.scripts = Scripts::of(node, entry, args);
         facts.blocks_as_read = cluster::blocks_as_read(session, entry);
+        facts.blocks_behind_confirmations =
+            session.confirmations.are_held() && may_block(entry.row, args);
         facts.may_be_stale = session.readonly && node.settings.raft_stale_reads();
         facts.needs_last_ids =
             !command.last_ids.is_empty() && last_ids::come_before(self.queue, &command.last_ids);
@@ -118,7 +121,10 @@ impl Examiner<'_> {
         if cluster::subscribes(session, entry) && self.cluster.subscribers.may_have_old_messages() {
             return Some(Prerequisite::OldMessages);
         }
-        let is_pubsub = entry.row.flags.has(Flags::PUBSUB) && session.tracking.is_none();
+        let flags = entry.row.flags;
+        // A confirmation promises a tracking client nothing about its invalidations.
+        let is_pubsub = flags.has(Flags::PUBSUB)
+            && (session.tracking.is_none() || flags.has(Flags::IN_SUBSCRIBER_MODE));
         let extent = if is_pubsub { Prerequisite::OldMessages } else { Prerequisite::OwnWrites };
         must_catch_up(self.cluster, session, entry).then_some(extent)
     }

@@ -38,6 +38,9 @@ pub(in crate::net::connection) enum Prerequisite {
     Changes,
     /// This node must have heard the cluster's clock.
     Clock,
+    /// The confirmations of subscriptions must be free to be sent. What a pop has taken is given back only if its client
+    /// has left by the time of its reply, so that reply must not wait behind them.
+    Confirmations,
 }
 
 /// What the connection's earlier commands have left.
@@ -59,6 +62,8 @@ pub(super) struct State {
     pub(super) has_late_message: bool,
     /// Whether the next command has already waited for this node to catch up.
     pub(super) has_caught_up: bool,
+    /// Whether an earlier command's wait for [`Prerequisite::OldMessages`] serves the next one too.
+    pub(super) has_delivered_old_messages: bool,
 }
 
 impl State {
@@ -96,6 +101,8 @@ pub(super) struct Facts {
     pub(super) is_for_this_node: bool,
     /// It names a script that this node does not have.
     pub(super) lacks_script: bool,
+    /// It may block, and confirmations of subscriptions are held.
+    pub(super) blocks_behind_confirmations: bool,
     /// It could overtake messages or invalidations unless this node catches up first.
     pub(super) catch_up: Option<Prerequisite>,
 }
@@ -217,7 +224,11 @@ fn batch_with(state: &State, kind: Kind, way: Way) -> Option<Way> {
 /// What happens to a command that may take its place behind the earlier ones.
 fn action_of(state: &State, kind: Kind, facts: &Facts) -> Action {
     let once_idle = |action| if state.is_busy() { Action::Drain } else { action };
-    let catch_up = facts.catch_up.filter(|_| !state.has_caught_up).map(Action::Wait);
+    let is_met = |prerequisite: &Prerequisite| {
+        state.has_caught_up
+            || *prerequisite == Prerequisite::OldMessages && state.has_delivered_old_messages
+    };
+    let catch_up = facts.catch_up.filter(|prerequisite| !is_met(prerequisite)).map(Action::Wait);
     match kind {
         Kind::Local => catch_up.unwrap_or(Action::RunHere),
         _ if facts.is_refused => once_idle(Action::Refuse),
@@ -227,6 +238,9 @@ fn action_of(state: &State, kind: Kind, facts: &Facts) -> Action {
         Kind::AfterBarrier => Action::Wait(Prerequisite::Barrier),
         Kind::OnLeader if facts.is_for_this_node => Action::RunHere,
         Kind::OnLeader => Action::Wait(Prerequisite::Leader),
+        Kind::Write if facts.blocks_behind_confirmations => {
+            once_idle(Action::Wait(Prerequisite::Confirmations))
+        }
         // A leader waits too, because it may not have applied its predecessor's entries yet.
         _ if facts.lacks_script && !state.has_caught_up => {
             once_idle(Action::Wait(Prerequisite::Scripts))

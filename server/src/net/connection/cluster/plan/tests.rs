@@ -14,6 +14,7 @@ const PUBLISH: Option<Way> = Some(Way::Publish);
 fn each_command_gets_its_place() {
     let idle = State { overlaps: true, ..State::default() };
     let caught_up = State { has_caught_up: true, ..idle };
+    let delivered = State { has_delivered_old_messages: true, ..idle };
     let publishing = State { batch: PUBLISH, ..idle };
     let reading = State { batch: READ, batch_has_items: true, ..idle };
     let writing = State { batch: WRITE, has_writes: true, ..reading };
@@ -35,6 +36,8 @@ fn each_command_gets_its_place() {
     let moved = Facts { is_moved: true, ..plain };
     let paused = Facts { is_paused: true, ..plain };
     let behind = Facts { catch_up: Some(OwnWrites), ..plain };
+    let subscribe = Facts { catch_up: Some(OldMessages), ..plain };
+    let pop = Facts { blocks_behind_confirmations: true, ..plain };
 
     for (name, state, kind, facts, action, batch) in [
         ("SET", idle, Write, plain, Join(Write), WRITE),
@@ -75,6 +78,11 @@ fn each_command_gets_its_place() {
         ("RAFT.NODE at the leader", idle, OnLeader, leads, RunHere, None),
         ("PING at a lagging node", idle, Local, behind, Wait(OwnWrites), None),
         ("PING after catching up", caught_up, Local, behind, RunHere, None),
+        ("SUBSCRIBE", idle, Local, subscribe, Wait(OldMessages), None),
+        ("SUBSCRIBE after SUBSCRIBE", delivered, Local, subscribe, RunHere, None),
+        ("tracked PING after SUBSCRIBE", delivered, Local, behind, Wait(OwnWrites), None),
+        ("BLPOP after SUBSCRIBE", idle, Write, pop, Wait(Confirmations), WRITE),
+        ("BLPOP after SUBSCRIBE and SET", writing, Write, pop, Drain, WRITE),
         ("tracked GET", idle, Read, behind, Wait(OwnWrites), READ),
         ("tracked GET after GET", reading, Read, behind, Join(Read), READ),
         ("refused", idle, Write, refused, Refuse, WRITE),
