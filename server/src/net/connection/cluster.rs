@@ -281,7 +281,11 @@ impl Lane for ReplicatedExecutor {
     fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Wait> {
         let Parts { node, session, scratch, output } = parts;
         let submitted = self.take(Parts { node, session, scratch, output }, args);
-        self.old_messages.note_submitted(session, &submitted);
+        match submitted {
+            Submitted::Done | Submitted::Last => self.old_messages.note_taken(session),
+            Submitted::Later | Submitted::Wait(Wait::Cluster(Prerequisite::OldMessages)) => {}
+            Submitted::Wait(_) => self.old_messages.note_other_wait(session),
+        }
         self.is_waiting = matches!(submitted, Submitted::Wait(_));
         self.until = self.until.max(match submitted {
             Submitted::Done => Until::Input,

@@ -9,17 +9,17 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use holdfast_cluster::Cluster;
+use holdfast_engine::command::Flags;
+use holdfast_engine::handler::Channels;
 use holdfast_raft::runtime::threads::park_while;
 use holdfast_resp::{Parsed, Status};
 
-use super::Wait;
 use super::elsewhere::CATCH_UP_PATIENCE;
 use super::facts::has_stuck_replica;
-use super::plan::Prerequisite;
-use crate::net::connection::lane::Submitted;
 use crate::net::connection::state::{Connection, End, OwnedCommand, READ_AHEAD_MAX};
 use crate::pubsub::Name;
 use crate::route;
+use crate::route::cluster::{needs_only_session, reads_no_data, subscribes, tells_time};
 use crate::session::Session;
 
 /// What the last wait has done for a connection's next commands. Both numbers count from the next one.
@@ -37,15 +37,19 @@ impl OldMessages {
         self.covered > 0
     }
 
-    /// Notes what has become of the next command.
+    /// Notes that the next command has been taken.
     #[inline]
-    pub(super) fn note_submitted(&mut self, session: &mut Session, submitted: &Submitted<Wait>) {
-        let examined = match submitted {
-            Submitted::Later | Submitted::Wait(Wait::Cluster(Prerequisite::OldMessages)) => return,
-            Submitted::Done | Submitted::Last => self.examined.saturating_sub(1),
-            // Another wait may take long, and kept messages have no limit.
-            Submitted::Wait(_) => 0,
-        };
+    pub(super) fn note_taken(&mut self, session: &mut Session) {
+        self.advance(session, self.examined.saturating_sub(1));
+    }
+
+    /// Notes that the next command waits for something else. That may take long, and kept messages have no limit.
+    pub(super) fn note_other_wait(&mut self, session: &mut Session) {
+        self.advance(session, 0);
+    }
+
+    #[inline]
+    fn advance(&mut self, session: &mut Session, examined: usize) {
         self.covered = self.covered.saturating_sub(1);
         if std::mem::replace(&mut self.examined, examined) > 0 && examined == 0 {
             session.subscriptions.stop_listening_early();
@@ -117,14 +121,18 @@ impl OldMessages {
 fn listen_early(session: &mut Session, command: &OwnedCommand) -> bool {
     let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
     let Ok(entry) = route::table().resolve(&args) else { return false };
-    let kind: fn(Bytes) -> Name = match entry.full_name.as_str() {
-        "subscribe" => Name::Channel,
-        "psubscribe" => Name::Pattern,
-        "ssubscribe" => Name::ShardChannel,
-        "unsubscribe" | "punsubscribe" | "sunsubscribe" => return true,
+    if !subscribes(session, entry) {
+        let unsubscribes =
+            entry.row.flags.has(Flags::PUBSUB) && entry.row.flags.has(Flags::IN_SUBSCRIBER_MODE);
         // The PING of a tracking client has a wait of its own.
-        "ping" | "echo" => return session.tracking.is_none(),
-        _ => return route::cluster::needs_only_session(session, entry),
+        let echoes = reads_no_data(entry) && !tells_time(entry) && session.tracking.is_none();
+        return unsubscribes || echoes || needs_only_session(session, entry);
+    }
+    let kind: fn(Bytes) -> Name = match entry.row.channels {
+        Channels::Patterns => Name::Pattern,
+        // SSUBSCRIBE names its channels like keys, because shard channels have hash slots.
+        _ if entry.row.keys.is_empty() => Name::Channel,
+        _ => Name::ShardChannel,
     };
     for arg in &args[1..] {
         let name = kind(Bytes::copy_from_slice(arg));
