@@ -1,13 +1,14 @@
 //! Sends SETs and GETs at a fixed rate, whatever the replies do.
 //!
 //! `fixed-rate HOST:PORT KEYS VALUE_BYTES` writes each key once. With `RATE SECONDS` after that, it sends requests
-//! for random keys, and prints the latency of each in µs. That counts from when the request was due, so a stall
-//! shows in every request that it delays. An error or a missing value ends the program.
+//! for random keys. It prints the Unix time at which the first was due, and then the latency of each, all in µs.
+//! Latency counts from when the request was due, so a stall shows in every request that it delays. An error or a
+//! missing value ends the program.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::net::TcpStream;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const CONNECTIONS: usize = 50;
 /// Values are random parts of this many random bytes, so that no snapshot can compress them.
@@ -18,6 +19,12 @@ struct Load {
     keys: usize,
     value_len: usize,
     noise: Vec<u8>,
+}
+
+struct Outcome {
+    began: SystemTime,
+    /// In the order in which the requests were due.
+    latencies: Vec<Duration>,
 }
 
 impl Load {
@@ -53,8 +60,7 @@ impl Load {
         Ok(())
     }
 
-    /// Returns the latencies in the order in which the requests were due.
-    fn run(&self, rate: f64, seconds: f64) -> io::Result<Vec<Duration>> {
+    fn run(&self, rate: f64, seconds: f64) -> io::Result<Outcome> {
         let per_connection = (rate * seconds) as usize / CONNECTIONS;
         let mut streams = Vec::new();
         let mut readers = Vec::new();
@@ -65,6 +71,7 @@ impl Load {
             readers.push(thread::spawn(move || read_replies(&stream, per_connection, value_len)));
         }
         let began = Instant::now();
+        let wall_clock = SystemTime::now();
         let due = |nth: usize| began + Duration::from_secs_f64(nth as f64 / rate);
         let requests = 0..per_connection * CONNECTIONS;
         for nth in requests.clone() {
@@ -75,7 +82,8 @@ impl Load {
         let joined =
             readers.into_iter().map(|reader| reader.join().expect("a reader does not panic"));
         let arrivals = joined.collect::<io::Result<Vec<_>>>()?;
-        Ok(requests.map(|nth| arrivals[nth % CONNECTIONS][nth / CONNECTIONS] - due(nth)).collect())
+        let latency = |nth: usize| arrivals[nth % CONNECTIONS][nth / CONNECTIONS] - due(nth);
+        Ok(Outcome { began: wall_clock, latencies: requests.map(latency).collect() })
     }
 }
 
@@ -104,12 +112,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let value_len = value_len.parse()?;
     let noise = (0..NOISE_LEN + value_len).map(|_| fastrand::u8(..)).collect();
     let load = Load { address: address.clone(), keys: keys.parse()?, value_len, noise };
-    let latencies = match timing {
+    let Outcome { began, latencies } = match timing {
         [] => return Ok(load.fill()?),
         [rate, seconds] => load.run(rate.parse()?, seconds.parse()?)?,
         _ => return Err(USAGE.into()),
     };
     let mut out = BufWriter::new(io::stdout().lock());
+    writeln!(out, "{}", began.duration_since(UNIX_EPOCH)?.as_micros())?;
     latencies.iter().try_for_each(|latency| writeln!(out, "{}", latency.as_micros()))?;
     Ok(out.flush()?)
 }

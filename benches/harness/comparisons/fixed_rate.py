@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -12,6 +13,7 @@ from ..deployments import Cluster, Deployment, Node, primary_with_replicas, set_
 from ..processes import TIMEOUT_S, output
 from ..suite import Bench, Results, Row, Suite
 from ..table import number
+from ..witness import Pause, longest, witnessed
 from .zones import in_zones
 
 RATE = 4000
@@ -23,10 +25,23 @@ CHART = "fixed-rate.png"
 PERCENTILES = {"p50, ms": 0.5, "p99": 0.99, "p99.9": 0.999}
 COLUMNS = ("", "server", *PERCENTILES, "snapshots", "MB written by a node", "% of a core, three nodes", "… at rest")
 SLOW_COLUMNS = (f"syncs {SLOW_SYNC_MS} ms late at", *PERCENTILES, "changes of leader")
+WITNESS_COLUMNS = (SLOW_COLUMNS[0], "longest latency, ms", "the witness then: timer", "… sync",
+                   "the witness's longest: timer", "… sync")
 
 
 def generator() -> str:
-    return str(libraries.cargo("--locked", "-p", "fixed-rate") / "fixed-rate")
+    return str(libraries.cargo("--locked", "-p", "fixed-rate", "--bin", "fixed-rate") / "fixed-rate")
+
+
+@dataclass(frozen=True)
+class Outcome:
+    # The Unix time at which the first request was due.
+    began_s: float
+    latencies_ms: list[float]
+
+    def longest_wait(self) -> Pause:
+        latency_ms = max(self.latencies_ms)
+        return Pause(self.began_s + self.latencies_ms.index(latency_ms) / RATE, latency_ms / 1000)
 
 
 @dataclass(frozen=True)
@@ -43,8 +58,9 @@ class Load:
         self.generate(deployment.leader())
         deployment.settle()
 
-    def latencies_ms(self, node: Node) -> list[float]:
-        return [int(line) / 1000 for line in self.generate(node, RATE, self.seconds).split()]
+    def run(self, node: Node) -> Outcome:
+        began_us, *latencies_us = map(int, self.generate(node, RATE, self.seconds).split())
+        return Outcome(began_us / 1e6, [latency_us / 1000 for latency_us in latencies_us])
 
 
 def part(bench: Bench, parts: int) -> Load:
@@ -77,7 +93,7 @@ def observe(bench: Bench, side: str, deployment: Deployment, load: Load) -> list
     written = sum(node.written_bytes() for node in nodes)
     processor_s = deployment.processor_s_with_children()
     with deployment.without_elections():
-        latencies = load.latencies_ms(deployment.leader())
+        latencies = load.run(deployment.leader()).latencies_ms
     processor_s = deployment.processor_s_with_children() - processor_s
     written = sum(node.written_bytes() for node in nodes) - written
     saved = sum(before != after for before, after in zip(marks, snapshot_marks(deployment), strict=True))
@@ -101,6 +117,18 @@ def measure_in_memory(bench: Bench) -> None:
         observe(own, "Holdfast", own.cluster(), part(bench, 8))
 
 
+def witness_cells(outcome: Outcome, timer: Sequence[Pause], syncs: Sequence[Pause]) -> list[str]:
+    def with_time(pause: Pause) -> str:
+        return f"{number(pause.seconds * 1000)} at {pause.began_s - outcome.began_s:.2f} s"
+
+    wait = outcome.longest_wait()
+    load = Pause(outcome.began_s, len(outcome.latencies_ms) / RATE + wait.seconds)
+    then = [longest(pauses, during=wait) for pauses in (timer, syncs)]
+    overall = [longest(pauses, during=load) for pauses in (timer, syncs)]
+    return [with_time(wait), *(number(pause.seconds * 1000) if pause else "" for pause in then),
+            *(with_time(pause) if pause else "" for pause in overall)]
+
+
 def measure_slow_disk(bench: Bench) -> None:
     load = replace(part(bench, 12), keys=bench.scaled(KEYS // 100))
     for title, place in ("no node", None), ("a follower", 1), ("the leader", 0):
@@ -110,8 +138,12 @@ def measure_slow_disk(bench: Bench) -> None:
             load.fill(cluster)
             term = cluster.term()
             set_sync_delay(own.site.directory, SLOW_SYNC_MS)
-            latencies = load.latencies_ms(cluster.leader())
-            bench.report(SLOW_COLUMNS, title, *percentiles(latencies), str(cluster.term() - term))
+            # What a build or an earlier row has left in the page cache must not reach the disk during the load.
+            os.sync()
+            with witnessed(own.site.directory) as witness:
+                outcome = load.run(cluster.leader())
+            bench.report(SLOW_COLUMNS, title, *percentiles(outcome.latencies_ms), str(cluster.term() - term))
+            bench.report(WITNESS_COLUMNS, title, *witness_cells(outcome, witness.timer, witness.syncs))
 
 
 def illustrate(results: Results, directory: Path) -> str:
