@@ -3,10 +3,11 @@
 from .comparisons import builds, etcd, feed, fixed_rate, locks, loopback, migration, server, zones
 from .costs import fragmentation, groups, sizing, soak, stalls
 from .counts import instructions, round_trips
+from .overload import suite as overload
 
 SUITES = {module.SUITE.name: module.SUITE for module in (
-    zones, loopback, fixed_rate, round_trips, instructions, server, etcd, feed, groups, locks, migration, stalls, fragmentation,
-    sizing, soak, builds)}
+    zones, loopback, fixed_rate, overload, round_trips, instructions, server, etcd, feed, groups, locks, migration, stalls,
+    fragmentation, sizing, soak, builds)}
 
 # For each former suite, the suite and the rows that come nearest to it.
 SUCCESSORS = {

@@ -33,6 +33,10 @@ class Credentials:
     authority: Path
     password: str
 
+    def environment(self) -> list[str]:
+        """Returns the words before the command of one of our own clients that pass these to it."""
+        return ["env", f"BENCH_CA={self.authority}", f"BENCH_PASSWORD={self.password}"]
+
 
 @dataclass(frozen=True)
 class Site:

@@ -38,7 +38,7 @@ def take_turns(client: Client, peers: Sequence[str], bench: Bench) -> dict[str, 
     redis = primary_with_replicas(bench.site, bench.peer())
     ours.delayed_round_trip_ms(LINK_DELAY_MS)
     follower = next(node for node in ours.nodes if node.host not in (ours.leader().host, redis.leader().host))
-    command = ["env", f"BENCH_CA={ours.credentials.authority}", f"BENCH_PASSWORD={ours.credentials.password}", *client()]
+    command = [*ours.credentials.environment(), *client()]
     programs = {NEAR: Program(bench.site.stack, bench.site.network.clients, command),
                 FAR: Program(bench.site.stack, follower.host, command)}
     turns = {}

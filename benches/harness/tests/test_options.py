@@ -66,6 +66,9 @@ class Spellings(unittest.TestCase):
         self.assertEqual(options.builds, ["before", "after"])
         self.assertEqual(parse(["builds"]).builds, ["release", "quick", "dist"])
 
+    def test_overload_has_rows_for_loads_and_for_crowds(self):
+        self.assertEqual(rows("overload"), ["CHEAP", "COSTLY", "INFO_BURST", "INFO_LATENCY", "RECONNECT"])
+
     def test_figures_of_one_load_choose_one_row(self):
         self.assertEqual(rows("etcd --only put_64_p99,put_64_cpu"), ["put_64"])
 

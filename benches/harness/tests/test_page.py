@@ -142,6 +142,8 @@ class Profiles(unittest.TestCase):
 class ThePage(unittest.TestCase):
     def test_each_table_names_its_profile_commit_and_machine(self):
         for block in Page().blocks():
+            if block.text.strip().startswith("Not measured yet"):
+                continue
             self.assertRegex(block.text, r"; profile `(release|dist)`[^;]*; commit [0-9a-f]{8}(-dirty)?; .*\d+ cores of ")
 
     def test_it_has_no_targets(self):

@@ -1,0 +1,142 @@
+"""The useful rate while the offered load rises from half of a server's capacity to ten times it."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from ..comparisons.zones import in_zones
+from ..processes import Failure
+from ..suite import WARM_UP_S, Bench
+from ..table import number
+from .crowd import Crowd, Report
+from .services import INCIDENT_COLUMNS, Service, holdfast, replicated_redis
+
+CONNECTIONS = 1000
+# The first one defines normal latency.
+MULTIPLES = (0.5, 1, 2, 5, 10)
+# Nothing is shed, so a high load is offered for a shorter time: its work takes at most this many times --seconds.
+WORK_MAX = 3
+# Clients give up when a step has taken this many times as long as its work should, and `GRACE_S` more.
+TIMEOUT_FACTOR = 1.5
+GRACE_S = 1
+# After a backlog, the first multiple is offered in windows of this length until one has normal latency.
+WINDOW_S = 0.5
+RECOVERY_MAX_S = 4
+NORMAL_FACTOR = 2
+# Intersecting two sets of this size takes milliseconds, and the short reply costs the proxy and the clients nothing.
+MEMBERS = 30_000
+MEMBERS_PER_COMMAND = 5000
+COLUMNS = ("", "server", "offered", "useful rate", "÷ its peak", "p99, ms", "normal after, s", "resident peak, MiB",
+           "failed requests", "cut clients", *INCIDENT_COLUMNS, "generator, % of a core")
+
+
+@dataclass(frozen=True)
+class Workload:
+    command: str
+    pipeline: int
+    # Enough connections to reach the capacity, but too few to overload the server while that is measured.
+    saturating: int
+    fill: Callable[[Service], None] | None = None
+
+    def pipeline_at(self, multiple: float) -> int:
+        """Pipelines grow with the load, so that the generator and the proxy never write more often than at capacity."""
+        return self.pipeline * math.ceil(multiple) if self.pipeline > 1 else 1
+
+
+def fill_sets(service: Service) -> None:
+    leader = service.deployment.leader()
+    for first in range(0, MEMBERS, MEMBERS_PER_COMMAND):
+        for key in "left", "right":
+            leader.ask("SADD", key, *(f"member:{n}" for n in range(first, first + MEMBERS_PER_COMMAND)))
+
+
+CHEAP = Workload("SET key:{n} 0123456789abcdef", pipeline=16, saturating=250)
+COSTLY = Workload("SINTERCARD 2 left right", pipeline=1, saturating=8, fill=fill_sets)
+
+
+@dataclass(frozen=True)
+class Step:
+    multiple: float
+    report: Report
+    useful_rate: float
+    # Its cells from "p99, ms" on.
+    cells: list[str]
+
+
+def offered_s(multiple: float, seconds: float) -> float:
+    return seconds * min(1, WORK_MAX / multiple)
+
+
+def is_normal(window: Report, normal: Report) -> bool:
+    return (not window.failures and not window.cuts
+            and window.p50_ms <= NORMAL_FACTOR * normal.p50_ms and window.p99_ms <= NORMAL_FACTOR * normal.p99_ms)
+
+
+class Sweep:
+    """One workload on one service."""
+
+    def __init__(self, bench: Bench, service: Service, workload: Workload) -> None:
+        self.service, self.workload, self.seconds = service, workload, bench.options.seconds
+        if workload.fill:
+            workload.fill(service)
+        self.crowd = Crowd(bench, service, service.proxy.address, bench.scaled(CONNECTIONS), workload.command)
+        self.crowd.saturate(workload.saturating, workload.pipeline, min(WARM_UP_S, self.seconds))
+        saturated = self.crowd.saturate(workload.saturating, workload.pipeline, self.seconds)
+        if not saturated.successes:
+            raise Failure(f"{service.name} has answered no {workload.command}")
+        self.capacity = saturated.successes / saturated.seconds
+
+    def offer(self, multiple: float, seconds: float) -> Report:
+        pipeline = self.workload.pipeline_at(multiple)
+        pipelines = math.ceil(multiple * self.capacity * seconds / pipeline)
+        report = self.crowd.offer(pipelines, pipeline, seconds, TIMEOUT_FACTOR * max(1, multiple) * seconds + GRACE_S)
+        self.crowd.abandon()
+        return report
+
+    def recovery(self, normal: Report) -> str:
+        """Returns the time from now until the start of the first window with normal latency."""
+        began = time.monotonic()
+        while (waited_s := time.monotonic() - began) < RECOVERY_MAX_S:
+            if is_normal(self.offer(MULTIPLES[0], WINDOW_S), normal):
+                return f"{waited_s:.1f}"
+        return f"over {RECOVERY_MAX_S}"
+
+    def step(self, multiple: float, normal: Report | None) -> Step:
+        before, seconds = self.service.counters(), offered_s(multiple, self.seconds)
+        self.crowd.connect()
+        cuts, generator_s = self.crowd.cuts, self.crowd.processor_s()
+        report = self.offer(multiple, seconds)
+        generator_s = self.crowd.processor_s() - generator_s
+        recovery = self.recovery(normal) if normal else ""
+        incidents = self.service.incidents_since(before)
+        self.crowd.connect()
+        elapsed_s = max(seconds, report.seconds)
+        peak_bytes = max(node.memory_bytes("VmHWM") for node in self.service.deployment.nodes)
+        print(f"  {self.service.name}, {multiple:g} × for {seconds:.1f} s: done after {elapsed_s:.1f} s; "
+              f"the generator was at most {report.lag_ms:.0f} ms late", flush=True)
+        return Step(multiple, report, report.successes / elapsed_s,
+                    [number(report.p99_ms), recovery, number(peak_bytes / 2**20), f"{report.failures:,}",
+                     f"{self.crowd.cuts - cuts:,}", *incidents, number(100 * generator_s / elapsed_s)])
+
+    def run(self) -> list[Step]:
+        first = self.step(MULTIPLES[0], None)
+        return [first, *(self.step(multiple, first.report) for multiple in MULTIPLES[1:])]
+
+
+def measure(workload: Workload, bench: Bench) -> None:
+    """Runs one side after the other, because the backlog of one would take the cores from both."""
+    zones = in_zones(bench)
+    for start in replicated_redis, holdfast:
+        with zones.apart() as own:
+            service = start(own)
+            sweep = Sweep(own, service, workload)
+            steps = sweep.run()
+        peak = max(step.useful_rate for step in steps)
+        shares = [step.useful_rate / peak if peak else 0 for step in steps]
+        bench.results.series.setdefault(bench.row.title, {})[service.name] = shares
+        for step, share in zip(steps, shares, strict=True):
+            bench.report(COLUMNS, workload.command.split()[0], service.name, f"{step.multiple:g} × {number(sweep.capacity)}/s",
+                         f"{number(step.useful_rate)}/s", number(share), *step.cells)
