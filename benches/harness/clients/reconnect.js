@@ -12,6 +12,8 @@ const { credentials, fail } = require('./turns.js');
 
 // The first connections open a few at a time, so that setting up is not an overload itself.
 const HANDSHAKES_MAX = 16;
+// Redis leaves about one TLS handshake in thousands unread. While setting up, such a client is replaced after this time.
+const HANDSHAKE_TIMEOUT_MS = 3000;
 const RETRY_MS = 50;
 
 /**
@@ -39,11 +41,17 @@ async function connect(address, count) {
   const options = { host, port: Number(port), ...credentials('native') };
   /** @type {Redis[]} */
   const clients = [];
+  let opened = 0;
   await Promise.all(Array.from({ length: HANDSHAKES_MAX }, async () => {
-    while (clients.length < count) {
+    while (opened < count) {
+      opened += 1;
       const client = new Redis(options).on('error', countError);
-      clients.push(client);
-      await client.ping();
+      if (await Promise.race([client.ping(), sleep(HANDSHAKE_TIMEOUT_MS)])) {
+        clients.push(client);
+      } else {
+        client.disconnect();
+        opened -= 1;
+      }
     }
   }));
   return clients;

@@ -71,10 +71,10 @@ def kill_leader(bench: Bench, service: Service, count: int) -> None:
         spent_s[-1] += leader.processor_s()
     if returned.errors:
         print(f"  the clients' errors: {returned.errors}", flush=True)
-    columns = (f"{count:,} ioredis clients return, s", "half", "all", "one in another process",
+    columns = (f"{count:,} ioredis clients return, s", "half", "99 %", "all", "one in another process",
                "processor s: clients", "… proxy", "… servers", "elections")
-    bench.report(columns, service.name, returned.time_of(count // 2), returned.time_of(count - 1), read_return(lone).time_of(0),
-                 *map(number, spent_s), str(service.term() - term) if is_cluster else "")
+    bench.report(columns, service.name, *map(returned.time_of, (count // 2, count * 99 // 100, count - 1)),
+                 read_return(lone).time_of(0), *map(number, spent_s), str(service.term() - term) if is_cluster else "")
     bench.report(PHASE_COLUMNS, service.name, *map(number, (*returned.phases_s, returned.attempts)))
 
 

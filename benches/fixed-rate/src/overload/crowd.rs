@@ -15,6 +15,8 @@ use crate::tally::Tally;
 
 /// The first connections open a few at a time, so that setting a load up is not an overload itself.
 const HANDSHAKES_MAX: usize = 16;
+/// Redis leaves about one TLS handshake in thousands unread. After this silence such clients start again.
+const HANDSHAKE_SILENCE_MAX: Duration = Duration::from_secs(2);
 /// Long enough that clients whom a proxy turns away do not take the cores.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 /// Few enough that reading replies does not delay the requests that fall due.
@@ -85,7 +87,18 @@ impl Crowd {
                 self.open(self.opened);
                 self.opened += 1;
             }
-            self.turn(deadline)?;
+            let silence_end = Instant::now() + HANDSHAKE_SILENCE_MAX;
+            if self.turn(silence_end.min(deadline))?.is_empty() && Instant::now() >= silence_end {
+                self.restart_handshakes();
+            }
+        }
+    }
+
+    fn restart_handshakes(&mut self) {
+        for nth in 0..self.opened {
+            if !self.clients[nth].is_greeted() {
+                self.close(nth);
+            }
         }
     }
 
