@@ -1,6 +1,7 @@
 //! Clients that wait: for keys, for locks, or for the end of CLIENT PAUSE. One server, a cluster and its simulation
 //! use the same queues. Nothing here is replicated.
 
+mod awaited;
 mod elsewhere;
 mod line;
 mod locks;
@@ -10,6 +11,7 @@ mod queues;
 mod undo;
 mod waiter;
 
+pub use awaited::AwaitedKeys;
 pub use elsewhere::Elsewhere;
 pub use locks::LockQueues;
 pub use pause::{Pause, PauseScope};

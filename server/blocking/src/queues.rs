@@ -5,7 +5,7 @@
 //! wait for a shard. A waiter is *claimed* instead, and cannot leave meanwhile. While no client is blocked, nothing
 //! takes a lock here.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -17,7 +17,7 @@ use holdfast_commands::lock::acquire::patience;
 use holdfast_commands::stream::read::may_find;
 use holdfast_commands::table;
 use holdfast_engine::Reply;
-use holdfast_engine::command::{Args, Flags, Group};
+use holdfast_engine::command::{Args, Group};
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass, Notice, Wait};
 use holdfast_engine::engine::Engine;
@@ -29,6 +29,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Interval, sleep, timeout};
 
+use crate::awaited::{Awaited, AwaitedKeys};
 use crate::elsewhere::Elsewhere;
 use crate::line::{Lane, Line, Rank};
 use crate::locks::{LockQueues, Queued};
@@ -71,6 +72,8 @@ struct State {
     by_key: BTreeMap<Key, Line>,
     by_arrival: BTreeMap<u64, Entry>,
     arrivals: u64,
+    /// How many of the waiters are clients of other members.
+    remote_count: usize,
 }
 
 impl State {
@@ -166,6 +169,7 @@ pub struct Queues {
     services: [Mutex<()>; SERVICE_LOCKS],
     locks: LockQueues,
     elsewhere: Elsewhere,
+    awaited: Arc<Awaited>,
 }
 
 impl std::fmt::Debug for Queues {
@@ -176,8 +180,17 @@ impl std::fmt::Debug for Queues {
 
 impl Default for Queues {
     fn default() -> Self {
-        let (count, state, services, locks, elsewhere) = Default::default();
-        Self { empty: Engine::new(table(), 1, 0), count, state, services, locks, elsewhere }
+        let (count, state, services, locks, awaited) = Default::default();
+        let elsewhere = Elsewhere::new(&awaited);
+        Self {
+            empty: Engine::new(table(), 1, 0),
+            count,
+            state,
+            services,
+            locks,
+            elsewhere,
+            awaited,
+        }
     }
 }
 
@@ -244,6 +257,7 @@ impl Queues {
         }
         let (mut keys, wakes_on_any_change) = (command.keys(), command.wakes_on_any_change());
         let lane = Lane::of(command);
+        self.awaited.add(command);
         waiter.notify(Progress::Queued);
 
         let (mut state, (sender, reply)) = (self.state.lock(), oneshot::channel());
@@ -260,6 +274,7 @@ impl Queues {
             reply: sender,
         };
         state.by_arrival.insert(rank.arrival, entry);
+        state.remote_count += usize::from(waiter.client().is_none());
         self.count.fetch_add(1, SeqCst);
         drop(state);
 
@@ -322,6 +337,8 @@ impl Queues {
     fn remove(&self, state: &mut State, arrival: u64) -> Option<Entry> {
         self.dequeue(state, arrival);
         let entry = state.by_arrival.remove(&arrival)?;
+        state.remote_count -= usize::from(entry.waiter.client().is_none());
+        self.awaited.remove(&entry.waiter.command);
         self.count.fetch_sub(1, SeqCst);
         Some(entry)
     }
@@ -611,23 +628,12 @@ impl Queues {
     /// How many clients of other members wait in these queues.
     #[must_use]
     pub fn remote_waiters(&self) -> usize {
-        self.state
-            .lock()
-            .by_arrival
-            .values()
-            .filter(|entry| entry.waiter.client().is_none())
-            .count()
+        self.state.lock().remote_count
     }
 
-    /// Adds the keys that clients wait for, in these queues or from here at a leader. The value says whether
-    /// one of those clients is also served when the key is deleted.
-    pub fn add_awaited_keys(&self, all: &mut HashMap<Key, bool>) {
-        let mut add = |command: &BlockingCommand| {
-            for key in command.keys() {
-                *all.entry(key).or_default() |= command.row.flags.has(Flags::ENDS_WITH_KEY);
-            }
-        };
-        self.state.lock().by_arrival.values().for_each(|entry| add(&entry.waiter.command));
-        self.elsewhere.for_each(add);
+    /// Counts the keys that clients wait for, in these queues or from here at a leader.
+    #[must_use]
+    pub fn awaited_keys(&self) -> AwaitedKeys {
+        self.awaited.keys()
     }
 }

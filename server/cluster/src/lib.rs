@@ -54,7 +54,7 @@ pub use request::pipeline::backlog::Overlap;
 pub use request::read::index::ReadLocation;
 pub use request::result::{CommandResult, Completion, Reason};
 pub use request::router::Router;
-pub use request::session::{Access, Position, Presence};
+pub use request::session::{Access, Position, SendControl, Sending};
 pub use settings::Options;
 pub use state::applied::Applied;
 pub use state::marks;

@@ -13,7 +13,6 @@ use super::sentinel::is_on_own_port;
 use crate::acl::User;
 use crate::node::{Node, steady_us};
 use crate::observe::{CommandId, Counter, supervise};
-use crate::route::client_line::Kind;
 use crate::route::cluster::groups;
 use crate::route::{Answer, At, Call, ServerCommand, table};
 
@@ -210,33 +209,22 @@ fn tls(node: &Node, out: &mut String) {
 }
 
 fn clients(node: &Node, out: &mut String) {
-    let all = node.clients.all();
-    let largest = |of: fn(&crate::session::client::Shown) -> usize| {
-        all.iter().map(|client| of(&client.shown)).max().unwrap_or(0)
-    };
-    let pubsub = all.iter().filter(|client| Kind::of(client) == Kind::PubSub).count();
-    let watching = all.iter().filter(|client| client.shown.watches.load(Relaxed) > 0).count();
-    let watched: usize = all.iter().map(|client| client.shown.watches.load(Relaxed)).sum();
-    let waiting: Vec<_> = all.iter().filter(|client| client.waits()).collect();
-    let timed = waiting.iter().filter(|client| client.shown.timed.load(Relaxed)).count();
-    let mut awaited = std::collections::HashMap::new();
-    groups::each(node, |group| group.replica.blocked.add_awaited_keys(&mut awaited));
-    let (blocking_keys, blocking_on_nokey) =
-        (awaited.len(), awaited.values().filter(|ends| **ends).count());
+    let counts = node.clients.counts();
+    let buffers = node.clients.buffers();
     lines!(out,
-        "connected_clients": all.len(),
+        "connected_clients": counts.connected,
         "cluster_connections": 0,
         "maxclients": node.settings.maxclients(),
-        "client_recent_max_input_buffer": largest(|shown| shown.query_buffer_len.load(Relaxed)),
-        "client_recent_max_output_buffer": largest(|shown| shown.output_len.load(Relaxed)),
-        "blocked_clients": waiting.len(),
+        "client_recent_max_input_buffer": buffers.input_max,
+        "client_recent_max_output_buffer": buffers.output_max,
+        "blocked_clients": counts.waiting,
         "tracking_clients": node.tracking.sizes()[0],
-        "pubsub_clients": pubsub,
-        "watching_clients": watching,
-        "clients_in_timeout_table": timed,
-        "total_watched_keys": watched,
-        "total_blocking_keys": blocking_keys,
-        "total_blocking_keys_on_nokey": blocking_on_nokey,
+        "pubsub_clients": counts.subscribers,
+        "watching_clients": counts.watching,
+        "clients_in_timeout_table": counts.timed,
+        "total_watched_keys": counts.watched_keys,
+        "total_blocking_keys": groups::sum(node, |replica| replica.blocked.awaited_keys().all),
+        "total_blocking_keys_on_nokey": groups::sum(node, |replica| replica.blocked.awaited_keys().on_deletion),
     );
 }
 

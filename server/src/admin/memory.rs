@@ -15,7 +15,7 @@ use holdfast_engine::time::DbIndex;
 use crate::node::Node;
 use crate::observe::system;
 use crate::route::cluster::groups;
-use crate::route::{Answer, At, Call, ServerCommand, client_line, lazyfree};
+use crate::route::{Answer, At, Call, ServerCommand, lazyfree};
 
 /// Bytes, by what they are used for.
 struct Usage {
@@ -45,14 +45,13 @@ impl Usage {
     fn of(node: &Node) -> Self {
         let used = holdfast_alloc::used_memory();
         let bytes = |len: usize| len as u64;
-        let clients = node.clients.all();
         let keyspace = node.replica.engine.keyspace();
         Self {
             used,
             peak: holdfast_alloc::peak_memory().max(used),
             rss: holdfast_alloc::rss(),
             startup: holdfast_alloc::memory_at_start(),
-            clients: clients.iter().map(|client| bytes(client_line::memory(client))).sum(),
+            clients: bytes(node.clients.buffers().memory),
             buffers: buffers::total().min(used),
             journal: Buffer::Journal.bytes(),
             backlog: Buffer::Replicas.bytes(),

@@ -19,12 +19,12 @@ mod status;
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use holdfast_tls::tokio_rustls::TlsAcceptor;
-use holdfast_tls::{begins_handshake, shake_in_turn};
+use holdfast_tls::{HandshakeQueue, begins_handshake, shake_in_turn};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -45,6 +45,8 @@ const BACKLOG: u32 = 128;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed accept, usually because descriptors have run out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+
+static HANDSHAKES: LazyLock<HandshakeQueue> = LazyLock::new(HandshakeQueue::default);
 
 /// Listens on the admin port, if the settings name one.
 ///
@@ -118,7 +120,7 @@ async fn shake(server: (Arc<Node>, Arc<Workers>), stream: TcpStream, peer: Arc<P
         Ok(Err(_)) | Err(_) => return,
     }
     let acceptor = TlsAcceptor::from(Arc::clone(&loaded.open));
-    match shake_in_turn(Box::pin(acceptor.accept(stream)), HANDSHAKE_TIMEOUT).await {
+    match shake_in_turn(&HANDSHAKES, Box::pin(acceptor.accept(stream)), HANDSHAKE_TIMEOUT).await {
         Ok(stream) => {
             peer.has_tls.store(true, Relaxed);
             serve(server, stream, peer).await;

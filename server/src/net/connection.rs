@@ -1,17 +1,20 @@
 //! One client's connection.
 //!
 //! [`state`] has its fields and [`serve`] its loop. `lane`, `cluster` and `starting` run commands,
-//! `waits` has the commands that wait, `departure` their clients that leave, `feed` serves replicas, and `io` reads and writes.
-//! `confirm` holds back the confirmations of subscriptions.
+//! `waits` has the commands that wait, `feed` serves replicas, and `io` reads and writes. `confirm` holds back the
+//! confirmations of subscriptions. `presence` decides what becomes of the commands of a client that leaves, `departure`
+//! carries that out, and `ending` closes the socket.
 
 mod cluster;
 mod confirm;
 mod departure;
+mod ending;
 mod feed;
 mod io;
 mod lane;
 mod outage;
 mod prefetch;
+mod presence;
 pub mod serve;
 mod starting;
 pub mod state;

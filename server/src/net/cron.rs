@@ -92,6 +92,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
             feed_replicas(&node, &mut next_ping);
             lower_mark(&node);
             tidy(&node);
+            node.clients.measure_buffers();
             clock.look(&node);
         }
         if is_shrinking {
@@ -297,7 +298,7 @@ fn tidy(node: &Node) {
             || shown.paused.load(Relaxed)
             || shown.monitor.load(Relaxed)
             || shown.replica.load(Relaxed)
-            || shown.sub.load(Relaxed) + shown.psub.load(Relaxed) + shown.ssub.load(Relaxed) > 0;
+            || shown.subscriptions() > 0;
         if timeout_us > 0 && !waits && idle_us > timeout_us {
             tracing::debug!(client = client.id, "closing idle client");
             client.kill(Kill::Now);

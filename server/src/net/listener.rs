@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_os::Keepalive;
 use holdfast_tls::tokio_rustls::server::TlsStream;
 use rustix::io::Errno;
 use socket2::TcpKeepalive;
@@ -16,6 +17,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 use super::Stream;
 use super::connection::Connection;
+use super::paths::{Path, ordinary_keepalive};
 use super::socket::Socket;
 use super::tls::Handshakes;
 use super::workers::Workers;
@@ -160,11 +162,21 @@ impl Spare {
     }
 }
 
+/// A connection that was accepted, and has no client yet.
+struct Accepted {
+    /// It comes before the stream, so that it is dropped first.
+    path: Path,
+    stream: Stream,
+    /// The addresses of the client and of this node, as CLIENT LIST shows them.
+    names: (String, String),
+    fd: i32,
+    is_unix: bool,
+}
+
 fn admit_tcp((node, workers): (&Arc<Node>, &Arc<Workers>), stream: TcpStream, peer: SocketAddr) {
-    node.observe.stats.count(Counter::ConnectionsReceived);
-    let refusal = refusal(node, Some(peer));
-    let (names, fd) = prepare(node, &stream, peer);
-    begin((node, workers), Stream::Tcp(stream), names, fd, refusal);
+    let (names, fd, path) = prepare(node, &stream, peer);
+    let accepted = Accepted { path, stream: Stream::Tcp(stream), names, fd, is_unix: false };
+    begin((node, workers), accepted, Some(peer));
 }
 
 /// Admits a client whose TLS handshake is done.
@@ -174,37 +186,42 @@ fn admit_tls(
     peer: SocketAddr,
 ) {
     let Ok(socket) = stream.get_ref().0.get() else { return };
-    node.observe.stats.count(Counter::ConnectionsReceived);
-    let refusal = refusal(node, Some(peer));
-    let (names, fd) = prepare(node, socket, peer);
-    begin((node, workers), Stream::Tls(Box::new(stream)), names, fd, refusal);
+    let (names, fd, path) = prepare(node, socket, peer);
+    let stream = Stream::Tls(Box::new(stream));
+    begin((node, workers), Accepted { path, stream, names, fd, is_unix: false }, Some(peer));
 }
 
-/// Sets the socket's options. Returns the addresses of both sides, and the descriptor.
-fn prepare(node: &Node, stream: &TcpStream, peer: SocketAddr) -> ((String, String), i32) {
+/// Sets the socket's options. Returns the addresses of both sides, the descriptor, and the path.
+fn prepare(node: &Node, stream: &TcpStream, peer: SocketAddr) -> ((String, String), i32, Path) {
     let _ = stream.set_nodelay(true);
     let keepalive_s = node.settings.tcp_keepalive_s();
     if keepalive_s > 0 {
-        let step = Duration::from_secs(u64::from(keepalive_s / 3).max(1));
+        let Keepalive { idle_s, interval_s, count } = ordinary_keepalive(keepalive_s);
         let keepalive = TcpKeepalive::new()
-            .with_time(Duration::from_secs(u64::from(keepalive_s)))
-            .with_interval(step)
-            .with_retries(3);
+            .with_time(Duration::from_secs(idle_s.into()))
+            .with_interval(Duration::from_secs(interval_s.into()))
+            .with_retries(count);
         let _ = socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive);
     }
     let local = stream.local_addr().map(|addr| addr.to_string()).unwrap_or_default();
-    ((peer.to_string(), local), stream.as_raw_fd())
+    let fd = stream.as_raw_fd();
+    ((peer.to_string(), local), fd, Path::watch(fd, peer.ip(), keepalive_s))
 }
 
 fn admit_unix(
     (node, workers): (&Arc<Node>, &Arc<Workers>),
     stream: UnixStream,
-    path: &std::path::Path,
+    file: &std::path::Path,
 ) {
-    node.observe.stats.count(Counter::ConnectionsReceived);
-    let name = format!("{}:0", path.display());
-    let fd = stream.as_raw_fd();
-    begin((node, workers), Stream::Unix(stream), (name.clone(), name), fd, refusal(node, None));
+    let name = format!("{}:0", file.display());
+    let accepted = Accepted {
+        path: Path::default(),
+        fd: stream.as_raw_fd(),
+        stream: Stream::Unix(stream),
+        names: (name.clone(), name),
+        is_unix: true,
+    };
+    begin((node, workers), accepted, None);
 }
 
 /// Returns why a client may not connect. `None` counts the client as connected.
@@ -218,14 +235,14 @@ fn refusal(node: &Node, peer: Option<SocketAddr>) -> Option<&'static [u8]> {
 
 fn begin(
     (node, workers): (&Arc<Node>, &Arc<Workers>),
-    stream: Stream,
-    (addr, local): (String, String),
-    fd: i32,
-    refusal: Option<&'static [u8]>,
+    accepted: Accepted,
+    peer: Option<SocketAddr>,
 ) {
-    if let Some(text) = refusal {
+    node.observe.stats.count(Counter::ConnectionsReceived);
+    if let Some(text) = refusal(node, peer) {
         node.observe.stats.count(Counter::ConnectionsRejected);
-        let mut stream = stream;
+        drop(accepted.path);
+        let mut stream = accepted.stream;
         task::spawn(async move {
             let send = async {
                 stream.write_all(text).await?;
@@ -235,8 +252,7 @@ fn begin(
         });
         return;
     }
-    let is_unix = matches!(stream, Stream::Unix(_));
-    welcome((node, workers), stream, (addr, local), (fd, is_unix), None);
+    welcome((node, workers), accepted, None);
 }
 
 /// Connects a client from within the process, logged in as `user` and speaking RESP3: its commands
@@ -253,26 +269,30 @@ pub fn connect_within(
     if !node.admit() {
         return Err(io::Error::other("max number of clients reached"));
     }
-    let fd = far.as_raw_fd();
-    welcome((node, workers), Stream::Unix(far), (addr, local), (fd, false), Some(user));
+    let accepted = Accepted {
+        path: Path::default(),
+        fd: far.as_raw_fd(),
+        stream: Stream::Unix(far),
+        names: (addr, local),
+        is_unix: false,
+    };
+    welcome((node, workers), accepted, Some(user));
     Ok(near)
 }
 
 /// Serves a client that was admitted. If a `user` is given, the client is logged in already.
 fn welcome(
     (node, workers): (&Arc<Node>, &Arc<Workers>),
-    stream: Stream,
-    (addr, local): (String, String),
-    (fd, is_unix): (i32, bool),
+    Accepted { path, stream, names, fd, is_unix }: Accepted,
     user: Option<Arc<User>>,
 ) {
     let id = node.next_client_id();
-    let client = Arc::new(Client::new(id, (addr, local), fd, is_unix, node.clock.monotonic_us()));
+    let client = Arc::new(Client::new(id, names, fd, is_unix, node.clock.monotonic_us()));
     node.clients.add(Arc::clone(&client));
     let place = ClientPlace { node: Arc::clone(node), id };
     let worker = workers.place(id);
     client.move_to(worker);
-    let mut connection = Connection::new(Arc::clone(node), stream, client);
+    let mut connection = Connection::new(Arc::clone(node), stream, path, client);
     if let Some(user) = user {
         connection = connection.logged_in(user);
     }

@@ -8,6 +8,7 @@ pub mod defrag;
 mod excess;
 mod gather;
 pub mod listener;
+pub(crate) mod paths;
 mod socket;
 mod stream;
 mod tls;

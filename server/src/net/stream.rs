@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use holdfast_raft::runtime::threads::SHORT_COPY_MAX;
@@ -27,7 +28,7 @@ pub enum Stream {
 }
 
 /// The state of a client's end of its connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Peer {
     Present,
     /// It sends no more. Only a write shows whether it still reads.
@@ -141,17 +142,24 @@ impl Stream {
         }
     }
 
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
+        match self {
+            Self::Tcp(stream) => Some(stream.as_fd()),
+            Self::Unix(stream) => Some(stream.as_fd()),
+            Self::Tls(stream) => stream.get_ref().0.get().ok().map(AsFd::as_fd),
+        }
+    }
+
     /// What the kernel knows by now of the client's end. The runtime learns it later, and only after all input.
     pub(crate) fn peer(&self) -> Peer {
-        let socket = match self {
-            Self::Tcp(stream) => stream.as_fd(),
-            Self::Unix(stream) => stream.as_fd(),
-            Self::Tls(stream) => match stream.get_ref().0.get() {
-                Ok(stream) => stream.as_fd(),
-                Err(_) => return Peer::Gone,
-            },
-        };
-        Peer::of(socket)
+        self.socket().map_or(Peer::Gone, Peer::of)
+    }
+
+    /// Lets the close of the socket reset the connection.
+    pub(crate) fn reset_on_close(&self) {
+        if let Some(socket) = self.socket() {
+            let _ = socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO));
+        }
     }
 
     /// Tells a client that uses TLS that the connection ends, if the socket accepts it at once.

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use holdfast_tls::tokio_rustls::TlsAcceptor;
 use holdfast_tls::tokio_rustls::server::TlsStream;
-use holdfast_tls::{begins_handshake, shake_in_turn};
+use holdfast_tls::{HandshakeQueue, begins_handshake, shake_in_turn};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
@@ -27,6 +27,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKES_MIN: usize = 512;
 /// The reply to a client that does not use TLS.
 const NOT_TLS: &[u8] = b"-ERR this port accepts only TLS connections\r\n";
+
+static QUEUE: LazyLock<HandshakeQueue> = LazyLock::new(HandshakeQueue::default);
 
 /// The unfinished handshakes, the oldest first.
 #[derive(Debug, Default)]
@@ -81,5 +83,5 @@ async fn shake(node: &Node, mut stream: TcpStream) -> io::Result<TlsStream<Socke
         }
         TlsAcceptor::from(Arc::clone(&loaded.server)).accept(Socket::from(stream)).await
     };
-    shake_in_turn(Box::pin(handshake), HANDSHAKE_TIMEOUT).await
+    shake_in_turn(&QUEUE, Box::pin(handshake), HANDSHAKE_TIMEOUT).await
 }

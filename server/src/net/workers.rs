@@ -11,13 +11,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use holdfast_config::Settings;
 use holdfast_engine::keyspace::stalls;
+use holdfast_raft::runtime::turns::{Clients, Turns};
 use holdfast_raft::runtime::{liveness, threads, workers};
 use holdfast_store::journal::Relay;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::balance::Balance;
+use super::paths;
 use crate::node::Node;
 
 /// A client that has run a command within this time is active.
@@ -46,6 +49,8 @@ impl Relay for OnRuntime {
 pub struct Workers {
     /// The first one is the runtime of everything else that the server does.
     handles: Vec<Handle>,
+    /// One for each of them, or none if no task is more urgent than clients are.
+    turns: Vec<Arc<Turns>>,
     /// How many serve clients, from the first on.
     used: Arc<AtomicUsize>,
     processors: usize,
@@ -55,6 +60,7 @@ pub struct Workers {
 #[derive(Debug)]
 pub struct Runtimes {
     all: Vec<Runtime>,
+    turns: Vec<Arc<Turns>>,
     used: Arc<AtomicUsize>,
 }
 
@@ -65,7 +71,7 @@ fn runtime() -> io::Result<Runtime> {
 }
 
 impl Runtimes {
-    /// Starts `worker-threads` threads, and for a member of a cluster that of its elections.
+    /// Starts `worker-threads` threads, and for a member of a cluster those of its elections and its clients' paths.
     ///
     /// # Errors
     /// If a thread cannot be started.
@@ -74,14 +80,15 @@ impl Runtimes {
         let used = Arc::new(AtomicUsize::new(1));
         let all: Vec<_> =
             (0..settings.worker_threads().max(1)).map(|_| runtime()).collect::<io::Result<_>>()?;
+        let has_urgent_work = settings.raft() || settings.admin_port() != 0;
+        let taking_turns = all.iter().filter(|_| has_urgent_work);
+        let turns: Vec<_> = taking_turns.map(|runtime| Turns::start(runtime.handle())).collect();
         if settings.raft() {
             liveness::start(all[0].handle().clone())?;
-            workers::set(
-                all.iter().map(|runtime| runtime.handle().clone()).collect(),
-                Arc::clone(&used),
-            );
+            paths::start()?;
+            workers::set(turns.clone(), Arc::clone(&used));
         }
-        Ok(Self { all, used })
+        Ok(Self { all, turns, used })
     }
 
     /// Runs the server on the first one. `work` gets the threads for its clients.
@@ -89,6 +96,7 @@ impl Runtimes {
         let handles = self.all.iter().map(|runtime| runtime.handle().clone()).collect();
         let workers = Workers {
             handles,
+            turns: self.turns.clone(),
             used: Arc::clone(&self.used),
             processors: holdfast_os::processors(),
         };
@@ -105,7 +113,8 @@ impl Workers {
     /// All clients are served by the runtime that `handle` belongs to.
     #[must_use]
     pub fn alone(handle: Handle) -> Self {
-        Self { handles: vec![handle], used: Arc::new(AtomicUsize::new(1)), processors: 1 }
+        let used = Arc::new(AtomicUsize::new(1));
+        Self { handles: vec![handle], turns: Vec::new(), used, processors: 1 }
     }
 
     /// The worker for a new client.
@@ -115,7 +124,10 @@ impl Workers {
 
     /// Runs a client's task on a worker.
     pub(super) fn spawn(&self, worker: usize, task: impl Future<Output = ()> + Send + 'static) {
-        self.handles[worker].spawn(task);
+        match self.turns.get(worker) {
+            Some(turns) => turns.spawn(Clients::Own, task.boxed()),
+            None => drop(self.handles[worker].spawn(task)),
+        }
     }
 
     /// The runtimes, for statistics.

@@ -15,28 +15,19 @@ pub struct Confirmations {
     awaited: Option<(usize, JoinHandle<()>)>,
     /// The offset of the first confirmation that was written after that wait began.
     next: Option<usize>,
-    /// Whether the output has had a confirmation since it was last empty.
-    are_owed: bool,
 }
 
 impl Confirmations {
     /// Holds the output back from this offset on, where a confirmation is about to be written.
     pub fn hold_from(&mut self, offset: usize) {
         self.next.get_or_insert(offset);
-        self.are_owed = true;
     }
 
     /// Whether a part of the output must not be sent yet.
+    #[inline]
     #[must_use]
     pub fn are_held(&self) -> bool {
         self.awaited.is_some() || self.next.is_some()
-    }
-
-    /// Whether a confirmation, held or not, or something behind it may be unsent.
-    #[inline]
-    #[must_use]
-    pub fn are_owed(&self) -> bool {
-        self.are_owed
     }
 
     /// How many bytes may be sent now; `None` for all. `context` is woken when that grows.
@@ -64,11 +55,6 @@ impl Confirmations {
         for offset in awaited.into_iter().chain(&mut self.next) {
             *offset -= len;
         }
-    }
-
-    /// Notes that the output is empty.
-    pub fn note_flushed(&mut self) {
-        *self = Self::default();
     }
 }
 
@@ -106,6 +92,6 @@ mod tests {
             tokio::task::yield_now().await;
             assert_eq!(poll(&mut confirmations, &mut waits), sendable_len);
         }
-        assert!(waits.is_empty() && !confirmations.are_held() && confirmations.are_owed());
+        assert!(waits.is_empty() && !confirmations.are_held());
     }
 }

@@ -226,15 +226,16 @@ pub(super) fn is_paused(
         || session.queue.as_ref().is_some_and(|queue| is_queue_paused(node, queue))
 }
 
-/// What precedes the reason in [`discarded`].
-pub const DISCARDED: &str = "EXECABORT Transaction discarded because of: ";
-
 /// The error of an EXEC that ran nothing, with the reason.
 #[must_use]
 pub fn discarded(reason: &CommandError) -> CommandError {
     let text = reason.text();
     let text = text.strip_prefix("ERR ").unwrap_or(text);
-    CommandError::new(format!("{DISCARDED}{text}"))
+    let error = CommandError::new(format!("EXECABORT Transaction discarded because of: {text}"));
+    match reason.outage() {
+        Some(outage) => error.of_outage(outage),
+        None => error,
+    }
 }
 
 /// Whether CLIENT PAUSE holds back any of the commands that EXEC is to run.

@@ -42,9 +42,7 @@ impl Kind {
     #[must_use]
     pub(crate) fn of(client: &Client) -> Self {
         let shown = &client.shown;
-        let subscriptions =
-            shown.sub.load(Relaxed) + shown.psub.load(Relaxed) + shown.ssub.load(Relaxed);
-        match subscriptions {
+        match shown.subscriptions() {
             _ if shown.replica.load(Relaxed) => Self::Replica,
             0 => Self::Normal,
             _ => Self::PubSub,
@@ -79,17 +77,6 @@ pub(crate) fn flags(client: &Client) -> String {
     flags
 }
 
-/// Bytes used by a client: its buffers, its queued commands and its entry.
-pub(crate) fn memory(client: &Client) -> usize {
-    let shown = &client.shown;
-    shown.query_buffer_len.load(Relaxed)
-        + shown.query_buffer_free.load(Relaxed)
-        + shown.output_len.load(Relaxed)
-        + client.pushes_len()
-        + shown.multi_mem.load(Relaxed)
-        + size_of::<Client>()
-}
-
 /// One client as CLIENT LIST shows it, without the line end.
 #[must_use]
 pub(crate) fn line(client: &Client, now_us: u64) -> String {
@@ -105,7 +92,7 @@ pub(crate) fn line(client: &Client, now_us: u64) -> String {
         (shown.query_buffer_len.load(Relaxed), shown.query_buffer_free.load(Relaxed));
     let output = shown.output_len.load(Relaxed) + client.pushes_len();
     let multi_mem = shown.multi_mem.load(Relaxed);
-    let total = memory(client);
+    let total = client.memory();
     let events = if output > 0 { "rw" } else { "r" };
     format!(
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} \

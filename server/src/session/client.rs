@@ -11,6 +11,7 @@ use bytes::Bytes;
 use holdfast_engine::Reply;
 use holdfast_resp::{Protocol, encode_into};
 
+use super::counts::Counts;
 use crate::pubsub::{PushMessage, PushSink};
 
 /// How a client is to be disconnected.
@@ -66,6 +67,21 @@ pub struct Shown {
     /// Id of the last command's row, plus one.
     pub last_command: AtomicU32,
     pub commands: AtomicU64,
+}
+
+impl Shown {
+    /// The number of its subscriptions of all kinds.
+    #[must_use]
+    pub fn subscriptions(&self) -> usize {
+        self.sub.load(Relaxed) + self.psub.load(Relaxed) + self.ssub.load(Relaxed)
+    }
+}
+
+/// What a client adds to the totals of its registry.
+#[derive(Debug)]
+struct Share {
+    totals: Arc<Counts<AtomicUsize>>,
+    counted: Counts,
 }
 
 /// The names a client gives itself.
@@ -124,6 +140,8 @@ pub struct Client {
     /// Limit on the bytes of waiting messages; 0 for none. From client-output-buffer-limit pubsub.
     pub push_limit_bytes: AtomicUsize,
     waker: AtomicWaker,
+    /// `None` unless it is in a registry.
+    share: Mutex<Option<Share>>,
 }
 
 /// How the block of a client ended.
@@ -173,12 +191,56 @@ impl Client {
             protocol_is_3: AtomicBool::new(false),
             push_limit_bytes: AtomicUsize::new(0),
             waker: AtomicWaker::new(),
+            share: Mutex::new(None),
         };
         client.shown.multi.store(-1, Relaxed);
         client.shown.redir.store(-1, Relaxed);
         client.shown.resp.store(2, Relaxed);
         client.shown.last_used_us.store(connected_us, Relaxed);
         client
+    }
+
+    pub(super) fn join_counts(&self, totals: &Arc<Counts<AtomicUsize>>) {
+        *locked(&self.share) =
+            Some(Share { totals: Arc::clone(totals), counted: Counts::default() });
+        self.recount();
+    }
+
+    pub(super) fn leave_counts(&self) {
+        if let Some(Share { totals, counted }) = locked(&self.share).take() {
+            totals.replace(&counted, &Counts::default());
+        }
+    }
+
+    /// Must follow each change of a state that is counted.
+    pub(super) fn recount(&self) {
+        let mut share = locked(&self.share);
+        let Some(Share { totals, counted }) = &mut *share else { return };
+        let (waits, watched_keys) = (self.waits(), self.shown.watches.load(Relaxed));
+        let counts = match self.killed() {
+            Kill::Now => Counts::default(),
+            Kill::No | Kill::AfterReply => Counts {
+                connected: 1,
+                waiting: waits.into(),
+                timed: (waits && self.shown.timed.load(Relaxed)).into(),
+                subscribers: (self.shown.subscriptions() > 0).into(),
+                watching: (watched_keys > 0).into(),
+                watched_keys,
+            },
+        };
+        totals.replace(&std::mem::replace(counted, counts), &counts);
+    }
+
+    /// The memory that it and its buffers use, in bytes.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        let shown = &self.shown;
+        shown.query_buffer_len.load(Relaxed)
+            + shown.query_buffer_free.load(Relaxed)
+            + shown.output_len.load(Relaxed)
+            + self.pushes_len()
+            + shown.multi_mem.load(Relaxed)
+            + size_of::<Self>()
     }
 
     /// A copy of its names.
@@ -215,6 +277,7 @@ impl Client {
     /// Disconnects it.
     pub fn kill(&self, how: Kill) {
         self.killed.store(how as u8, Release);
+        self.recount();
         self.waker.wake();
     }
 
@@ -377,11 +440,13 @@ impl Client {
     pub fn begin_block(&self) {
         *locked(&self.unblock) = None;
         self.shown.blocked.store(true, Release);
+        self.recount();
     }
 
     /// Ends the block. Returns how another task has ended it, if one did.
     pub fn end_block(&self) -> Option<Unblock> {
         self.shown.blocked.store(false, Release);
+        self.recount();
         locked(&self.unblock).take()
     }
 
@@ -393,8 +458,21 @@ impl Client {
         }
         *place = Some(how);
         drop(place);
+        self.recount();
         self.waker.wake();
         true
+    }
+
+    /// Marks it as held back by a pause.
+    pub fn begin_pause(&self) {
+        self.shown.paused.store(true, Relaxed);
+        self.recount();
+    }
+
+    /// Ends that.
+    pub fn end_pause(&self) {
+        self.shown.paused.store(false, Relaxed);
+        self.recount();
     }
 
     /// Whether it stands in for a client that is elsewhere, and has no connection.

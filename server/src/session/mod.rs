@@ -4,6 +4,7 @@
 //! LIST, CLIENT KILL and messages.
 
 pub mod client;
+pub mod counts;
 pub mod ids;
 pub mod registry;
 pub mod relay;
@@ -270,10 +271,15 @@ impl Session {
         let queued = self.queue.as_ref().map_or(-1, |queue| queue.commands.len() as i64);
         shown.multi.store(queued, Relaxed);
         shown.multi_mem.store(self.queue.as_ref().map_or(0, |queue| queue.len_bytes), Relaxed);
+        let counted = || (shown.watches.load(Relaxed), shown.subscriptions());
+        let before = counted();
         shown.watches.store(self.watches.len(), Relaxed);
         shown.sub.store(self.subscriptions.channels().len(), Relaxed);
         shown.psub.store(self.subscriptions.patterns().len(), Relaxed);
         shown.ssub.store(self.subscriptions.shard_count(), Relaxed);
+        if counted() != before {
+            self.client.recount();
+        }
         shown.monitor.store(self.monitor, Relaxed);
         shown.closing.store(self.closing, Relaxed);
         let tracking = self.tracking.as_deref();

@@ -1,19 +1,26 @@
 //! The connected clients, by id.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use dashmap::DashMap;
+use parking_lot::Mutex;
 
+use super::counts::{Buffers, Counts};
 use super::ids::serial_of;
 use super::{Client, Kill};
+
+/// The buffers of up to so many clients are measured for each question, which takes a few microseconds.
+const MEASURED_MAX: usize = 100;
 
 /// The connected clients. A client that is being disconnected at once is no longer found.
 #[derive(Debug, Default)]
 pub struct Registry {
     clients: DashMap<u64, Arc<Client>>,
     last_id: AtomicU64,
+    counts: Arc<Counts<AtomicUsize>>,
+    buffers: Mutex<Buffers>,
 }
 
 impl Registry {
@@ -24,12 +31,41 @@ impl Registry {
 
     /// Adds a client.
     pub fn add(&self, client: Arc<Client>) {
+        client.join_counts(&self.counts);
         self.clients.insert(client.id, client);
     }
 
     /// Removes a client.
     pub fn remove(&self, id: u64) {
-        self.clients.remove(&id);
+        if let Some((_, client)) = self.clients.remove(&id) {
+            client.leave_counts();
+        }
+    }
+
+    /// How many clients are in each state.
+    #[must_use]
+    pub fn counts(&self) -> Counts {
+        self.counts.load()
+    }
+
+    /// The buffers of the clients. Those of many clients are as of the last [`Self::measure_buffers`], as in Redis.
+    #[must_use]
+    pub fn buffers(&self) -> Buffers {
+        if self.counts().connected <= MEASURED_MAX {
+            self.measure_buffers();
+        }
+        *self.buffers.lock()
+    }
+
+    /// Looks at the buffers of all clients.
+    pub fn measure_buffers(&self) {
+        let mut all = Buffers::default();
+        self.each(|client| {
+            all.memory += client.memory();
+            all.input_max = all.input_max.max(client.shown.query_buffer_len.load(Relaxed));
+            all.output_max = all.output_max.max(client.shown.output_len.load(Relaxed));
+        });
+        *self.buffers.lock() = all;
     }
 
     /// Number of clients.

@@ -5,20 +5,28 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// The threads that may compute a step of a handshake.
-static THREADS: LazyLock<Semaphore> = LazyLock::new(half_of_processors);
-/// New handshakes queue here first. Otherwise none would end before all of a crowd have begun.
-static ENTRANCE: LazyLock<Semaphore> = LazyLock::new(half_of_processors);
+/// The handshakes of one kind of port. Each kind has its own, so that a health check never waits for a crowd of clients.
+#[derive(Debug)]
+pub struct HandshakeQueue {
+    /// The threads that may compute a step of a handshake.
+    threads: Semaphore,
+    /// New handshakes queue here first. Otherwise none would end before all of a crowd have begun.
+    entrance: Semaphore,
+}
 
-fn half_of_processors() -> Semaphore {
-    Semaphore::new(std::thread::available_parallelism().map_or(1, |count| count.get().div_ceil(2)))
+impl Default for HandshakeQueue {
+    fn default() -> Self {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        let half = processors.div_ceil(2);
+        Self { threads: Semaphore::new(half), entrance: Semaphore::new(half) }
+    }
 }
 
 /// Tells a handshake's task that its socket is ready.
@@ -36,13 +44,14 @@ impl Wake for Readiness {
 /// # Errors
 /// Its own, or `TimedOut` once it has waited `time_left` for the client. The wait for a thread does not count.
 pub async fn shake_in_turn<S: Send + 'static>(
+    queue: &'static HandshakeQueue,
     mut handshake: Pin<Box<dyn Future<Output = io::Result<S>> + Send>>,
     mut time_left: Duration,
 ) -> io::Result<S> {
     let readiness = Arc::<Readiness>::default();
-    let mut entrance = ENTRANCE.acquire().await.ok();
+    let mut entrance = queue.entrance.acquire().await.ok();
     loop {
-        let permits = (THREADS.acquire().await, entrance.take());
+        let permits = (queue.threads.acquire().await, entrance.take());
         let waker = Waker::from(Arc::clone(&readiness));
         let step = tokio::task::spawn_blocking(move || {
             let polled = handshake.as_mut().poll(&mut Context::from_waker(&waker));

@@ -22,7 +22,7 @@ use parking_lot::{Mutex, RwLock};
 
 pub use authority::{Authority, Credentials};
 pub use certificate::{common_name, uncovered_names};
-pub use handshake::shake_in_turn;
+pub use handshake::{HandshakeQueue, shake_in_turn};
 pub use load::{ClientCertificates, Loaded, Options};
 pub use outgoing::Outgoing;
 pub use peers::any_name;

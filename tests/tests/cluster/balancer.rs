@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod hosts_file;
+mod leaving;
 mod name_server;
 
 use std::io::{Read, Write};

@@ -1,6 +1,8 @@
 //! Nodes that die, hang, restart or lose their majority.
 
 mod clock;
+mod crowds;
+mod cut_clients;
 mod disaster;
 mod failover;
 mod held;

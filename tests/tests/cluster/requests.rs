@@ -3,6 +3,7 @@
 mod basics;
 mod forwarding;
 mod leading;
+pub(crate) mod leaving;
 mod marks;
 mod order;
 mod pipelines;

@@ -7,6 +7,7 @@ pub mod config;
 pub mod first_release;
 pub mod layout;
 pub(crate) mod lease;
+pub(crate) mod outage_errors;
 pub mod outcome;
 pub(crate) mod program;
 pub(crate) mod record;

@@ -5,6 +5,8 @@ use holdfast_engine::effects::Wait;
 use holdfast_engine::transaction::Replies;
 use holdfast_engine::{CommandError, Reply};
 
+use super::outage_errors;
+
 /// What applying one proposal has returned. Exists only where somebody waits for it.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
@@ -116,19 +118,13 @@ impl Refusal {
 impl From<Refusal> for CommandError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            Refusal::Unknown => Self::known(
-                "UNKNOWN The leader does not know whether this was committed: it may have been executed, or may still be",
-            ),
+            Refusal::Unknown => outage_errors::UNKNOWN,
             Refusal::TooLarge => {
                 Self::known("ERR the command is larger than a record of the Raft log may be")
             }
             Refusal::Failed(text) => Self::new(format!("MISCONF {text}")),
-            Refusal::Paused => {
-                Self::known("CLUSTERDOWN The leader is paused (CLIENT PAUSE); nothing was done")
-            }
-            _ => Self::known(
-                "CLUSTERDOWN The cluster has no leader that reaches a majority; nothing was done",
-            ),
+            Refusal::Paused => outage_errors::PAUSED,
+            _ => outage_errors::NO_QUORUM,
         }
     }
 }

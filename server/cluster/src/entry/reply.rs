@@ -1,8 +1,10 @@
 //! Replies as bytes. Frozen: logs, snapshots and messages between members contain them.
 
+use holdfast_engine::Reply;
 use holdfast_engine::reply::BulkList;
-use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::wire::{self, Malformed, Reader};
+
+use super::outage_errors;
 
 /// Maximum nesting of replies. That of a script ends at 1,000 levels.
 const DEPTH_MAX: u32 = 1_010;
@@ -156,7 +158,7 @@ pub(crate) fn reply(from: &mut Reader<'_>, depth: u32) -> Result<Reply, Malforme
         PAIRS => Reply::Pairs(pairs(from, depth)?),
         PAIR_MAP => Reply::PairMap(pairs(from, depth)?),
         PUSH => Reply::Push(all(from, depth)?),
-        ERROR => Reply::error(CommandError::new(text(from)?)),
+        ERROR => Reply::error(outage_errors::decoded(text(from)?)),
         RECORD => {
             let fields = (0..from.u32("count")?).map(|_| field(from, depth));
             Reply::Record(fields.collect::<Result<_, _>>()?)

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::CommandError;
+use holdfast_engine::error::Outage;
 use holdfast_raft::types::NodeId;
 use tokio::time::{sleep, timeout};
 
@@ -26,9 +27,10 @@ numbered_requests! {
 }
 
 /// The error of a question about all nodes at one that is cut off.
-pub const CUT_OFF: CommandError = CommandError::known(
+pub const CUT_OFF: CommandError = CommandError::known_outage(&(
+    Outage::NotRun,
     "CLUSTERDOWN This node reaches no majority, so it cannot answer for the whole cluster: ask another node",
-);
+));
 
 /// Measures the silence of the other nodes, until the process ends. It counts ticks, because by the
 /// clock all nodes would seem down after a pause of this one.
@@ -115,6 +117,7 @@ pub async fn ask_all<Q: Rpc>(
             CommandError::new(format!(
                 "UNKNOWN node {id} is running, but does not answer for its clients: try again"
             ))
+            .of_outage(Outage::ReplyLost)
         }))
     };
     let answers = join_all(ids.iter().copied().map(ask)).await;

@@ -312,12 +312,23 @@ pub(crate) async fn watch_for_outages(groups: Arc<Groups>) {
     let peers = groups.peers();
     loop {
         sleep(peers.until_tick(peers.probe_period())).await;
+        let outages = peers.outages();
+        outages.note_tick();
+        let reached = home.majority_reached();
         // With several groups, some may serve without the majority of the first.
-        let reached = home.majority_reached().filter(|_| !home.is_partial());
-        peers.outages().note_connected_until(reached.map(|at| at + peers.lost_after()));
-        let leader = home.known().other_in(home.term());
-        if !home.has_quorum() || leader.is_some_and(|id| peers.is_out_of_reach(id)) {
-            peers.outages().note_interruption();
+        let isolates = reached.filter(|_| !home.is_partial());
+        outages.note_connected_until(isolates.map(|at| at + peers.lost_after()));
+        let Some(reached) = reached else {
+            outages.note_service(None);
+            continue;
+        };
+        let leader_answered = match home.known().other_in(home.term()) {
+            Some(leader) => peers.reach().answered(leader),
+            None if home.leads() && home.has_quorum() => Some(reached),
+            None => None,
+        };
+        if let Some(answered) = leader_answered {
+            outages.note_service(Some(answered.min(reached)));
         }
     }
 }

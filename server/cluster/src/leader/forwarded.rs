@@ -45,10 +45,18 @@ pub(crate) struct Answer<T> {
     pub(crate) delegate: Option<Box<Delegate>>,
 }
 
+/// The batches of one ticket that wait for their turns.
+struct Queued {
+    count: usize,
+    since: Instant,
+}
+
 struct State {
     arrived: VecDeque<Arrival>,
     /// The connections of which a batch runs, with the batches that have met it.
     running: HashMap<u64, VecDeque<Arrival>>,
+    /// The tickets of the batches that have arrived and not run.
+    queued: HashMap<u64, Queued>,
     sequences: Sequences,
     /// Whether a task is about to look at `arrived`.
     has_standby: bool,
@@ -92,6 +100,7 @@ impl Forwarded {
         let state = State {
             arrived: VecDeque::new(),
             running: HashMap::default(),
+            queued: HashMap::default(),
             sequences: Sequences::new(),
             has_standby: false,
             held: Default::default(),
@@ -102,8 +111,17 @@ impl Forwarded {
 
     pub(crate) fn push(self: &Arc<Self>, arrival: Arrival) {
         let mut state = locked(&self.state);
+        let first = || Queued { count: 0, since: Instant::now() };
+        state.queued.entry(arrival.place.ticket.number).or_insert_with(first).count += 1;
         state.arrived.push_back(arrival);
         self.stand_by(&mut state);
+    }
+
+    /// Whether a batch with this ticket is late only because this node is busy, so that its member must not give it up.
+    /// It does not say so at once, because a member suspects the batches that were running when their leader died.
+    pub(crate) fn is_queued_for_long(&self, ticket: u64) -> bool {
+        let long = self.leader.replica().peers().wait_timeout() / 2;
+        locked(&self.state).queued.get(&ticket).is_some_and(|queued| queued.since.elapsed() > long)
     }
 
     fn stand_by(self: &Arc<Self>, state: &mut State) {
@@ -116,6 +134,12 @@ impl Forwarded {
         let mut state = locked(&self.state);
         state.has_standby &= last.is_some();
         let arrival = state.next(last)?;
+        if let Entry::Occupied(mut queued) = state.queued.entry(arrival.place.ticket.number) {
+            queued.get_mut().count -= 1;
+            if queued.get().count == 0 {
+                queued.remove();
+            }
+        }
         self.stand_by(&mut state);
         let sequence = state.sequences.take(&arrival.place);
         Some((arrival, sequence))

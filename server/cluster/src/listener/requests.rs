@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use holdfast_raft::runtime::tasks;
+use futures_util::FutureExt;
+use holdfast_raft::runtime::{tasks, workers};
 use holdfast_raft::transport::frame::{Connection, FrameReader, FrameWriter};
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::types::NodeId;
@@ -32,7 +33,7 @@ use crate::protocol::delegate::Delegate;
 use crate::protocol::message::{Listeners, PING, Request, Response};
 use crate::protocol::requests::{
     BatchState, Executed, GetBatchState, GetHolders, GetMembers, GetReadIndex, GetReplicaHealth,
-    GetReplication, GetSnapshotPart, GetSubscriptions, LockHolders, Origin, PublishAfter,
+    GetReplication, GetSnapshotPart, GetSubscriptions, LockHolders, Origin, PublishAfter, Query,
     ReadIndex, SubmitBlocking,
 };
 use crate::protocol::rpc::{RpcError, RpcReply, respond};
@@ -179,17 +180,37 @@ async fn read(
             Request::Groups(ref bytes) if request.is_submit_blocking() => {
                 forwarded.push(blocking_arrival(id, member.node, bytes)?)
             }
+            Request::Runs(ticket) if forwarded.is_queued_for_long(ticket) => {
+                let state = BatchState { is_running: true };
+                let _ = answers.send((id, respond::<GetBatchState>(state)));
+            }
             request => {
+                // With several groups, a task stays on the worker of its group.
+                let takes_turns = runs_commands(&request) && !group.is_partial();
                 let (cluster, group, answers) =
                     (Arc::clone(cluster), Arc::clone(group), answers.clone());
-                tasks::spawn(async move {
+                let task = async move {
                     let answer = answer(&cluster, &group, request).await;
                     let _ = answers.send((id, answer));
-                });
+                };
+                if takes_turns {
+                    workers::spawn_with_clients(task.boxed());
+                } else {
+                    tasks::spawn(task);
+                }
             }
         }
     }
     Ok(())
+}
+
+/// Whether a request brings the commands of a client, of which a member may send thousands at once.
+fn runs_commands(request: &Request) -> bool {
+    match request {
+        Request::Submit(..) | Request::SubmitTurn(..) => true,
+        Request::Groups(bytes) => bytes.first() == Some(&Query::NUMBER),
+        _ => false,
+    }
 }
 
 async fn answer(cluster: &Cluster, group: &LocalGroup, request: Request) -> Response {

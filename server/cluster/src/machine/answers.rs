@@ -7,6 +7,7 @@ use holdfast_engine::CommandError;
 
 use crate::entry::batch::{DecodedBatch, Item, Proposal};
 use crate::entry::codec::Wire;
+use crate::entry::outage_errors::REPLY_LOST;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::record::Answers;
 
@@ -19,9 +20,6 @@ const READ_LEN_MAX: usize = 1024;
 const USUAL_LEN: usize = 64;
 /// Their reply is a value that stays where it is.
 const READS_THAT_WRITE: [&[u8]; 2] = [b"getex", b"hgetex"];
-
-const REPLY_LOST: CommandError =
-    CommandError::known("TRYAGAIN The reply was lost with the leader; nothing was changed");
 
 /// What the log keeps of the outcome of a command without a record.
 pub(crate) fn of_unchanged(outcome: &Outcome) -> Outcome {

@@ -11,17 +11,18 @@ use super::crossings::Crossings;
 use super::leases::{self, Leases};
 use super::plan::{self, ONE_GROUP_ONLY};
 use super::program::overtake::Overtaker;
-use super::program::queue::{NO_TURN, ProgramQueue};
+use super::program::queue::ProgramQueue;
 use super::program::shortcut::{Shortcuts, found_nothing};
 use super::reads::{read_across, read_stale};
 use super::transactions::{Transactions, has_programs};
+use crate::entry::outage_errors::{NO_TURN, STAYS_LOCKED};
 use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::groups::gossip::Gossip;
 use crate::groups::map::{Map, Route};
 use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::request::job::{Form, Job};
-use crate::request::retry::{ROUTING_TIMEOUT, Retries, STAYS_LOCKED, UNLOCKED_READS_MAX};
+use crate::request::retry::{ROUTING_TIMEOUT, Retries, UNLOCKED_READS_MAX};
 use crate::request::session::{Access, Position};
 
 const OTHER_SLOT: CommandError = CommandError::known(

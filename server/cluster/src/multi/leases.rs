@@ -21,6 +21,7 @@ use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
 use crate::entry::lease::LeaseStep;
+use crate::entry::outage_errors::STAYS_LOCKED;
 use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::entry::program::Kept;
 use crate::groups::gossip::Gossip;
@@ -30,7 +31,7 @@ use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::request::job::{Call, Form, Job, run_on_nothing};
 use crate::request::read::index::ReadLocation;
-use crate::request::retry::{ROUTING_TIMEOUT, STAYS_LOCKED};
+use crate::request::retry::ROUTING_TIMEOUT;
 
 /// The groups that get a step.
 #[derive(Debug, Clone, Copy)]

@@ -1,7 +1,8 @@
-//! When this node last could not serve. Clients may have left meanwhile, and gone on at another node.
+//! When this node could not serve. Clients may have left meanwhile, and gone on at another node.
 //!
-//! An *interruption* is any fault that delays commands, such as an election. An *isolation* is a time in which this
-//! node has reached no majority, or has not run, for so long that a load balancer drops its clients.
+//! An *outage* is a time in which the node has had no leader that answers, or has not run. An *isolation* is a time in
+//! which it has reached no majority, or has not run, for so long that a load balancer drops its clients.
+//! A node that is only busy or slow has neither.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Release};
@@ -10,8 +11,12 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// An interruption lasts this much longer than its isolation, in which the node reads what has waited in its sockets.
+/// A shorter gap in the signs of service, or in the ticks of the process, is not remembered. They come ten times a second.
+const GAP_MIN: Duration = Duration::from_secs(1);
+/// After a pause of the process, it takes this long to read what has waited in its sockets.
 const BACKLOG_TIME: Duration = Duration::from_millis(250);
+/// The value of a deadline that never comes.
+const NEVER: u64 = u64::MAX;
 
 /// A time on the clock of [`Outages`], in nanoseconds. Every batch looks at these, so they are plain numbers.
 #[derive(Debug, Clone, Copy)]
@@ -25,14 +30,54 @@ impl Moment {
     }
 }
 
+/// Something that happens again and again, and the last long gap between two of its times.
+///
+/// It has times and no flags, so that a process that was paused knows it before any of its timers has fired.
+#[derive(Debug)]
+struct Recurring {
+    last: AtomicU64,
+    gap_began: AtomicU64,
+    gap_ended: AtomicU64,
+}
+
+impl Recurring {
+    fn new() -> Self {
+        Self { last: NEVER.into(), gap_began: 0.into(), gap_ended: 0.into() }
+    }
+
+    /// Notes that it has happened at `at`, which this node learns only `now`.
+    fn note(&self, at: Moment, now: Moment) {
+        let last = Moment(self.last.load(Acquire));
+        if last.0 != NEVER && at.0 <= last.0 {
+            return;
+        }
+        if at.0 != NEVER && now.since(last) > GAP_MIN {
+            self.gap_began.store(last.0, Release);
+            self.gap_ended.store(now.0, Release);
+        }
+        self.last.store(at.0, Release);
+    }
+
+    /// When the gap began that lasts `now`, or else the one that has ended after `since`, and when it has ended.
+    #[inline]
+    fn gap(&self, since: Moment, now: Moment) -> Option<(Moment, Moment)> {
+        let last = Moment(self.last.load(Acquire));
+        if now.since(last) > GAP_MIN {
+            return Some((last, now));
+        }
+        let ended = Moment(self.gap_ended.load(Acquire));
+        (ended.0 > since.0).then(|| (Moment(self.gap_began.load(Acquire)), ended))
+    }
+}
+
 /// The outages of one node.
 #[derive(Debug)]
 pub struct Outages {
     started: Instant,
-    /// A deadline and not a flag, so that a process that was paused knows it before any of its timers has fired.
+    ticks: Recurring,
+    service: Recurring,
     connected_until: AtomicU64,
     isolated_until: AtomicU64,
-    interrupted_until: AtomicU64,
     isolation: Notify,
 }
 
@@ -40,35 +85,42 @@ impl Outages {
     pub(super) fn new() -> Self {
         Self {
             started: Instant::now(),
-            connected_until: AtomicU64::new(u64::MAX),
+            ticks: Recurring::new(),
+            service: Recurring::new(),
+            connected_until: NEVER.into(),
             isolated_until: AtomicU64::default(),
-            interrupted_until: AtomicU64::default(),
             isolation: Notify::new(),
         }
     }
 
-    fn nanos_at(&self, at: Instant) -> u64 {
-        (at - self.started).as_nanos() as u64
+    fn moment_of(&self, at: Instant) -> Moment {
+        Moment((at - self.started).as_nanos() as u64)
     }
 
     /// The present time.
     #[must_use]
     pub fn now(&self) -> Moment {
-        Moment(self.nanos_at(Instant::now()))
+        self.moment_of(Instant::now())
     }
 
-    pub(crate) fn note_interruption(&self) {
-        self.interrupted_until.fetch_max(self.now().0 + 1, Release);
+    /// Notes that the process runs.
+    pub(crate) fn note_tick(&self) {
+        let now = self.now();
+        self.ticks.note(now, now);
+    }
+
+    /// Notes a time at which this node could serve. `None` means that it holds no command back, as outside a cluster.
+    pub(crate) fn note_service(&self, at: Option<Instant>) {
+        self.service.note(at.map_or(Moment(NEVER), |at| self.moment_of(at)), self.now());
     }
 
     /// Says from when on this node is isolated, unless this is called again before. `None` means never.
     pub(crate) fn note_connected_until(&self, until: Option<Instant>) {
         if self.is_isolated() {
             self.isolated_until.store(self.now().0 + 1, Release);
-            self.interrupted_until.fetch_max(self.nanos_at(Instant::now() + BACKLOG_TIME), Release);
             self.isolation.notify_waiters();
         }
-        self.connected_until.store(until.map_or(u64::MAX, |until| self.nanos_at(until)), Release);
+        self.connected_until.store(until.map_or(NEVER, |until| self.moment_of(until).0), Release);
     }
 
     pub(crate) fn is_isolated(&self) -> bool {
@@ -76,20 +128,76 @@ impl Outages {
     }
 
     /// Whether this node was isolated at any time from `since` to `now`.
+    #[inline]
     #[must_use]
     pub fn was_isolated(&self, since: Moment, now: Moment) -> bool {
         now.0 > self.connected_until.load(Acquire) || self.isolated_until.load(Acquire) > since.0
     }
 
-    /// Whether it was interrupted at any time from `since` to `now`.
+    /// The earliest time at which a command may have arrived that is read `now`.
     #[inline]
     #[must_use]
-    pub fn was_interrupted(&self, since: Moment, now: Moment) -> bool {
-        now.0 > self.connected_until.load(Acquire) || self.interrupted_until.load(Acquire) > since.0
+    pub fn arrival(&self, now: Moment) -> Moment {
+        let lately = Moment(now.0.saturating_sub(BACKLOG_TIME.as_nanos() as u64));
+        self.ticks.gap(lately, now).map_or(now, |(began, _)| began)
+    }
+
+    /// For how long an outage has held a command that `arrived`. One that had ended by the time `checked` does not count.
+    #[inline]
+    #[must_use]
+    pub fn held(&self, arrived: Moment, checked: Moment, now: Moment) -> Duration {
+        let overlap =
+            |(began, ended): (Moment, Moment)| ended.since(began).min(ended.since(arrived));
+        self.service.gap(checked, now).map_or(Duration::ZERO, overlap)
     }
 
     /// Waits until this node is isolated.
     pub async fn isolation(&self) {
         self.isolation.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> Moment {
+        Moment(ms * 1_000_000)
+    }
+
+    /// A node that has run and served ten times a second, except within these gaps.
+    fn after(until_ms: u64, gaps: &[std::ops::Range<u64>]) -> Outages {
+        let outages = Outages::new();
+        for ms in (0..=until_ms).step_by(100).filter(|ms| !gaps.iter().any(|of| of.contains(ms))) {
+            outages.ticks.note(at(ms), at(ms));
+            outages.service.note(at(ms), at(ms));
+        }
+        outages
+    }
+
+    #[test]
+    fn a_command_is_held_for_the_part_of_one_outage_in_which_it_has_waited() {
+        let held_ms = |outages: &Outages, arrived, checked, now| {
+            outages.held(at(arrived), at(checked), at(now)).as_millis()
+        };
+        let elections = after(20_000, &[1_100..1_900, 5_100..5_900, 9_100..9_900]);
+        assert_eq!(held_ms(&elections, 0, 0, 20_000), 0);
+        let lasting = after(1_000, &[]);
+        assert_eq!(held_ms(&lasting, 0, 0, 4_000), 3_000);
+        assert_eq!(held_ms(&lasting, 3_500, 3_500, 4_000), 500);
+        let over = after(9_000, &[1_100..4_000, 6_100..6_500]);
+        assert_eq!(held_ms(&over, 0, 3_900, 9_000), 3_000);
+        assert_eq!(held_ms(&over, 3_000, 3_900, 9_000), 1_000);
+        assert_eq!(held_ms(&over, 0, 4_100, 9_000), 0, "its client has outlasted the outage");
+    }
+
+    #[test]
+    fn what_is_read_right_after_a_pause_may_have_arrived_at_its_beginning() {
+        let arrival_ms = |outages: Outages, now| outages.arrival(at(now)).since(at(0)).as_millis();
+        let pause = 1_100..4_000;
+        assert_eq!(arrival_ms(after(1_000, &[]), 1_050), 1_050);
+        assert_eq!(arrival_ms(after(1_000, &[]), 4_000), 1_000);
+        assert_eq!(arrival_ms(after(4_200, std::slice::from_ref(&pause)), 4_200), 1_000);
+        assert_eq!(arrival_ms(after(4_300, std::slice::from_ref(&pause)), 4_300), 4_300);
     }
 }

@@ -258,7 +258,6 @@ impl Replica {
     fn note_leadership(&self, now: &Leadership, directory: &Directory) {
         let has_led = self.leads();
         let change_role = |before: &Leadership| {
-            self.peers.outages().note_interruption();
             match now.here {
                 true if !before.here || before.term != now.term => {
                     self.applied.role.elect(LeaderId { term: now.term, node_id: self.peers.id() })

@@ -218,7 +218,7 @@ impl WaitLoop {
         }
         self.was_remote = true;
         let elsewhere = router.replica.env().waiters.elsewhere();
-        let _counted = elsewhere.note(self.blocked.client_id, command.clone());
+        let _counted = elsewhere.note(command.clone());
         match (queued, router.several()) {
             (Some(queued), _) => self.follow(queued.adopt(), command).await,
             (None, Some(several)) => {

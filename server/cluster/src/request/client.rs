@@ -15,8 +15,9 @@ use holdfast_raft::extra_time;
 use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::{Instant, sleep};
 
-use super::retry::{self, PAUSED_RETRY, RETRY, SUSPECTED};
+use super::retry::{self, PAUSED_RETRY, RETRY};
 use crate::entry::batch::Items;
+use crate::entry::outage_errors::SUSPECTED;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::Tickets;
 use crate::leader::LeaderHandle;

@@ -333,9 +333,6 @@ impl SequenceSender {
                 }
                 Ok(_) | Err(Refusal::Unknown) if is_remote => {
                     self.complete_from_log(&mut recovery, &mut loss, arrived, blocking).await;
-                    // The connection looks whether its client is still there before anything is sent again.
-                    self.client.peers.outages().note_interruption();
-                    tokio::task::yield_now().await;
                     break;
                 }
                 reply => {

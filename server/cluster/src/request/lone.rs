@@ -17,7 +17,7 @@ use super::read::Reader;
 use super::recover::{IssuedTicket, SentBatch};
 use super::result::CommandResult;
 use super::retry::{self, Attempts, PAUSED_RETRY};
-use super::session::{Access, Demand};
+use super::session::{Access, Demand, Sending};
 use crate::REQUEST_TARGET;
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Outcome, Refusal};
@@ -98,19 +98,21 @@ impl LeaderClient {
         }
         let mut arrived = attempts.since.unwrap_or_else(Instant::now);
         loop {
-            let reply = match self.local_leader() {
+            let reply = match (attempts.sending(), self.local_leader()) {
+                (Sending::Withdrawn, _) => return Err(Refusal::Withdrawn),
                 // A client that is still there would only use up its retries while the outage lasts.
-                _ if attempts.is_withheld() && self.peers.outages().is_isolated() => {
+                (Sending::Refused, _) if self.peers.outages().is_isolated() => {
                     Err(Refusal::NotSent)
                 }
-                _ if attempts.is_withheld() => return Err(Refusal::NoQuorum),
-                Some(leader) => {
+                (Sending::Refused, _) => return Err(Refusal::NoQuorum),
+                (Sending::Allowed, Some(leader)) => {
                     let issued = IssuedTicket::new(self, self.peers.id(), self.known.term());
                     leader.execute(items.bytes(), Some(issued.ticket()), origin).await
                 }
-                None => self.forward(items, origin, arrived, &mut attempts).await,
+                (Sending::Allowed, None) => {
+                    self.forward(items, origin, arrived, &mut attempts).await
+                }
             };
-            let is_paused = matches!(reply, Err(Refusal::Paused));
             match reply {
                 Err(Refusal::Paused) => {
                     // A pause is no outage, so it does not count towards the time limit.
@@ -125,13 +127,7 @@ impl LeaderClient {
             if self.wait_left(arrived).is_zero() {
                 return Err(self.no_leader());
             }
-            if !is_paused {
-                self.peers.outages().note_interruption();
-            }
             sleep(retry::backoff(self.replica().and_then(Replica::majority_reached))).await;
-            if attempts.is_withdrawn() {
-                return Err(Refusal::Withdrawn);
-            }
         }
     }
 
@@ -147,7 +143,10 @@ impl LeaderClient {
         let len = items.len_bytes();
         if sender.open(len).is_none() {
             Box::pin(self.prepare(len)).await;
-            sender.open(len).filter(|()| !attempts.is_withheld()).ok_or(Refusal::NotSent)?;
+            if attempts.sending() != Sending::Allowed {
+                return Err(Refusal::NotSent);
+            }
+            sender.open(len).ok_or(Refusal::NotSent)?;
         }
         sender.send(items, None, arrived);
         let recovery = match poll_fn(|context| sender.poll_reply(context)).await {

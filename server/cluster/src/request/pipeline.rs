@@ -26,7 +26,7 @@ use super::recover::SentBatch;
 use super::result::CommandResult;
 use super::retry::{self, Attempts};
 use super::router::{Router, Routing};
-use super::session::{Access, Position, Presence};
+use super::session::{Access, Position, SendControl, Sending};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::protocol::requests::Executed;
@@ -60,7 +60,7 @@ enum Stage {
 /// The unanswered commands of one connection.
 pub struct Pipeline {
     router: Arc<Router>,
-    presence: Arc<Presence>,
+    control: Arc<SendControl>,
     backlog: Backlog,
     /// The number of commands that have no result yet.
     count: usize,
@@ -82,7 +82,7 @@ impl Pipeline {
     pub fn new(router: &Arc<Router>) -> Self {
         Self {
             router: Arc::clone(router),
-            presence: Arc::default(),
+            control: Arc::default(),
             backlog: Backlog::default(),
             count: 0,
             stage: Stage::Idle,
@@ -144,16 +144,10 @@ impl Pipeline {
         self.backlog.take_spare()
     }
 
-    /// Whether its client is still there.
+    /// Lets the connection stop the commands that are not in flight. The others still get their results.
     #[must_use]
-    pub fn presence(&self) -> &Presence {
-        &self.presence
-    }
-
-    /// Gives up the commands that have not been sent, because their client is gone. The others still get their results.
-    pub fn abandon(&mut self) {
-        self.presence.leave();
-        self.backlog.abandon();
+    pub fn control(&self) -> &SendControl {
+        &self.control
     }
 
     /// The place in the leader's queues of the command that has just blocked.
@@ -212,8 +206,7 @@ impl Pipeline {
         self.barriers.clear();
         let Router { replica, client, .. } = &*self.router;
         let may_overlap = !matches!(self.stage, Stage::Retrying)
-            && !self.backlog.is_abandoned()
-            && !self.presence.is_withheld()
+            && self.control.sending() == Sending::Allowed
             && self.overlaps()
             && replica.running().is_some()
             && replica.held().is_none();
@@ -271,7 +264,7 @@ impl Pipeline {
     ) -> Poll<Vec<CommandResult>> {
         let Self { sender, backlog, .. } = self;
         while sender.in_flight() < self.window
-            && !self.presence.is_withheld()
+            && self.control.sending() == Sending::Allowed
             && let Some(batch) = backlog.next_of_sequence(sender.in_flight())
             && sender.takes(batch.items.len_bytes())
         {
@@ -414,25 +407,23 @@ impl Pipeline {
         let Batch { access, has_lost_leader, may_block, .. } = batch;
         // A read that blocks needs the leader's index, which only the reply to a write has.
         let access = if may_block { Access::Write } else { access };
-        let may_run =
-            !self.backlog.is_abandoned() && !self.router.client.wait_left(since).is_zero();
-        let router = Arc::clone(&self.router);
-        let presence = Arc::clone(&self.presence);
-        let is_blocking = may_block && batch.items.count() == 1;
-        let attempts = Attempts {
-            since: Some(since),
-            has_lost_leader,
-            client: Some(Arc::clone(&presence)),
-            is_blocking,
+        let refusal = match self.control.sending() {
+            Sending::Withdrawn => Some(Refusal::Withdrawn),
+            _ if self.router.client.wait_left(since).is_zero() => Some(Refusal::NoQuorum),
+            _ => None,
         };
+        let router = Arc::clone(&self.router);
+        let control = Arc::clone(&self.control);
+        let attempts =
+            Attempts { since: Some(since), has_lost_leader, control: Some(Arc::clone(&control)) };
         Stage::Alone(Box::pin(async move {
             let order = router.pipeline_order();
             let routing = Routing { order, access, position: &mut position, attempts };
-            let results = match may_run {
-                true => router.run_in(routing, &batch.items).await,
-                false => vec![Refusal::NoQuorum.into(); batch.items.count()],
+            let results = match refusal {
+                None => router.run_in(routing, &batch.items).await,
+                Some(refusal) => vec![refusal.into(); batch.items.count()],
             };
-            presence.end_pause();
+            control.end_pause();
             (batch, position, results)
         }))
     }

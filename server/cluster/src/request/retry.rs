@@ -2,17 +2,17 @@
 //! here, whether their node leads or follows. Nothing in this module sends or waits.
 //!
 //! Invariant: a command is sent again only if it has not run and never will, if no later command of its connection has
-//! run, and if its client is still there.
+//! run, and if its connection has not stopped it (see [`Sending`]).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_engine::CommandError;
 use tokio::time::Instant;
 
 use super::job::Job;
 use super::result::CommandResult;
-use super::session::{Access, Presence};
+use super::session::{Access, SendControl, Sending};
+use crate::entry::outage_errors::{FOLLOWS_UNKNOWN, STAYS_LOCKED, SUSPECTED};
 use crate::entry::outcome::{Refusal, RetryReason};
 use crate::peers::Peers;
 use crate::replica::Replica;
@@ -27,16 +27,6 @@ const BACKOFF_MAX: Duration = Duration::from_millis(100);
 pub(crate) const ROUTING_TIMEOUT: Duration = Duration::from_secs(10);
 /// A read across groups takes locks after its keys have changed under it this often.
 pub(crate) const UNLOCKED_READS_MAX: u32 = 2;
-
-pub(super) const SUSPECTED: CommandError = CommandError::known(
-    "TRYAGAIN a leader was lost while it had this command, which may be its fault; nothing was done",
-);
-pub(crate) const STAYS_LOCKED: CommandError = CommandError::known(
-    "TRYAGAIN A transaction across Raft groups keeps a slot locked; nothing was done",
-);
-const FOLLOWS_UNKNOWN: CommandError = CommandError::known(
-    "TRYAGAIN An earlier command of the pipeline may still be executed; nothing was done",
-);
 
 /// Whether a refused batch may be sent again: nothing of it has run, and another attempt could succeed.
 pub(super) fn may_resend(refusal: &Refusal) -> bool {
@@ -118,29 +108,17 @@ pub(crate) struct Attempts {
     pub(crate) since: Option<Instant>,
     /// Whether a leader was lost while it had the batch.
     pub(crate) has_lost_leader: bool,
-    /// The batch's client, unless the server has made the batch itself.
-    pub(crate) client: Option<Arc<Presence>>,
-    /// Whether the batch is one command that may block.
-    pub(crate) is_blocking: bool,
+    /// The control of the batch's connection, unless the server has made the batch itself.
+    pub(crate) control: Option<Arc<SendControl>>,
 }
 
 impl Attempts {
     pub(super) fn note_pause(&self) {
-        self.client.iter().for_each(|client| client.begin_pause());
+        self.control.iter().for_each(|control| control.begin_pause());
     }
 
-    /// Whether the batch must not be sent at all, see [`Presence::withhold`].
-    pub(super) fn is_withheld(&self) -> bool {
-        self.client.as_ref().is_some_and(|client| client.is_withheld())
-    }
-
-    /// Whether the batch is given up because its client has left. As in Redis, a client that is blocked or paused has
-    /// left once it closes its sending side.
-    pub(super) fn is_withdrawn(&self) -> bool {
-        self.client.as_ref().is_some_and(|client| {
-            let is_waiting = self.is_blocking || client.is_paused();
-            client.is_gone() || is_waiting && client.has_input_ended()
-        })
+    pub(super) fn sending(&self) -> Sending {
+        self.control.as_ref().map_or(Sending::Allowed, |control| control.sending())
     }
 }
 

@@ -1,7 +1,7 @@
 //! What a client's connection tells the router besides its commands.
 
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8};
 
 use holdfast_raft::types::GroupId;
 use smallvec::SmallVec;
@@ -98,56 +98,35 @@ impl From<Access> for Demand {
     }
 }
 
-/// Whether a client is still there for its commands in flight.
-#[derive(Debug, Default)]
-pub struct Presence {
-    has_input_ended: AtomicBool,
-    is_gone: AtomicBool,
-    is_paused: AtomicBool,
-    is_withheld: AtomicBool,
+/// What happens to the commands of a connection that are not in flight. The connection decides, and its pipeline obeys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sending {
+    /// They are sent, as often as it takes.
+    Allowed,
+    /// Writes fail with [`Refusal::NoQuorum`](crate::Refusal::NoQuorum), once this node's isolation is over.
+    Refused,
+    /// All fail at once, with [`Refusal::Withdrawn`](crate::Refusal::Withdrawn).
+    Withdrawn,
 }
 
-impl Presence {
-    /// Notes that the client has closed its sending side. It may still read.
-    pub fn end_input(&self) {
-        self.has_input_ended.store(true, Relaxed);
-    }
+/// What a connection shares with the attempts to send its commands.
+#[derive(Debug, Default)]
+pub struct SendControl {
+    sending: AtomicU8,
+    is_paused: AtomicBool,
+}
 
-    /// Notes that no reply can reach the client.
-    pub fn leave(&self) {
-        self.end_input();
-        self.is_gone.store(true, Relaxed);
-    }
-
-    /// Refuses the client's writes that have not run, because it may have left during an outage. They could undo what it has
-    /// written at another node since.
-    pub fn withhold(&self) {
-        self.is_withheld.store(true, Relaxed);
-    }
-
-    /// Lets the client's next writes run again, unless its input has ended.
+impl SendControl {
+    /// Takes effect before the next attempt.
     #[inline]
-    pub fn stop_withholding(&self) {
-        self.is_withheld.store(self.is_withheld() && self.has_input_ended(), Relaxed);
+    pub fn set(&self, sending: Sending) {
+        self.sending.store(sending as u8, Relaxed);
     }
 
-    /// Whether the client's writes are refused.
     #[inline]
-    #[must_use]
-    pub fn is_withheld(&self) -> bool {
-        self.is_withheld.load(Relaxed)
-    }
-
-    /// Whether the client sends nothing more.
-    #[must_use]
-    pub fn has_input_ended(&self) -> bool {
-        self.has_input_ended.load(Relaxed)
-    }
-
-    /// Whether no reply can reach the client.
-    #[must_use]
-    pub fn is_gone(&self) -> bool {
-        self.is_gone.load(Relaxed)
+    pub(super) fn sending(&self) -> Sending {
+        [Sending::Allowed, Sending::Refused, Sending::Withdrawn]
+            [usize::from(self.sending.load(Relaxed))]
     }
 
     /// Whether CLIENT PAUSE at the leader holds the client's commands back.

@@ -1,8 +1,8 @@
 //! The thread for pulses, probes and elections, with their timers and sockets.
 //!
-//! Invariant: no command runs here, and no shard is locked. So clients cannot cause an election by
-//! keeping the workers busy for a moment. Heartbeats do pass the workers, and a leader sends no more
-//! pulses once a majority has answered none for four election timeouts.
+//! Invariant: no command runs here, and no shard is locked. Heartbeats do pass the workers, and a leader sends no more
+//! pulses once a majority has answered none for four election timeouts. So a stuck worker causes an election. A crowd
+//! of clients does not, because they take [turns](super::turns).
 
 use std::cell::OnceCell;
 use std::io;

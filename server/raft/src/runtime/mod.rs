@@ -4,4 +4,5 @@ pub mod liveness;
 pub mod notices;
 pub mod tasks;
 pub mod threads;
+pub mod turns;
 pub mod workers;

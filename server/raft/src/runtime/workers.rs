@@ -10,13 +10,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
-use tokio::runtime::Handle;
 
 use super::tasks;
+use super::turns::{Clients, Turns};
 use crate::types::GroupId;
 
 struct Workers {
-    handles: Vec<Handle>,
+    all: Vec<Arc<Turns>>,
     used: Arc<AtomicUsize>,
     turn: AtomicUsize,
 }
@@ -24,22 +24,22 @@ struct Workers {
 static WORKERS: OnceLock<Workers> = OnceLock::new();
 
 /// Names the workers of this process. The first `used` of them serve clients.
-pub fn set(handles: Vec<Handle>, used: Arc<AtomicUsize>) {
-    let _ = WORKERS.set(Workers { handles, used, turn: AtomicUsize::new(0) });
+pub fn set(all: Vec<Arc<Turns>>, used: Arc<AtomicUsize>) {
+    let _ = WORKERS.set(Workers { all, used, turn: AtomicUsize::new(0) });
 }
 
-/// Starts a task on the next of the workers that serve clients.
+/// Starts a task that runs forwarded commands, on the next of the workers that serve clients.
 pub fn spawn_with_clients(task: BoxFuture<'static, ()>) {
-    let Some(Workers { handles, used, turn }) = WORKERS.get() else { return tasks::spawn(task) };
-    handles[turn.fetch_add(1, Relaxed) % used.load(Relaxed)].spawn(task);
+    let Some(Workers { all, used, turn }) = WORKERS.get() else { return tasks::spawn(task) };
+    all[turn.fetch_add(1, Relaxed) % used.load(Relaxed)].spawn(Clients::Forwarded, task);
 }
 
 /// Runs `work`. The tasks, timers and sockets that it makes belong to the worker of this group.
 pub async fn of_group<T>(group: GroupId, work: impl Future<Output = T>) -> T {
-    let worker = WORKERS.get().map(|all| &all.handles[group as usize % all.handles.len()]);
+    let worker = WORKERS.get().map(|Workers { all, .. }| &all[group as usize % all.len()]);
     let mut work = pin!(work);
     poll_fn(|context| {
-        let _entered = worker.map(Handle::enter);
+        let _entered = worker.map(|turns| turns.worker().enter());
         work.as_mut().poll(context)
     })
     .await

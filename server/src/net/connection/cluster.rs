@@ -272,9 +272,13 @@ impl Lane for ReplicatedExecutor {
         !self.has_late_message
     }
 
+    fn abandon(&mut self) {
+        self.in_flight.abandon();
+    }
+
     fn begin(&mut self, connection: &mut Connection) {
         connection.session.client.shown.in_flight.store(true, Relaxed);
-        self.in_flight.watch_client();
+        self.in_flight.watch_client(connection);
         self.may_overlap = self.in_flight.may_overlap();
     }
 

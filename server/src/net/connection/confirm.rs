@@ -1,11 +1,12 @@
 //! Sends a connection's output while it has confirmations of subscriptions that must wait (`pubsub::Confirmations`).
 
 use std::future::poll_fn;
+use std::io;
 use std::task::{Context, Poll};
 
 use bytes::Buf;
 
-use super::state::{Connection, End};
+use super::state::Connection;
 use crate::route::cluster::census;
 
 impl Connection {
@@ -14,10 +15,7 @@ impl Connection {
     pub(super) fn send_until_confirmation(
         &mut self,
         context: &mut Context<'_>,
-    ) -> Result<bool, End> {
-        if self.is_flushed() {
-            self.session.confirmations.note_flushed();
-        }
+    ) -> io::Result<bool> {
         let confirmations = &mut self.session.confirmations;
         let Some(len) = confirmations.poll_sendable_len(context, || census::counted(&self.node))
         else {
@@ -26,7 +24,7 @@ impl Connection {
         let mut sendable = (&mut self.output).take(len);
         while sendable.has_remaining() {
             match self.stream.poll_write_buf(context, &mut sendable)? {
-                Poll::Ready(0) => return Err(End::Gone),
+                Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(sent) => {
                     self.scratch.tally.sent(sent);
                     confirmations.note_sent(sent);
@@ -35,12 +33,6 @@ impl Connection {
             }
         }
         Ok(true)
-    }
-
-    /// Whether the end of the input must not end the connection yet. The client may have closed only its sending side,
-    /// and would have had its confirmations before that if they had not waited.
-    pub(super) fn owes_confirmations(&self) -> bool {
-        self.session.confirmations.are_owed() && !self.is_flushed()
     }
 
     /// Waits until no confirmation is held. That is short, and does not depend on the client.

@@ -1,4 +1,4 @@
-//! What a blocking command has taken is given back if its client leaves before it has the reply.
+//! Finds out whether a connection's client has left, and does what `presence` decides then.
 //!
 //! Invariant: nothing is given back of which the client may have the whole reply.
 
@@ -6,14 +6,11 @@ use std::future::poll_fn;
 use std::time::Duration;
 
 use bytes::Buf;
-use holdfast_blocking::{BlockingCommand, undoing};
-use holdfast_engine::Reply;
-use holdfast_engine::command::Args;
-use holdfast_engine::handler::Command;
-use holdfast_engine::time::DbIndex;
-use tokio::time::{sleep, timeout};
+use holdfast_blocking::BlockingCommand;
+use tokio::time::{Instant, sleep, timeout};
 
-use super::state::{Connection, End};
+use super::presence::{Delay, Stage, Verdict, decide};
+use super::state::{Connection, End, Event};
 use crate::net::stream::Peer;
 use crate::route::wake;
 use crate::session::Kill;
@@ -21,35 +18,103 @@ use crate::session::Kill;
 /// A client that has closed its connection resets it within this time of a write, unless it is very far away.
 const RESET_TIMEOUT: Duration = Duration::from_millis(200);
 const RESET_POLL: Duration = Duration::from_millis(1);
+/// The close of a client follows the input that a cut link has held back within this time.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// That time begins anew while so many bytes arrive in it.
+const BULK_LEN_MIN: usize = 64 << 10;
+/// The sockets of a client and of a proxy hold less, so a client that sends more is still there.
+const STUCK_LEN_MAX: usize = 32 << 20;
+
+/// What reads and writes have shown of a client. The kernel may know more, see [`Connection::judge`].
+#[derive(Debug, Default)]
+pub(super) struct Departure {
+    has_input_ended: bool,
+    reader: Reader,
+}
+
+/// Whether a client takes its replies.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Reader {
+    #[default]
+    Presumed,
+    /// It has taken bytes after closing its sending side, without a reset.
+    Proven,
+    Gone,
+}
+
+impl Departure {
+    pub(super) fn end_input(&mut self) {
+        self.has_input_ended = true;
+    }
+
+    /// Notes that no reply can reach the client. What it has sent before can still be read.
+    pub(super) fn end_output(&mut self) {
+        self.reader = Reader::Gone;
+    }
+
+    /// Whether all that the client has sent is read.
+    #[inline]
+    pub(super) fn has_input_ended(&self) -> bool {
+        self.has_input_ended
+    }
+
+    #[inline]
+    pub(super) fn has_output_ended(&self) -> bool {
+        self.reader == Reader::Gone
+    }
+
+    #[inline]
+    pub(super) fn peer(&self) -> Peer {
+        match self.reader {
+            Reader::Gone => Peer::Gone,
+            _ if self.has_input_ended => Peer::Ended,
+            _ => Peer::Present,
+        }
+    }
+}
 
 impl Connection {
-    /// Whether a client that has blocked is gone. As in Redis, the end of its input ends its wait.
-    pub(super) fn has_left(&self) -> bool {
-        self.session.client.killed() == Kill::Now || self.stream.peer() != Peer::Present
+    /// Decides about a command. It asks the kernel, which knows of a close even if unread input comes before it.
+    pub(super) fn judge(&self, stage: Stage, delay: Delay) -> Verdict {
+        let peer = match self.session.client.killed() {
+            Kill::Now => Peer::Gone,
+            Kill::No | Kill::AfterReply => self.stream.peer().max(self.departure.peer()),
+        };
+        decide(stage, peer, delay)
     }
 
-    /// Gives back what a command has taken, whose reply will not be sent.
-    pub(super) fn give_back(&self, command: (&Command, Args<'_>), db: DbIndex, reply: &Reply) {
-        if let Some(undo) = undoing(command, db, reply) {
+    /// As [`Self::judge`], for a command whose reply is not sent yet. Runs `undo` if the client is not to get that reply.
+    pub(super) fn judge_reply(
+        &mut self,
+        stage: Stage,
+        delay: Delay,
+        undo: impl FnOnce() -> Option<BlockingCommand>,
+    ) -> Verdict {
+        let verdict = self.judge(stage, delay);
+        if verdict == Verdict::Discard {
+            self.departure.end_output();
+        }
+        if !matches!(verdict, Verdict::GoOn | Verdict::Probe)
+            && let Some(undo) = undo()
+        {
             wake::give_back(&self.node, undo);
         }
+        verdict
     }
 
-    /// Runs `undo` if the client is gone. The output must end with the reply of the command that it undoes, and may be sent.
-    ///
-    /// For a command that has not had to block. A client that has closed only its sending side is owed its reply. It gets all
-    /// but the last byte first, which one that is gone answers with a reset.
-    pub(super) async fn undo_if_gone(&mut self, undo: Box<BlockingCommand>) -> Result<(), End> {
-        if self.output.is_empty() || self.stream.peer() == Peer::Present {
-            return Ok(());
+    /// Carries out [`Verdict::Probe`]. The output must end with the reply of the command that `undo` undoes, and may be sent.
+    pub(super) async fn probe(&mut self, undo: BlockingCommand) {
+        if self.output.is_empty() {
+            return;
         }
-        let patience = if self.is_half_closed { Duration::ZERO } else { RESET_TIMEOUT };
-        if Box::pin(timeout(patience, self.provoke_reset())).await.is_err() {
-            self.is_half_closed = true;
-            return Ok(());
+        let limit =
+            if self.departure.reader == Reader::Proven { Duration::ZERO } else { RESET_TIMEOUT };
+        if timeout(limit, self.provoke_reset()).await.is_err() {
+            self.departure.reader = Reader::Proven;
+            return;
         }
-        wake::give_back(&self.node, *undo);
-        Err(End::Gone)
+        self.departure.end_output();
+        self.judge_reply(Stage::Taken, Delay::default(), || Some(undo));
     }
 
     /// Sends all but the last byte of the output. Ends once the connection is reset.
@@ -65,5 +130,24 @@ impl Connection {
         while self.stream.peer() != Peer::Gone {
             sleep(RESET_POLL).await;
         }
+    }
+
+    /// Decides about input that a cut link may have `held` back. The client's close would come behind it, so this reads on.
+    pub(super) async fn judge_stuck_input(&mut self, held: Duration) -> Result<Verdict, End> {
+        let len_max = STUCK_LEN_MAX.min(self.node.settings.client_query_buffer_limit() / 2);
+        let mut len_before = self.input.len();
+        let mut until = Instant::now() + CLOSE_TIMEOUT;
+        while self.input.len() < len_max {
+            match self.event(Some(until), true).await {
+                Ok(Event::Deadline) if self.input.len() - len_before >= BULK_LEN_MIN => {
+                    len_before = self.input.len();
+                    until = Instant::now() + CLOSE_TIMEOUT;
+                }
+                Ok(Event::Deadline) | Err(End::Left) => break,
+                Ok(Event::Read | Event::Flushed | Event::Unblocked) => {}
+                Err(end) => return Err(end),
+            }
+        }
+        Ok(self.judge(Stage::Ready, Delay { held, may_be_dropped: false }))
     }
 }

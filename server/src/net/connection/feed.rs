@@ -97,9 +97,7 @@ impl Connection {
                 continue;
             }
             self.output.push_copy(&part);
-            while !self.is_flushed() {
-                self.event(None, false).await?;
-            }
+            self.send_part().await?;
         }
     }
 

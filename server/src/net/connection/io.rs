@@ -1,6 +1,7 @@
 //! Reads and writes of a connection, and the limits of its buffers.
 
 use std::future::poll_fn;
+use std::io;
 use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
@@ -9,8 +10,8 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use holdfast_config::settings::ClientClass;
 use holdfast_resp::{ArgRoom, Batch, Output};
-use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::{Instant, Sleep, timeout};
+use tokio::io::AsyncWrite;
+use tokio::time::{Instant, Sleep};
 
 use super::state::{Connection, End, Event, LARGE_LEN_MIN, READ_LEN};
 use crate::net::Stream;
@@ -48,13 +49,10 @@ impl Connection {
     /// Waits while [`Self::has_unread_output`]. A client may send its whole pipeline before it reads, so input is still
     /// read, up to `client-query-buffer-limit`.
     pub(super) async fn wait_for_reader(&mut self) -> Result<(), End> {
-        let mut read = true;
         poll_fn(|context| {
             while self.has_unread_output() && !self.is_ending() {
-                match self.poll_event(context, None, read) {
-                    Poll::Ready(Err(End::Gone)) if std::mem::take(&mut self.has_input_ended) => {
-                        read = false
-                    }
+                match self.poll_event(context, None, !self.departure.has_input_ended()) {
+                    Poll::Ready(Err(End::Left)) => {}
                     Poll::Ready(Err(end)) => return Poll::Ready(Err(end)),
                     Poll::Pending if self.has_unread_output() => return Poll::Pending,
                     Poll::Pending | Poll::Ready(Ok(_)) => {}
@@ -88,17 +86,12 @@ impl Connection {
         self.session.client.killed() == Kill::AfterReply
     }
 
-    /// Ends the output, and discards input until the client pauses or closes. Closing a socket with
-    /// unread input resets the connection, and the client may then lose the last replies.
-    pub(super) async fn linger(&mut self) {
-        const PAUSE: Duration = Duration::from_millis(50);
-        const LINGER_MAX: Duration = Duration::from_secs(1);
-        let discard = async {
-            let _ = self.stream.shutdown().await;
-            let mut buffer = vec![0; READ_LEN];
-            while let Ok(Ok(1..)) = timeout(PAUSE, self.stream.read(&mut buffer)).await {}
-        };
-        let _ = timeout(LINGER_MAX, discard).await;
+    /// Sends all pending output.
+    pub(super) async fn flush(&mut self) -> Result<(), End> {
+        while !self.is_flushed() {
+            self.event(None, false).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn poll_event(
@@ -136,23 +129,15 @@ impl Connection {
             return Ok(Some(Event::Unblocked));
         }
         client.take_pushes(|bytes| self.output.push(&bytes));
-        let is_held =
-            self.session.confirmations.are_owed() && self.send_until_confirmation(context)?;
-        let output = &mut self.output;
-        if !output.is_empty() || self.stream.holds_output() {
-            while !is_held && !output.is_empty() {
-                match self.stream.poll_write_buf(context, output) {
-                    Poll::Ready(Ok(0)) => return Err(End::Gone),
-                    Poll::Ready(Ok(sent)) => self.scratch.tally.sent(sent),
-                    Poll::Ready(Err(error)) => return Err(error.into()),
-                    Poll::Pending => break,
-                }
+        if !self.is_flushed() {
+            if !self.departure.has_output_ended()
+                && let Err(error) = self.write(context)
+            {
+                self.note_broken(&error);
             }
-            if (is_held || output.is_empty()) && self.stream.holds_output() {
-                let flushed = Pin::new(&mut self.stream).poll_flush(context);
-                if let Poll::Ready(Err(error)) = flushed {
-                    return Err(error.into());
-                }
+            // What the client has sent before it went still runs.
+            if self.departure.has_output_ended() {
+                self.output.clear();
             }
             self.check_output_limit()?;
             if !read && self.is_flushed() {
@@ -166,6 +151,9 @@ impl Connection {
         }
         if !read {
             return Ok(None);
+        }
+        if self.departure.has_input_ended() {
+            return Err(End::Left);
         }
         if self.input.len() >= self.node.settings.client_query_buffer_limit() {
             let id = self.session.client.id;
@@ -196,16 +184,22 @@ impl Connection {
             }
         }
         match self.stream.poll_read_buf(context, &mut self.input) {
-            Poll::Ready(Ok(0)) if self.owes_confirmations() => Ok(None),
             Poll::Ready(Ok(0)) => {
-                self.has_input_ended = true;
-                Err(End::Gone)
+                self.departure.end_input();
+                Err(End::Left)
             }
             Poll::Ready(Ok(received)) => {
                 self.scratch.tally.received(received);
                 Ok(Some(Event::Read))
             }
-            Poll::Ready(Err(error)) => Err(error.into()),
+            Poll::Ready(Err(error)) => {
+                self.departure.end_input();
+                // Many clients close their sending side without telling TLS, and still read.
+                if error.kind() != io::ErrorKind::UnexpectedEof {
+                    self.note_broken(&error);
+                }
+                Err(End::Left)
+            }
             Poll::Pending => {
                 if self.session.client.is_to_release() && self.input.is_empty() {
                     // The next read waits for the socket without a buffer.
@@ -218,9 +212,33 @@ impl Connection {
         }
     }
 
-    /// Whether the socket has accepted all output.
+    /// Sends as much output as the socket accepts.
+    #[inline]
+    fn write(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        let is_held =
+            self.session.confirmations.are_held() && self.send_until_confirmation(context)?;
+        while !is_held && !self.output.is_empty() {
+            match self.stream.poll_write_buf(context, &mut self.output)? {
+                Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Poll::Ready(sent) => self.scratch.tally.sent(sent),
+                Poll::Pending => return Ok(()),
+            }
+        }
+        if self.stream.holds_output() {
+            let _ = Pin::new(&mut self.stream).poll_flush(context)?;
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn note_broken(&mut self, error: &io::Error) {
+        tracing::debug!(client = self.session.client.id, %error, "connection failed");
+        self.departure.end_output();
+    }
+
+    /// Whether the socket has accepted all output, or it was discarded.
     pub(super) fn is_flushed(&self) -> bool {
-        self.output.is_empty() && !self.stream.holds_output()
+        self.output.is_empty() && (!self.stream.holds_output() || self.departure.has_output_ended())
     }
 
     /// Ends the connection if its unread and held output exceeds `client-output-buffer-limit`.

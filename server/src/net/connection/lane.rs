@@ -7,10 +7,12 @@
 
 use std::sync::Arc;
 
+use holdfast_blocking::BlockingCommand;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::runtime::threads::park_while;
 use holdfast_resp::Output;
 
+use super::presence::{Delay, Stage, Verdict};
 use super::state::{Connection, End, OwnedCommand};
 use crate::net::gather;
 use crate::node::Node;
@@ -57,6 +59,9 @@ pub(super) trait Lane: Send {
     fn may_move(&self) -> bool {
         true
     }
+
+    /// Answers none of the commands that it has taken, because the connection ends.
+    fn abandon(&mut self) {}
 
     /// Begins a round of commands.
     fn begin(&mut self, connection: &mut Connection);
@@ -136,8 +141,13 @@ impl Lane for LocalExecutor {
         } else if self.has_answered {
             gather::let_others_run().await;
         }
-        if let Some(undo) = connection.scratch.undo.take() {
-            connection.undo_if_gone(undo).await?;
+        // Without output the client has the reply, or wants none.
+        if let Some(undo) = connection.scratch.undo.take().filter(|_| !connection.output.is_empty())
+        {
+            let copy = || Some(BlockingCommand::clone(&undo));
+            if connection.judge_reply(Stage::Taken, Delay::default(), copy) == Verdict::Probe {
+                Box::pin(connection.probe(*undo)).await;
+            }
         }
         Ok(false)
     }

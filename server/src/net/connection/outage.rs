@@ -3,31 +3,19 @@
 //! Invariant: the client gets all replies before that of the failed command, and none after it.
 //! Invariant: a close never replaces the reply of a command that is known to have run. Libraries would send it again.
 
-use holdfast_cluster::{CommandResult, Refusal};
+use holdfast_cluster::CommandResult;
 use holdfast_config::settings::Outage;
-use holdfast_engine::{CommandError, Reply};
+use holdfast_engine::command::Flags;
+use holdfast_engine::{Reply, error};
 
-use super::state::Connection;
-use crate::route::admit::DISCARDED;
-
-/// How the error of a node that looks for its cluster begins.
-pub(super) const SEEKS_CLUSTER: &str =
-    "CLUSTERDOWN This node belongs to no cluster yet: it waits for";
-
-/// Whether the cluster has failed, and not the command. The code does not suffice, because scripts choose their own.
-fn is_outage(error: &CommandError) -> bool {
-    let text = error.text().trim_start_matches(DISCARDED);
-    let is_refusal = text.starts_with("CLUSTERDOWN ") || text.starts_with("TRYAGAIN ");
-    is_refusal && text.contains("; nothing was ")
-        || text.starts_with(SEEKS_CLUSTER)
-        || *error == Refusal::Unknown.into()
-}
+use super::state::{Connection, OwnedCommand};
+use crate::route::table;
 
 /// How many of these commands are answered even in an outage: all up to the last one that has run.
 pub(super) fn owed_replies(results: &[CommandResult]) -> usize {
     let has_run = |result: &CommandResult| match result.reply() {
         // An error that stands for a reply which was lost with the leader counts as a reply.
-        Some(Reply::Error(error)) => !error.text().ends_with("; nothing was done"),
+        Some(Reply::Error(error)) => error.outage() != Some(error::Outage::NotRun),
         _ => matches!(result, CommandResult::Done(_)),
     };
     results.iter().rposition(has_run).map_or(0, |last| last + 1)
@@ -39,13 +27,29 @@ impl Connection {
         self.node.settings.raft_outage() == Outage::Disconnect && !self.is_console
     }
 
+    /// As [`Self::close_at_outage`], for a command of the server. An operator needs the reason, whatever `raft-outage` says.
+    pub(super) fn close_at_outage_unless_operator(
+        &mut self,
+        command: &OwnedCommand,
+        reply: &Reply,
+    ) {
+        if !reply.is_error() {
+            return;
+        }
+        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        let is_of_operator = |flags: Flags| flags.has(Flags::ADMIN) || flags.has(Flags::ALLOW_BUSY);
+        if table().resolve(&args).is_ok_and(|entry| !is_of_operator(entry.row.flags)) {
+            self.close_at_outage(reply);
+        }
+    }
+
     /// Ends the connection if that is to replace `reply`, which is then not written.
     #[inline]
     pub(super) fn close_at_outage(&mut self, reply: &Reply) {
         if let Reply::Error(error) = reply
             && self.closes_at_outage()
             && !self.owes_reply
-            && is_outage(error)
+            && error.outage().is_some()
         {
             // Alerts count the errors, whether or not they are sent.
             self.node.observe.errors.record(error);

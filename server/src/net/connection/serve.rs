@@ -17,13 +17,13 @@ use super::cluster::ReplicatedExecutor;
 use super::io::{bound_output, is_unread};
 use super::lane::{Lane, LocalExecutor, Parts, Submitted};
 use super::prefetch::prefetch;
+use super::presence::Verdict;
 use super::starting::Starting;
 use super::state::{
     COMMANDS_PER_TURN, Connection, End, Event, INPUT_KEPT_MAX, LARGE_LEN_MIN, OwnedCommand,
     READ_LEN, limits, log_in_by_certificate, owned,
 };
 use crate::net::gather;
-use crate::node::Shutdown;
 
 /// Why the connection stopped running commands, though more may be there.
 enum Stop<W> {
@@ -50,7 +50,7 @@ impl Connection {
         let mut end = Ok(Next::Lane);
         if self.has_come_early {
             self.has_come_early = false;
-            end = self.serve(Starting).await;
+            end = self.serve(Starting::default()).await;
             // It came in by the users of this node's own files, which the log may have changed.
             self.session.log_out(&self.node.acl);
             log_in_by_certificate(&self.node, &self.stream, &mut self.session);
@@ -61,16 +61,10 @@ impl Connection {
                 None => self.serve(LocalExecutor::default()).await,
             };
         }
-        match end {
-            Ok(Next::Worker(worker)) => return Some((self, worker)),
-            Ok(_) if *self.node.shutdown_signal().borrow() != Shutdown::No => self.linger().await,
-            Ok(_) if self.has_dropped_reply => self.linger().await,
-            Err(End::Failed(error)) => {
-                tracing::debug!(client = self.session.client.id, %error, "connection failed");
-            }
-            Ok(_) | Err(End::Gone) => {}
+        if let Ok(Next::Worker(worker)) = end {
+            return Some((self, worker));
         }
-        self.stream.say_goodbye();
+        Box::pin(self.close(end.map(drop))).await;
         self.session.client.close_outbox();
 
         self.node.monitors.remove(self.session.client.id);
@@ -88,6 +82,15 @@ impl Connection {
         loop {
             if lane.has_ended(self) {
                 return Ok(Next::Lane);
+            }
+            if !self.input.is_empty()
+                && let Some(cut) = self.path.take_cut()
+            {
+                let judged = Box::pin(self.judge_stuck_input(cut)).await;
+                if !matches!(judged, Ok(Verdict::GoOn)) {
+                    lane.abandon();
+                    return judged.and(Err(End::Reset));
+                }
             }
             lane.begin(self);
             let stop = if self.is_ending() { None } else { self.run_commands(&mut lane) };
@@ -114,9 +117,7 @@ impl Connection {
             }
             self.show();
             if self.session.closing || self.is_ending() {
-                while !self.is_flushed() {
-                    self.event(None, false).await?;
-                }
+                self.flush().await?;
                 return Ok(Next::Close);
             }
             if !self.aside.is_empty() {

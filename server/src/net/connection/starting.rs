@@ -6,8 +6,10 @@
 use std::time::Duration;
 
 use holdfast_engine::command::{Flags, Group};
+use tokio::time::Instant;
 
 use super::lane::{Lane, Parts, Submitted};
+use super::presence::{Delay, Stage, Verdict};
 use super::state::{Connection, End, OwnedCommand};
 use crate::admin::info;
 use crate::lifecycle::lacks_users;
@@ -21,7 +23,11 @@ const SECTIONS: [&[u8]; 4] = [b"server", b"clients", b"memory", b"persistence"];
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The lane of a member that can check no password yet.
-pub(super) struct Starting;
+#[derive(Default)]
+pub(super) struct Starting {
+    /// When a command has begun to wait for the next lane.
+    waits_since: Option<Instant>,
+}
 
 /// Whether a command only changes its session, and can do so now.
 fn prepares_session(entry: &CommandEntry) -> bool {
@@ -93,6 +99,11 @@ impl Lane for Starting {
             return connection.wait(*waiting, command).await;
         }
         connection.aside.push_front(command);
-        connection.waiting_for(tokio::time::sleep(POLL_INTERVAL)).await
+        connection.finishing(tokio::time::sleep(POLL_INTERVAL)).await?;
+        let held = self.waits_since.get_or_insert_with(Instant::now).elapsed();
+        match connection.judge(Stage::Ready, Delay { held, may_be_dropped: false }) {
+            Verdict::GoOn => Ok(()),
+            _ => Err(End::Reset),
+        }
     }
 }

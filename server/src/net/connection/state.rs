@@ -9,9 +9,11 @@ use holdfast_config::settings::ClientClass;
 use holdfast_resp::{ArgRoom, Batch, Limits, Output, Protocol, ProtocolError, RequestParser};
 use tokio::time::Instant;
 
+use super::departure::Departure;
 use crate::acl::User;
 use crate::lifecycle::lacks_users;
 use crate::net::Stream;
+use crate::net::paths::Path;
 use crate::node::Node;
 use crate::route::Scratch;
 use crate::session::{Client, Session};
@@ -50,9 +52,13 @@ pub(super) enum Event {
 
 /// Why a connection ends.
 pub(super) enum End {
-    /// The client disconnected or was killed.
+    /// The client sends nothing more. It still gets the replies so far.
+    Left,
+    /// The client was killed, or has exceeded a limit.
     Gone,
-    /// The socket failed.
+    /// Commands of a client that has left were dropped.
+    Reset,
+    /// A file for the client cannot be read.
     Failed(std::io::Error),
 }
 
@@ -65,6 +71,8 @@ impl From<std::io::Error> for End {
 /// A client's connection.
 pub struct Connection {
     pub(super) node: Arc<Node>,
+    /// It comes before the stream, so that it is dropped first.
+    pub(super) path: Path,
     pub(super) stream: Stream,
     pub(super) session: Session,
     pub(super) input: BytesMut,
@@ -91,10 +99,7 @@ pub struct Connection {
     pub(super) owes_reply: bool,
     /// Whether it has sent a message to the other nodes of a cluster.
     pub(super) has_published: bool,
-    /// Whether the last read has found that the client has closed its sending side.
-    pub(super) has_input_ended: bool,
-    /// Whether it has taken bytes after closing its sending side, without a reset.
-    pub(super) is_half_closed: bool,
+    pub(super) departure: Departure,
     /// The journal's position after all changes that the replies may acknowledge.
     pub(super) must_be_durable: u64,
     /// Where in the output the replies begin that may acknowledge changes which are not on disk.
@@ -108,7 +113,7 @@ pub struct Connection {
 impl Connection {
     /// Creates the connection of a client that was admitted.
     #[must_use]
-    pub fn new(node: Arc<Node>, stream: Stream, client: Arc<Client>) -> Self {
+    pub(crate) fn new(node: Arc<Node>, stream: Stream, path: Path, client: Arc<Client>) -> Self {
         let has_come_early = lacks_users(&node);
         let mut session = Session::new(&node.pubsub, Arc::clone(&client), &node.acl);
         log_in_by_certificate(&node, &stream, &mut session);
@@ -118,6 +123,7 @@ impl Connection {
         Self {
             session,
             node,
+            path,
             stream,
             input: BytesMut::with_capacity(READ_LEN),
             parser: RequestParser::new(limits),
@@ -134,8 +140,7 @@ impl Connection {
             has_dropped_reply: false,
             owes_reply: false,
             has_published: false,
-            has_input_ended: false,
-            is_half_closed: false,
+            departure: Departure::default(),
             must_be_durable: 0,
             held_from: None,
             held_len: 0,

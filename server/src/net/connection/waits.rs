@@ -7,13 +7,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
-use holdfast_blocking::BlockingCommand;
+use holdfast_blocking::{BlockingCommand, PauseScope, undoing};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_store::journal::Target;
 use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 
 use super::io::bound_output;
+use super::presence::{Delay, Stage, Verdict, decide};
 use super::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
 use crate::net::workers::RELAY;
 use crate::route::{self, CommandEntry, Waiting, deliver, measure, table, wake};
@@ -34,13 +35,14 @@ impl Connection {
         match waiting {
             Waiting::Pause => {
                 self.aside.push_front(command);
-                self.session.client.shown.paused.store(true, Relaxed);
+                self.session.client.begin_pause();
                 let ended = self.wait_for_pause().await;
-                self.session.client.shown.paused.store(false, Relaxed);
+                self.session.client.end_pause();
                 return ended;
             }
             Waiting::Later(later) => {
                 let reply = self.finishing(later.0).await?;
+                self.close_at_outage_unless_operator(&command, &reply);
                 self.reply(&reply);
             }
             Waiting::Then(later) => {
@@ -109,10 +111,14 @@ impl Connection {
                 let outcome = self.wait_until(deadline(timeout)).await;
                 let served = place.leave().await.map(|served| served.reply);
                 let ended = self.session.client.end_block();
-                if let Some(reply) = served.as_ref().filter(|_| outcome.is_err() || self.has_left())
-                {
-                    self.give_back((entry.row, &args), db, reply);
-                    return outcome.and(Err(End::Gone));
+                if let Some(reply) = &served {
+                    if outcome.is_err() {
+                        self.departure.end_input();
+                    }
+                    let undo = || undoing((entry.row, &args), db, reply);
+                    if self.judge_reply(Stage::Blocked, Delay::default(), undo) != Verdict::GoOn {
+                        return outcome.and(Err(End::Left));
+                    }
                 }
                 outcome?;
                 if ended.is_none() && self.is_ending() {
@@ -140,15 +146,19 @@ impl Connection {
         let mut file = tokio::fs::File::from_std(file);
         let mut part = vec![0; FILE_PART_LEN];
         loop {
-            while !self.is_flushed() {
-                self.event(None, false).await?;
-            }
+            self.send_part().await?;
             let read = file.read(&mut part).await?;
             if read == 0 {
                 return Ok(());
             }
             self.output.push_copy(&part[..read]);
         }
+    }
+
+    /// Sends the pending part of a file or a feed. Fails if the client is gone, so that no further part is made for it.
+    pub(super) async fn send_part(&mut self) -> Result<(), End> {
+        self.flush().await?;
+        if self.departure.has_output_ended() { Err(End::Gone) } else { Ok(()) }
     }
 
     /// Writes a reply, unless the output has exceeded its limit.
@@ -261,7 +271,20 @@ impl Connection {
         while let Some(left) = self.node.pause.remaining()
             && !self.is_ending()
         {
-            self.event(Some(Instant::now() + left.min(STEP)), true).await?;
+            let until = Some(Instant::now() + left.min(STEP));
+            match self.event(until, !self.departure.has_input_ended()).await {
+                Ok(_) | Err(End::Left) => {}
+                Err(end) => return Err(end),
+            }
+            // The server's own pause, in a transfer of leadership, is no CLIENT PAUSE.
+            let stage = if self.node.pause.covers(PauseScope::Writes) {
+                Stage::Paused
+            } else {
+                Stage::Ready
+            };
+            if decide(stage, self.departure.peer(), Delay::default()) != Verdict::GoOn {
+                return Err(End::Left);
+            }
         }
         Ok(())
     }
@@ -271,8 +294,7 @@ impl Connection {
     pub(super) async fn finishing<T>(&mut self, work: impl Future<Output = T>) -> Result<T, End> {
         let mut work = pin!(work);
         match self.waiting_for(&mut work).await {
-            Err(End::Gone) if std::mem::take(&mut self.has_input_ended) => Ok(work.await),
-            Err(End::Failed(_)) => Ok(work.await),
+            Err(End::Left) => Ok(work.await),
             done => done,
         }
     }

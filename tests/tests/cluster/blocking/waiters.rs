@@ -1,14 +1,14 @@
 //! Blocked clients on any node.
 #![allow(clippy::unwrap_used)]
 
-use holdfast_tests::client::Client;
+use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::followers::{
     followers, in_one_packet, insist, receive, send, until_blocked, until_parked, with_three,
 };
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server};
-use holdfast_tests::wait::{wait_until, wait_until_blocked};
+use holdfast_tests::wait::{TIME_LIMIT, wait_until, wait_until_blocked};
 use holdfast_tests::wire::Protocol;
 
 fn blocked(cluster: &Cluster, place: usize, mut client: Client, line: &str) -> Client {
@@ -73,13 +73,14 @@ fn clients_that_hang_up_without_a_majority_take_no_jobs() {
         in_one_packet(&mut half_closed, &["SET n 1", "INCR n"]);
         half_closed.finish_sending();
         others.iter().for_each(|other| cluster.nodes[*other].spawn());
-        // It looks like a client that has left, so its writes may be dropped. It is told which.
-        let replies = ["SET", "INCR"].map(|name| receive(&mut half_closed, name));
-        let ran = replies.iter().take_while(|reply| !reply.is_any_error()).count();
-        for reply in &replies[ran..] {
-            assert!(reply.text().ends_with("nothing was done"), "{}", reply.text());
-        }
-        assert_eq!(insist(&mut client, "INCRBY n 0").int(), i64::try_from(ran).unwrap());
+        // It looks like a client that has left, so after a long outage its writes are dropped. It gets no reply for those.
+        let replies = [(); 2].map(|()| half_closed.receive(TIME_LIMIT));
+        let ran = replies.iter().take_while(|reply| **reply != Received::Closed).count();
+        assert_eq!(
+            insist(&mut client, "INCRBY n 0").int(),
+            i64::try_from(ran).unwrap(),
+            "{replies:?}"
+        );
         wait_until("their connections have ended", || {
             client.info("clients", "connected_clients") == "1"
         });

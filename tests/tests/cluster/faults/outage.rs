@@ -19,17 +19,20 @@ fn with_disconnect_a_closed_connection_replaces_the_errors_of_an_outage() {
         let mut cluster = Cluster::new(3, &["--raft-outage", "disconnect"]);
         let survivor = (cluster.leader() + after_leader) % 3;
         let mut operator = cluster.nodes[survivor].client();
-        for text in ["UNKNOWN job", "TRYAGAIN later"] {
+        for text in ["UNKNOWN job", "TRYAGAIN later", "TRYAGAIN later; nothing was done"] {
             let reply = operator.cmd(&["EVAL", "return redis.error_reply(ARGV[1])", "0", text]);
             assert!(reply.is_error(text), "a script's error is no outage: {reply:?}");
         }
         assert!(operator.line("CONFIG SET raft-wait-timeout 500").is_ok());
         let node = leave_alone(&mut cluster, survivor);
-        let cases: [(&str, &[&str]); 6] = [
+        let cases: [(&str, &[&str]); 9] = [
             ("SET a 1", &[]),
             ("ECHO before\r\nGET a", &["before"]),
             ("BRPOP jobs 1", &[]),
             ("WATCH a", &[]),
+            ("PUBSUB NUMSUB news", &[]),
+            ("PUBSUB CHANNELS", &[]),
+            ("PUBLISH news 1", &[]),
             ("SCRIPT LOAD return", &[]),
             ("MULTI\r\nINCR a\r\nEXEC", &["OK", "QUEUED"]),
         ];

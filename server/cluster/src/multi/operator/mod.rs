@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::program::queue::ProgramQueue;
 use crate::autopilot::pilot::Splitter;
 use crate::entry::action::{Action, Answer};
+use crate::entry::outage_errors::STAYS_LOCKED;
 use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::error::{OperationError, refused};
 use crate::groups::balance::{self, Choice, Zones};
@@ -29,7 +30,7 @@ use crate::groups::orders::{Order, Orders, STEP, check_voter};
 use crate::groups::table::Groups;
 use crate::multi::dispatch::Dispatcher;
 use crate::request::read::answer_of;
-use crate::request::retry::{ROUTING_TIMEOUT, STAYS_LOCKED};
+use crate::request::retry::ROUTING_TIMEOUT;
 
 /// Maximum time that a split waits for the end of a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -14,6 +14,7 @@ use super::calls::{Halt, Owners, Round};
 use super::interpret::{self, Finished};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
+use crate::entry::outage_errors::STAYS_LOCKED;
 use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::entry::program::{Kept, Move, Program};
 use crate::groups::gossip::Gossip;
@@ -21,7 +22,7 @@ use crate::groups::retry::pause;
 use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::protocol::rpc::numbered_requests;
-use crate::request::retry::{ROUTING_TIMEOUT, STAYS_LOCKED};
+use crate::request::retry::ROUTING_TIMEOUT;
 use crate::sync::locked;
 
 /// Delay before a step is sent again to a group that does not serve.

@@ -14,12 +14,13 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use super::copies::{Copier, Stop, question};
-use super::queue::{IfStalled, NO_TURN, ProgramQueue};
+use super::queue::{IfStalled, ProgramQueue};
 use super::rehearse::{Made, Rehearsed};
 use super::reserve::Reservation;
 use super::shortcut::found_nothing;
 use crate::entry::action::{Action, Answer, Attempt};
 use crate::entry::codec::Wire;
+use crate::entry::outage_errors::NO_TURN;
 use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::entry::program::KEPT_LEN_MAX;
 use crate::groups::gossip::Gossip;

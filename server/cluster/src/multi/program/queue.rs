@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use holdfast_engine::CommandError;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::NodeId;
 use tokio::sync::{Semaphore, oneshot};
@@ -14,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::drive::{Driver, Drivers, IsDriving};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
+use crate::entry::outage_errors::{NO_TURN, STAYS_LOCKED};
 use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::entry::program::{Move, Program};
 use crate::groups::gossip::Gossip;
@@ -23,7 +23,7 @@ use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::multi::transactions::has_programs;
 use crate::protocol::requests::Executed;
 use crate::request::job::Job;
-use crate::request::retry::{ROUTING_TIMEOUT, STAYS_LOCKED};
+use crate::request::retry::ROUTING_TIMEOUT;
 use crate::state::programs::Programs;
 
 /// How often the leader of group 0 looks whether the first program is still the same.
@@ -32,11 +32,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const LOSSES_MAX: u8 = 4;
 /// The queue is stalled once a program has been the first for this long.
 const STALLED_AFTER_MS: i64 = 1000;
-
-pub(crate) const NO_TURN: CommandError = CommandError::known(
-    "TRYAGAIN Earlier scripts across Raft groups take too long, or wait for a group that is down; nothing \
-     was done",
-);
 
 /// What a job does if the queue stalls before its turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -44,7 +44,6 @@ pub(super) struct Backlog {
     len_bytes: usize,
     /// How many batches that may overlap are writes.
     writes: usize,
-    is_abandoned: bool,
     spare: Vec<u8>,
 }
 
@@ -71,14 +70,6 @@ impl Backlog {
     pub(super) fn take_spare(&mut self) -> Items {
         self.spare.clear();
         Items::from_parts(std::mem::take(&mut self.spare), 0)
-    }
-
-    pub(super) fn abandon(&mut self) {
-        self.is_abandoned = true;
-    }
-
-    pub(super) fn is_abandoned(&self) -> bool {
-        self.is_abandoned
     }
 
     pub(super) fn push(&mut self, access: Access, items: Items, overlap: Overlap) {
@@ -112,8 +103,7 @@ impl Backlog {
 
     /// The batch at `index`, if it joins a sequence. Reads do so only among writes, because a follower answers them sooner.
     pub(super) fn next_of_sequence(&self, index: usize) -> Option<&Batch> {
-        let may_join = self.writes > 0 && !self.is_abandoned;
-        self.batches.get(index).filter(|batch| may_join && !batch.is_alone)
+        self.batches.get(index).filter(|batch| self.writes > 0 && !batch.is_alone)
     }
 
     /// Whether the batch at `index` is a read that may overlap.

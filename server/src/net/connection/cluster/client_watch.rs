@@ -1,54 +1,62 @@
-//! Notices that a client has left while an outage delayed its commands.
-//!
-//! Such a client may have gone on at another node, so its old writes must not run. At a healthy node they do, as in Redis:
-//! a client may send and close.
+//! Measures what the outages of this node have done to the commands of one client, for `presence`.
 
 use std::time::Duration;
 
-use holdfast_cluster::Presence;
 use holdfast_cluster::outages::{Moment, Outages};
 
+use crate::net::connection::presence::Delay;
 use crate::net::connection::state::Connection;
-use crate::net::stream::Peer;
 
 /// Commands that have arrived this recently show that the way from their client works, so that a close would arrive too.
 const RECENT: Duration = Duration::from_secs(1);
 
 /// Watches a client for as long as it has commands without replies.
 pub(super) struct ClientWatch {
+    /// The commands were read at `began`, but may have waited in the socket since `arrived`.
+    arrived: Moment,
     began: Moment,
     checked: Moment,
+    /// Whether a load balancer drops the client when this node is isolated.
+    is_balanced: bool,
+    may_be_dropped: bool,
 }
 
 impl ClientWatch {
-    pub(super) fn begin(outages: &Outages) -> Self {
+    pub(super) fn begin(outages: &Outages, connection: &Connection) -> Self {
         let now = outages.now();
-        Self { began: now, checked: now }
+        let arrived = outages.arrival(now);
+        let is_balanced = connection.closes_at_outage();
+        Self { arrived, began: now, checked: arrived, is_balanced, may_be_dropped: false }
     }
 
-    /// Withholds the client's writes if it may have left. It must be called before any of them is sent.
+    /// Returns the delay by now. An outage counts until the first call after its end: a client that is still there then
+    /// has not gone on elsewhere because of it.
     #[inline]
-    pub(super) fn check(
-        &mut self,
-        outages: &Outages,
-        connection: &Connection,
-        presence: &Presence,
-    ) {
+    pub(super) fn check(&mut self, outages: &Outages) -> Delay {
         let now = outages.now();
-        if !outages.was_interrupted(self.checked, now) {
-            return;
-        }
-        // The kernel knows of a close even if input that has not been read comes before it.
-        if connection.stream.peer() != Peer::Present {
-            presence.end_input();
-        }
-        // A partition hides the close of a load balancer that has dropped this node.
-        let may_be_dropped = connection.closes_at_outage()
-            && outages.was_isolated(self.checked, now)
+        let checked = std::mem::replace(&mut self.checked, now);
+        self.may_be_dropped |= outages.was_isolated(checked, now)
+            && self.is_balanced
             && now.since(self.began) > RECENT;
-        if presence.has_input_ended() || may_be_dropped {
-            presence.withhold();
+        Delay {
+            held: outages.held(self.arrived, checked, now),
+            may_be_dropped: self.may_be_dropped,
         }
-        self.checked = now;
+    }
+
+    /// The delay for a command that is in flight no more, so that it cannot be late.
+    pub(super) fn delay_of_reply(&self) -> Delay {
+        Delay { held: Duration::ZERO, may_be_dropped: self.may_be_dropped }
+    }
+
+    /// Ends once a load balancer may have dropped the client.
+    pub(super) async fn until_dropped(&mut self, outages: &Outages) {
+        while !self.may_be_dropped {
+            if !self.is_balanced {
+                return std::future::pending().await;
+            }
+            outages.isolation().await;
+            self.check(outages);
+        }
     }
 }

@@ -3,12 +3,12 @@
 use holdfast_blocking::may_block;
 use holdfast_cluster::Cluster;
 use holdfast_engine::command::{Args, Flags};
+use holdfast_engine::error::Outage;
 use holdfast_engine::{CommandError, Reply};
 
 use super::last_ids::{self, LastId};
 use super::plan::{Facts, Prerequisite, State};
 use super::queue::CommandQueue;
-use crate::net::connection::outage::SEEKS_CLUSTER;
 use crate::node::Node;
 use crate::route::cluster::{self, Kind, Scripts};
 use crate::route::{self, At, CommandEntry, admit};
@@ -138,7 +138,8 @@ fn no_cluster(node: &Node) -> CommandError {
         return NO_CLUSTER;
     }
     let what = node.presence.waits_for().unwrap_or_else(|| peers.join(", "));
-    CommandError::new(format!("{SEEKS_CLUSTER} {what}"))
+    let text = format!("CLUSTERDOWN This node belongs to no cluster yet: it waits for {what}");
+    CommandError::new(text).of_outage(Outage::NotRun)
 }
 
 /// Whether a server command must wait until this node has delivered all writes that the leader has

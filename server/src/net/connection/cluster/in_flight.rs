@@ -8,13 +8,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use holdfast_blocking::{BlockingCommand, undoing};
-use holdfast_cluster::{Cluster, CommandResult, Pipeline, Position, Reason, Refusal, give_back};
+use holdfast_cluster::{
+    Cluster, CommandResult, Pipeline, Position, Reason, Refusal, Sending, give_back,
+};
 use holdfast_raft::runtime::tasks;
 
 use super::client_watch::ClientWatch;
 use super::last_ids;
 use super::queue::{CommandQueue, Sent, Slot};
 use crate::net::connection::outage::owed_replies;
+use crate::net::connection::presence::{Delay, HELD_MAX, Stage, Verdict, decide};
 use crate::net::connection::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
 use crate::route::{CommandEntry, rights};
 
@@ -36,6 +39,8 @@ pub(super) struct InFlight {
     cluster: Arc<Cluster>,
     pipeline: Pipeline,
     watch: Option<ClientWatch>,
+    /// What becomes of the commands that are not in flight.
+    verdict: Verdict,
 }
 
 impl InFlight {
@@ -45,6 +50,7 @@ impl InFlight {
             cluster: Arc::clone(cluster),
             pipeline: Pipeline::new(&cluster.router),
             watch: None,
+            verdict: Verdict::GoOn,
         }
     }
 
@@ -62,14 +68,43 @@ impl InFlight {
     }
 
     /// Notes that commands may have arrived, which an outage could delay.
-    pub(super) fn watch_client(&mut self) {
-        self.watch.get_or_insert_with(|| ClientWatch::begin(self.cluster.home().peers().outages()));
+    pub(super) fn watch_client(&mut self, connection: &Connection) {
+        let outages = self.cluster.home().peers().outages();
+        self.watch.get_or_insert_with(|| ClientWatch::begin(outages, connection));
     }
 
     /// Notes that all commands are answered, so that the next one is new.
     pub(super) fn stop_watching_client(&mut self) {
         self.watch = None;
-        self.pipeline.presence().stop_withholding();
+        if self.verdict == Verdict::Refuse {
+            self.enforce(Verdict::GoOn);
+        }
+    }
+
+    /// Stops the commands that are not in flight, if they must not run. It must be called before any of them is sent.
+    #[inline]
+    fn check_client(&mut self, connection: &Connection) {
+        let Some(watch) = &mut self.watch else { return };
+        let delay = watch.check(self.cluster.home().peers().outages());
+        let stage = if self.pipeline.control().is_paused() { Stage::Paused } else { Stage::Ready };
+        // Every batch passes here, so the kernel is asked only when its answer can matter.
+        let verdict = if delay.held > HELD_MAX {
+            connection.judge(stage, delay)
+        } else {
+            decide(stage, connection.departure.peer(), delay)
+        };
+        if verdict != Verdict::GoOn {
+            self.enforce(verdict);
+        }
+    }
+
+    fn enforce(&mut self, verdict: Verdict) {
+        self.verdict = verdict;
+        self.pipeline.control().set(match verdict {
+            Verdict::GoOn | Verdict::Probe | Verdict::Discard => Sending::Allowed,
+            Verdict::Refuse => Sending::Refused,
+            Verdict::Close | Verdict::Reset => Sending::Withdrawn,
+        });
     }
 
     /// Hands the batch that has been built to the pipeline.
@@ -127,36 +162,25 @@ impl InFlight {
             connection.session.client.hold_pushes(true);
         }
         loop {
-            if let Some(watch) = &mut self.watch {
-                watch.check(
-                    self.cluster.home().peers().outages(),
-                    connection,
-                    self.pipeline.presence(),
-                );
-            }
+            self.check_client(connection);
             let results = self.pipeline.poll_results(context, &mut connection.session.position);
             connection.held_len = self.pipeline.held_len();
             if results.is_pending() && connection.held_len > 0 {
                 connection.check_output_limit()?;
             }
-            let presence = self.pipeline.presence();
             // With held messages nothing is sent, because the reply to a write must bring its invalidation along.
-            if results.is_ready() || presence.is_gone() || connection.has_held_messages() {
+            if results.is_ready() || connection.has_held_messages() {
                 return results.map(Ok);
             }
             // Without input it reads to notice a hang-up. Where batches run alone, it also gathers the next one.
             let has_input = !connection.input.is_empty() || !connection.aside.is_empty();
+            let is_paused = self.pipeline.control().is_paused();
             let has_enough = connection.input.len() >= READ_AHEAD_MAX
-                || has_input && !presence.is_paused() && (self.may_overlap() || self.is_crowded());
-            let reads = !presence.has_input_ended() && (takes_more || !has_enough);
+                || has_input && !is_paused && (self.may_overlap() || self.is_crowded());
+            let reads = !connection.departure.has_input_ended() && (takes_more || !has_enough);
             match ready!(connection.poll_event(context, None, reads)) {
                 Ok(Event::Read) => return Poll::Ready(Ok(None)),
-                Ok(Event::Flushed | Event::Unblocked | Event::Deadline) => {}
-                Err(End::Gone) if std::mem::take(&mut connection.has_input_ended) => {
-                    presence.end_input()
-                }
-                // As in Redis, what it has sent still runs, unless that has to wait.
-                Err(End::Failed(_)) => presence.leave(),
+                Ok(Event::Flushed | Event::Unblocked | Event::Deadline) | Err(End::Left) => {}
                 Err(closed) => return Poll::Ready(Err(closed)),
             }
         }
@@ -191,36 +215,31 @@ impl InFlight {
                 }
                 continue;
             }
-            let is_taken_back = sent.may_block && self.take_back(&sent, &mut result);
-            connection.owes_reply = results.len() >= unowed + usize::from(is_taken_back);
-            let is_blocked = result.is_blocked();
-            let presence = self.pipeline.presence();
-            let is_gone = match &result {
-                CommandResult::Done(_) => false,
-                CommandResult::Blocked(_) => presence.has_input_ended(),
-                CommandResult::NotExecuted(Reason::Refused(Refusal::Withdrawn)) => true,
-                CommandResult::NotExecuted(_) | CommandResult::Unknown => presence.is_gone(),
-            };
             let undo = undo_of(&sent, &result);
+            let verdict = self.judge(connection, &result, undo.as_ref());
+            let is_refused = verdict == Verdict::Refuse;
+            if is_refused {
+                result = Refusal::NoQuorum.into();
+            }
+            let is_blocked = result.is_blocked();
             if is_blocked {
                 connection.session.client.hold_pushes(false);
             }
-            if !is_gone {
-                connection
-                    .answer(&self.cluster, &mut sent, result, self.pipeline.take_queued())
-                    .await?;
+            if matches!(verdict, Verdict::Close | Verdict::Reset) {
+                self.abandon_with(results.collect());
+                return Err(if verdict == Verdict::Close { End::Left } else { End::Reset });
             }
+            connection.owes_reply = results.len() >= unowed + usize::from(is_refused);
+            connection
+                .answer(&self.cluster, &mut sent, result, self.pipeline.take_queued())
+                .await?;
             connection.owes_reply = false;
             self.queue.recycle(sent.command);
-            if let Some(undo) = undo
-                && let Err(gone) = connection.undo_if_gone(Box::new(undo)).await
-            {
-                self.abandon_with(results.collect());
-                return Err(gone);
+            if let (Verdict::Probe, Some(undo)) = (verdict, undo) {
+                Box::pin(connection.probe(undo)).await;
             }
             // A connection that is ending gives a command that has blocked no reply, so no later one may get one.
-            if is_gone
-                || connection.has_dropped_reply
+            if connection.has_dropped_reply
                 || is_blocked && (connection.is_ending() || self.has_lost_rights(connection))
             {
                 connection.session.closing = true;
@@ -231,20 +250,23 @@ impl InFlight {
         Ok(())
     }
 
-    /// Refuses a command that has taken a job or would wait for one, if its client may have been dropped unnoticed.
-    /// Returns whether it has done so.
-    fn take_back(&self, sent: &Sent, result: &mut CommandResult) -> bool {
-        let presence = self.pipeline.presence();
-        if !presence.is_withheld() || presence.has_input_ended() {
-            return false;
-        }
-        match undo_of(sent, result) {
-            Some(undo) => give_back(&self.cluster.router, undo),
-            None if result.is_blocked() => {}
-            None => return false,
-        }
-        *result = Refusal::NoQuorum.into();
-        true
+    /// Decides whether the client gets this result. `undo` gives back what its command has taken.
+    #[inline]
+    fn judge(
+        &self,
+        connection: &mut Connection,
+        result: &CommandResult,
+        undo: Option<&BlockingCommand>,
+    ) -> Verdict {
+        let stage = match result {
+            CommandResult::Done(_) if undo.is_none() => return Verdict::GoOn,
+            CommandResult::Done(_) => Stage::Taken,
+            CommandResult::Blocked(_) => Stage::Blocked,
+            CommandResult::NotExecuted(Reason::Refused(Refusal::Withdrawn)) => return self.verdict,
+            CommandResult::NotExecuted(_) | CommandResult::Unknown => Stage::Failed,
+        };
+        let delay = self.watch.as_ref().map_or(Delay::default(), ClientWatch::delay_of_reply);
+        connection.judge_reply(stage, delay, || undo.cloned())
     }
 
     /// Whether the client may no longer run one of the commands that were admitted before it blocked.
@@ -278,7 +300,7 @@ impl InFlight {
         if !sent.iter().any(|sent| sent.may_block) {
             return;
         }
-        pipeline.abandon();
+        pipeline.control().set(Sending::Withdrawn);
         tasks::spawn(async move {
             let mut position = Position::default();
             loop {

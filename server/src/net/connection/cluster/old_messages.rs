@@ -93,8 +93,7 @@ impl OldMessages {
                 event = connection.event(None, read), if is_open => match event {
                     Ok(_) => self.look_ahead(connection, &mut parsed_len),
                     // As in `Connection::finishing`, what the client has sent still runs.
-                    Err(End::Gone) if std::mem::take(&mut connection.has_input_ended) => is_open = false,
-                    Err(End::Failed(_)) => is_open = false,
+                    Err(End::Left) => is_open = false,
                     Err(killed) => return Err(killed),
                 },
             }

@@ -9,6 +9,7 @@ use holdfast_cluster::protocol::message::Publication;
 use holdfast_cluster::{Cluster, CommandResult, Completion, Queued, Reason, Refusal, liveness};
 use holdfast_engine::command::{Args, Group};
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::threads::park_while;
 
 use super::queue::{Sent, Slot};
 use crate::net::connection::state::{Connection, End, owned};
@@ -27,7 +28,7 @@ impl Connection {
         messages: Vec<Publication>,
         slots: VecDeque<Slot>,
     ) -> Result<bool, End> {
-        if liveness::is_cut_off(&cluster.groups) {
+        if liveness::is_cut_off(&cluster.groups) || !self.knows_all_nodes(cluster).await? {
             self.refuse_messages(slots, Refusal::NoQuorum);
             return Ok(false);
         }
@@ -69,6 +70,17 @@ impl Connection {
             }
         }
         Ok(elsewhere.is_complete)
+    }
+
+    /// A node that is joining knows the others only once its log names itself. Until then a message would reach nobody.
+    async fn knows_all_nodes(&mut self, cluster: &Cluster) -> Result<bool, End> {
+        let own = cluster.home().running().map(|running| running.id);
+        let is_joining = || own.is_none_or(|own| !cluster.groups.nodes().contains_key(&own));
+        if self.has_published || !is_joining() {
+            return Ok(true);
+        }
+        let limit = Duration::from_millis(self.node.settings.raft_wait_timeout_ms());
+        Ok(self.finishing(tokio::time::timeout(limit, park_while(is_joining))).await?.is_ok())
     }
 
     fn refuse_messages(&mut self, slots: VecDeque<Slot>, refusal: Refusal) {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
 use holdfast_blocking::BlockingCommand;
-use holdfast_cluster::outages::Outages;
 use holdfast_cluster::{BlockedCommand, Cluster, KeyWait, Queued, Refusal, WaitResult};
 use holdfast_engine::Reply;
 use tokio::time::Instant;
 
+use super::client_watch::ClientWatch;
+use crate::net::connection::presence::{Delay, Stage, Verdict};
 use crate::net::connection::state::{Connection, End, OwnedCommand};
 use crate::net::connection::waits::{deadline, unblocked_error};
 use crate::route::CommandEntry;
@@ -43,11 +43,16 @@ impl Connection {
             queued,
         };
         let mut wait = KeyWait::new(&cluster.router, blocked);
-        // A load balancer drops the clients of an isolated node, and the partition may hide that. They must take no job.
         let outages = cluster.home().peers().outages();
-        let began = outages.now();
-        let watched = Some(outages).filter(|_| self.closes_at_outage() && entry.row.is_write());
-        let ended = self.end_of(&mut wait, until, watched).await;
+        // A read takes nothing that a dropped client would lose.
+        let mut watch = entry.row.is_write().then(|| ClientWatch::begin(outages, self));
+        let dropped = async {
+            match &mut watch {
+                Some(watch) => watch.until_dropped(outages).await,
+                None => std::future::pending().await,
+            }
+        };
+        let ended = self.end_of(&mut wait, until, dropped).await;
         let WaitResult { reply, blocked, was_remote } = match ended {
             Ok(end) => end,
             Err(end) => {
@@ -57,22 +62,18 @@ impl Connection {
         };
         self.session.position = blocked.position;
         let args = blocked.command.arg_slices();
-        let may_be_dropped = watched.is_some() && outages.was_isolated(began, outages.now());
-        let reply = match reply {
-            Some(reply) if may_be_dropped && blocked.command.undoing(&reply).is_some() => {
-                self.give_back((entry.row, &args), db, &reply);
-                Reply::error(Refusal::NoQuorum.into())
-            }
-            Some(reply) => reply,
-            None if may_be_dropped => Reply::error(Refusal::NoQuorum.into()),
+        let undo = reply.as_ref().and_then(|reply| blocked.command.undoing(reply));
+        // A command that has moved its job, or has failed, cannot be undone and keeps its reply.
+        let watch = watch.filter(|_| reply.is_none() || undo.is_some());
+        let delay = watch.map_or(Delay::default(), |mut watch| watch.check(outages));
+        let reply = match (self.judge_reply(Stage::Blocked, delay, || undo), reply) {
+            (Verdict::GoOn, Some(reply)) => reply,
             // It has not run, and its time may not be up.
-            None if self.is_ending() => return Ok(()),
-            None => Reply::NilArray,
+            (Verdict::GoOn, None) if self.is_ending() => return Ok(()),
+            (Verdict::GoOn, None) => Reply::NilArray,
+            (Verdict::Refuse, _) => Reply::error(Refusal::NoQuorum.into()),
+            _ => return Err(End::Left),
         };
-        if self.has_left() {
-            self.give_back((entry.row, &args), db, &reply);
-            return Err(End::Gone);
-        }
         self.scratch.tally.record(&self.node, entry.id, 0, reply.is_error());
         self.note_reply(entry, &args, &reply);
         self.answer_in_order(entry, &args, &reply);
@@ -87,19 +88,19 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits for the end of a wait, which the deadline, CLIENT UNBLOCK or an isolation in `watched` may hasten. Reads and
+    /// Waits for the end of a wait, which the deadline, CLIENT UNBLOCK or the end of `dropped` may hasten. Reads and
     /// writes meanwhile.
     async fn end_of(
         &mut self,
         wait: &mut KeyWait,
         until: Option<Instant>,
-        watched: Option<&Outages>,
+        dropped: impl Future<Output = ()>,
     ) -> Result<WaitResult, End> {
         let ended = tokio::select! {
             biased;
             end = wait.end() => Ok(Some(end)),
             interrupted = self.wait_until(until) => interrupted.map(|()| None),
-            Some(()) = OptionFuture::from(watched.map(Outages::isolation)) => Ok(None),
+            () = dropped => Ok(None),
         };
         let unblocked = self.session.client.end_block();
         if let Some(end) = ended? {

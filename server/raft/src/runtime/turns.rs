@@ -1,0 +1,196 @@
+//! Lets the tasks of clients take turns, so that a worker's other tasks never queue behind a crowd.
+//!
+//! tokio runs the tasks that are ready in the order of their arrival. Behind thousands of clients, each step of Raft and
+//! each health check would wait for seconds. So the tasks of clients share a budget. Once that is spent they wait in a
+//! line of their own, until the worker has looked at its sockets and has run everything else that is ready.
+//!
+//! Invariant: another task waits for one [`SLICE`] of clients and for the client that is running, however many are ready.
+//! Invariant: no client waits for a task that is running, because a long command leaves its worker to another thread.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+
+/// How long clients run before the other tasks do. Looking at the sockets takes about a thousandth of it.
+const SLICE: Duration = Duration::from_millis(1);
+/// So many tasks of each line are called for one slice. Those that it has no time for keep their places.
+const CALLED_MAX: usize = 64;
+/// Clients get their next slice after so many rounds of the other tasks, even if those still queue.
+const ROUNDS_MAX: usize = 64;
+
+/// Whose commands a task runs. The two lines share a busy worker evenly, so a crowd at the leader does not hold up the
+/// clients of its followers.
+#[derive(Debug, Clone, Copy)]
+pub enum Clients {
+    /// Those of one client of this node.
+    Own,
+    /// Those that another member has forwarded.
+    Forwarded,
+}
+
+/// The tasks that wait for their turns, in the order of their arrival.
+#[derive(Debug, Default)]
+struct Line {
+    /// These were called, but the slice was over.
+    passed_over: VecDeque<Waker>,
+    waiting: VecDeque<Waker>,
+    /// How many tasks have ever left `waiting`. A task's ticket is the number of those that came before it.
+    called: u64,
+}
+
+impl Line {
+    fn join(&mut self, waker: &Waker) -> u64 {
+        self.waiting.push_back(waker.clone());
+        self.called + self.waiting.len() as u64 - 1
+    }
+
+    fn call(&mut self, called: &mut Vec<Waker>) {
+        let again = self.passed_over.len().min(CALLED_MAX);
+        let new = self.waiting.len().min(CALLED_MAX - again);
+        called.extend(self.passed_over.drain(..again).chain(self.waiting.drain(..new)));
+        self.called += new as u64;
+    }
+
+    fn is_empty(&self) -> bool {
+        self.passed_over.is_empty() && self.waiting.is_empty()
+    }
+}
+
+/// The clients' share of one worker.
+#[derive(Debug)]
+pub struct Turns {
+    worker: Handle,
+    /// For how long clients have run in this slice.
+    used_ns: AtomicU64,
+    /// Whether a task that becomes ready must queue: the slice is over, or others are waiting.
+    is_closed: AtomicBool,
+    lines: Mutex<[Line; 2]>,
+    closed: Notify,
+}
+
+impl Turns {
+    /// Begins to give turns on a runtime with one thread.
+    #[must_use]
+    pub fn start(worker: &Handle) -> Arc<Self> {
+        let turns = Arc::new(Self {
+            worker: worker.clone(),
+            used_ns: AtomicU64::default(),
+            is_closed: AtomicBool::default(),
+            lines: Mutex::default(),
+            closed: Notify::new(),
+        });
+        let dispatcher: BoxFuture<'static, ()> = Box::pin(Arc::clone(&turns).dispatch());
+        worker.spawn(dispatcher);
+        turns
+    }
+
+    /// The runtime of the worker.
+    #[must_use]
+    pub fn worker(&self) -> &Handle {
+        &self.worker
+    }
+
+    /// Starts a task that runs only in its turns.
+    pub fn spawn(self: &Arc<Self>, clients: Clients, mut task: BoxFuture<'static, ()>) {
+        let turns = Arc::clone(self);
+        let mut ticket = None;
+        let in_turns: BoxFuture<'static, ()> = Box::pin(poll_fn(move |context| {
+            let may_skip_line = ticket.is_none() && !turns.is_closed.load(Relaxed);
+            if !may_skip_line && turns.poll_turn(clients, &mut ticket, context).is_pending() {
+                return Poll::Pending;
+            }
+            let began = Instant::now();
+            let polled = task.as_mut().poll(context);
+            turns.charge(began.elapsed());
+            polled
+        }));
+        self.worker.spawn(in_turns);
+    }
+
+    fn lines(&self) -> MutexGuard<'_, [Line; 2]> {
+        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_slice_over(&self) -> bool {
+        Duration::from_nanos(self.used_ns.load(Relaxed)) > SLICE
+    }
+
+    fn charge(&self, took: Duration) {
+        self.used_ns.fetch_add(took.as_nanos() as u64, Relaxed);
+        if self.is_slice_over() {
+            self.close();
+        }
+    }
+
+    fn close(&self) {
+        if !self.is_closed.swap(true, Relaxed) {
+            self.closed.notify_one();
+        }
+    }
+
+    /// A task keeps its waker, so its first one stays in the line whatever else wakes it.
+    fn poll_turn(
+        &self,
+        clients: Clients,
+        ticket: &mut Option<u64>,
+        context: &Context<'_>,
+    ) -> Poll<()> {
+        let mut lines = self.lines();
+        let line = &mut lines[clients as usize];
+        match *ticket {
+            None => *ticket = Some(line.join(context.waker())),
+            Some(ticket) if ticket >= line.called => {}
+            Some(_) if self.is_slice_over() => line.passed_over.push_back(context.waker().clone()),
+            Some(_) => {
+                *ticket = None;
+                return Poll::Ready(());
+            }
+        }
+        self.close();
+        Poll::Pending
+    }
+
+    async fn dispatch(self: Arc<Self>) {
+        let mut called = Vec::new();
+        for first_line in [0, 1].into_iter().cycle() {
+            while !self.is_closed.load(Relaxed) {
+                self.closed.notified().await;
+            }
+            self.let_others_run().await;
+            self.used_ns.store(0, Relaxed);
+            {
+                let mut lines = self.lines();
+                lines[first_line].call(&mut called);
+                lines[1 - first_line].call(&mut called);
+                self.is_closed.store(!lines.iter().all(Line::is_empty), Relaxed);
+            }
+            // tokio runs the task first that was woken last.
+            if !called.is_empty() {
+                called.rotate_left(1);
+            }
+            called.drain(..).for_each(Waker::wake);
+        }
+    }
+
+    /// A yield ends only after the worker has looked at its sockets and timers. But it overtakes the tasks that a
+    /// crowd has pushed into the runtime's second queue.
+    async fn let_others_run(&self) {
+        for _ in 0..ROUNDS_MAX {
+            tokio::task::yield_now().await;
+            if self.worker.metrics().global_queue_depth() == 0 {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,59 @@
+//! Closes the socket of a connection, so that its client gets the last replies and can tell whether anything was dropped.
+
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{sleep, timeout};
+
+use super::presence::{Delay, Stage, Verdict};
+use super::state::{Connection, End, READ_LEN};
+use crate::node::Shutdown;
+
+/// The last bytes reach a client, and its next ones arrive here, within this time.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Limit on the wait for a client that is told to go.
+const LINGER_MAX: Duration = Duration::from_secs(1);
+
+impl Connection {
+    /// Prepares the socket to be dropped. `Ok` means that this node ends the connection, and has sent all replies.
+    pub(super) async fn close(&mut self, end: Result<(), End>) {
+        match end {
+            Ok(()) if self.has_dropped_reply => {
+                match self.judge(Stage::Unanswered, Delay::default()) {
+                    Verdict::Reset => return self.reset().await,
+                    _ => self.linger().await,
+                }
+            }
+            Ok(()) if *self.node.shutdown_signal().borrow() != Shutdown::No => self.linger().await,
+            Ok(()) | Err(End::Gone) => {}
+            Err(End::Left) => _ = self.flush().await,
+            Err(End::Reset) => return self.reset().await,
+            Err(End::Failed(error)) => {
+                tracing::debug!(client = self.session.client.id, %error, "connection failed");
+            }
+        }
+        self.stream.say_goodbye();
+    }
+
+    /// Ends the output, and discards input until the client pauses or closes. Closing a socket with
+    /// unread input resets the connection, and the client may then lose the last replies.
+    async fn linger(&mut self) {
+        let discard = async {
+            let _ = self.stream.shutdown().await;
+            let mut buffer = vec![0; READ_LEN];
+            while let Ok(Ok(1..)) = timeout(PAUSE, self.stream.read(&mut buffer)).await {}
+        };
+        let _ = timeout(LINGER_MAX, discard).await;
+    }
+
+    /// A reset discards what the socket has not sent, so the replies of the commands that have run get a moment first.
+    async fn reset(&mut self) {
+        tracing::debug!(
+            client = self.session.client.id,
+            "client reset: it has left during a fault"
+        );
+        let _ = timeout(LINGER_MAX, self.flush()).await;
+        sleep(PAUSE).await;
+        self.stream.reset_on_close();
+    }
+}

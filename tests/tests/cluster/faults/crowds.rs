@@ -1,0 +1,100 @@
+//! Thousands of clients that are ready at once make a node slow, and nothing else. These tests run alone.
+#![allow(clippy::unwrap_used)]
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::thread::scope;
+use std::time::Duration;
+
+use holdfast_tests::client::Client;
+use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::followers::{receive, send};
+use holdfast_tests::server::free_port;
+use holdfast_tests::wait::wait_until_blocked;
+
+/// Few enough for the usual limit on open files.
+const CROWD: usize = 800;
+/// Longer than `timeout check` in the packaged file of HAProxy, and a fraction of the time that the crowd takes.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// It takes a few milliseconds, which is too short to leave its thread.
+const SLOW_WRITE: &str = "for n = 1, 600000 do end return redis.call('incr', KEYS[1])";
+
+fn is_ready(admin_port: u16) -> bool {
+    let mut http = TcpStream::connect(("127.0.0.1", admin_port)).unwrap();
+    http.set_read_timeout(Some(CHECK_TIMEOUT)).unwrap();
+    http.write_all(b"GET /health/ready HTTP/1.0\r\n\r\n").unwrap();
+    let mut answer = String::new();
+    http.read_to_string(&mut answer).is_ok() && answer.ends_with("\r\n\r\nready\n")
+}
+
+fn crowd_at(node: &Node) -> Vec<Client> {
+    let mut crowd: Vec<_> = (0..CROWD).map(|_| node.client()).collect();
+    crowd.iter_mut().for_each(|client| assert_eq!(client.line("PING").text(), "PONG"));
+    crowd
+}
+
+#[test]
+fn a_crowd_of_slow_commands_costs_no_election_no_health_check_and_no_reply() {
+    let admin_ports = [(); 3].map(|()| free_port());
+    let mut cluster = Cluster::form(admin_ports.iter().map(|port| {
+        let limits = ["--worker-threads", "1", "--raft-wait-timeout", "2000"];
+        Node::new(&[&limits[..], &["--admin-port", &port.to_string()]].concat())
+    }));
+    let leader = cluster.leader();
+    let term = cluster.nodes[leader].number("raft_term");
+    for node in [leader, (leader + 1) % 3] {
+        let mut crowd = crowd_at(&cluster.nodes[node]);
+        cluster.catch_up();
+        scope(|threads| {
+            let served = threads.spawn(|| {
+                crowd
+                    .iter_mut()
+                    .for_each(|client| client.send(&["EVAL", SLOW_WRITE, "1", "n"]).unwrap());
+                for client in &mut crowd {
+                    let reply = receive(client, "a slow command");
+                    assert!(!reply.is_any_error(), "{reply:?}");
+                }
+            });
+            while !served.is_finished() {
+                assert_eq!(admin_ports.map(is_ready), [true; 3], "with the crowd at node {node}");
+                std::thread::sleep(Duration::from_millis(50));
+            }
+        });
+    }
+    assert_eq!(cluster.nodes[leader].number("raft_term"), term);
+    assert_eq!(cluster.client().line("GET n").int(), 2 * CROWD as i64);
+}
+
+#[test]
+fn info_counts_a_crowd_exactly() {
+    let cluster = Cluster::new(2, &[]);
+    for node in &cluster.nodes {
+        let mut observer = node.client();
+        let mut crowd = crowd_at(node);
+        let lines = ["BLPOP jobs 0", "BLPOP other:jobs 1000", "SUBSCRIBE news", "WATCH a b"];
+        for (client, line) in crowd.iter_mut().zip(lines.iter().cycle()) {
+            send(client, line);
+            if !line.starts_with("BLPOP") {
+                client.read();
+            }
+        }
+        let part = CROWD / lines.len();
+        wait_until_blocked(&mut observer, 2 * part);
+        let fields = [
+            "connected_clients",
+            "blocked_clients",
+            "clients_in_timeout_table",
+            "pubsub_clients",
+            "watching_clients",
+            "total_watched_keys",
+        ];
+        let counts = |observer: &mut Client| {
+            fields.map(|name| observer.info("clients", name).parse::<usize>().unwrap())
+        };
+        assert_eq!(counts(&mut observer), [CROWD + 1, 2 * part, part, part, part, 2 * part]);
+        assert_eq!(observer.info("clients", "total_blocking_keys"), "2");
+        assert_eq!(observer.line("CLIENT KILL TYPE pubsub").int(), part as i64);
+        assert_eq!(observer.line("CLIENT KILL TYPE normal").int(), 3 * part as i64);
+        assert_eq!(counts(&mut observer), [1, 0, 0, 0, 0, 0]);
+    }
+}
