@@ -223,6 +223,8 @@ pub(super) const RAFT_CLUSTER: &[&str] = &[
     "    With raft-peers, only FORCE founds one while the node waits for them.",
     "JOIN <host:port>",
     "    Join the cluster of which a member serves clients at this address.",
+    "IDENTIFY",
+    "    Tell any user whether this node serves, and to which cluster it belongs.",
     "LOCATE <proof> [<proof>]",
     "    Tell a joining node that knows raft-secret where the leader is. JOIN sends it.",
     "REBALANCE [DRYRUN]",

@@ -3,6 +3,7 @@
 //! The names are those of RedisRaft. Commands that take time answer later; their connection waits
 //! without holding a thread.
 
+mod identify;
 mod locate;
 
 use std::fmt::Write;
@@ -449,6 +450,7 @@ pub const ROWS: &[ServerCommand] = &[
                 |call| colocate(call).unwrap_or_else(Answer::from),
             ),
             ServerCommand::new(help_of("raft.cluster"), At::Here, help),
+            identify::ROW,
             ServerCommand::new(
                 Command::server("init", -2, Group::Cluster)
                     .of("raft.cluster")

@@ -1,0 +1,51 @@
+//! RAFT.CLUSTER IDENTIFY: what a lock client must know about a node, whatever its user may run.
+//!
+//! Invariant: a client that has not logged in learns only the state.
+
+use holdfast_cluster::LocalGroup;
+use holdfast_engine::Reply;
+use holdfast_engine::command::{Flags, Group};
+use holdfast_engine::handler::Command;
+
+use crate::route::{Answer, At, Call, ServerCommand};
+
+/// `RAFT.CLUSTER IDENTIFY`: `raft_state`, and after a login `run_id` and `raft_cluster_id`, in the
+/// format of INFO.
+fn identify(call: &mut Call<'_>) -> Answer {
+    let raft = call.node.replica.raft();
+    let mut text = format!("raft_state:{}\r\n", raft.map_or("off", |raft| state_of(raft)));
+    if call.session.authenticated || !call.node.acl.asks_password() {
+        text += &format!("run_id:{}\r\n", call.node.run_id);
+        if let Some(raft) = raft.filter(|raft| raft.running().is_some()) {
+            text += &format!("raft_cluster_id:{:016x}\r\n", raft.monitor.status().cluster);
+        }
+    }
+    Reply::Verbatim(text.into()).into()
+}
+
+/// Only a node that is `serving` is sure to know the cluster's users.
+fn state_of(raft: &LocalGroup) -> &'static str {
+    if raft.running().is_none() {
+        "unjoined"
+    } else if raft.monitor.has_caught_up() && raft.monitor.sees_quorum() {
+        "serving"
+    } else {
+        "waiting"
+    }
+}
+
+/// The row of RAFT.CLUSTER IDENTIFY.
+pub(super) const ROW: ServerCommand = ServerCommand::new(
+    Command::server("identify", 2, Group::Cluster)
+        .of("raft.cluster")
+        .flags(Flags::NO_AUTH.with(Flags::NOSCRIPT).with(Flags::LOADING).with(Flags::STALE))
+        .doc(
+            "7.2.4",
+            "O(N) where N is the number of members",
+            "",
+            "Tells any user whether this node serves, and to which cluster it belongs.",
+        )
+        .differs("ours; the lock libraries send it"),
+    At::Here,
+    identify,
+);
