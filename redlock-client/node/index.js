@@ -174,10 +174,11 @@ class Redlock extends EventEmitter {
     }
     const cancel = () => acquisition.cancel();
     signal?.addEventListener('abort', cancel, { once: true });
-    const warnings = setInterval(() => {
+    const warn = () => {
       const warning = acquisition.takeWarning();
       if (warning) process.emitWarning(warning, 'RedlockWarning');
-    }, WARNING_INTERVAL_MS).unref();
+    };
+    const warnings = setInterval(warn, WARNING_INTERVAL_MS).unref();
     try {
       return await this.#watched(call(acquisition.run(renewed)));
     } catch (error) {
@@ -185,6 +186,7 @@ class Redlock extends EventEmitter {
       throw error;
     } finally {
       clearInterval(warnings);
+      warn();
       signal?.removeEventListener('abort', cancel);
     }
   }

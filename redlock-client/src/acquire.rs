@@ -131,6 +131,7 @@ impl<'a> Acquisition<'a> {
             result = self.wait() => result,
             result = checking => result,
         };
+        self.pass_on_warning();
         let Some(check) = check.filter(|_| matches!(result, Err(Error::Contended { .. }))) else {
             return result;
         };
@@ -157,6 +158,7 @@ impl<'a> Acquisition<'a> {
 
     async fn wait(&mut self) -> Result<Guard, Error> {
         self.nodes.connect(self.quorum(), self.deadline).await?;
+        self.pass_on_warning();
         let queue = self.queue();
         let exclusive = self.wanted.mode == Mode::Exclusive;
         let mut first = None;
@@ -243,6 +245,15 @@ impl<'a> Acquisition<'a> {
             tracing::debug!(%error, ?delay, retries = self.retries, "trying again");
             self.pause(delay, &error, first.as_ref()).await;
             previous = Some(error);
+        }
+    }
+
+    /// Tells a binding what connecting has found to warn about.
+    fn pass_on_warning(&self) {
+        if let Some(warn) = &self.wanted.warn
+            && let Some(warning) = self.nodes.take_warning()
+        {
+            warn(warning);
         }
     }
 

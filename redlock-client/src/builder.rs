@@ -10,6 +10,7 @@ use crate::net::address::{Endpoint, shown};
 use crate::net::command::Dialect;
 use crate::net::membership::Membership;
 use crate::net::memory::Memory;
+use crate::net::names::Names;
 use crate::net::node::Node;
 use crate::net::peers::Peers;
 use crate::net::round_trip::RoundTrip;
@@ -22,7 +23,7 @@ use crate::retry::Retry;
 use crate::stats::Counters;
 use crate::timeout::NodeTimeout;
 
-/// Connecting takes several round trips, and perhaps a DNS lookup.
+/// Connecting takes several round trips.
 const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 /// Upper limit of every timeout. A node that takes longer to answer is of no use for locks.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
@@ -135,7 +136,8 @@ impl Builder {
     /// Sets the time limit for connecting to a node. Default: 1 s.
     ///
     /// It comes on top of the node timeout. A client waits for connections only if fewer than a
-    /// majority of the nodes are connected.
+    /// majority of the nodes are connected. The first look-up of a name comes before it, and may take
+    /// 12 s, or this time if that is longer.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
@@ -229,6 +231,7 @@ impl Builder {
             service: target.service,
             place,
             peers: Arc::clone(&peers),
+            names: Names::new(self.connect_timeout),
             routes: Routes::default(),
             membership: Membership::default(),
             dialect: LastDialect::default(),

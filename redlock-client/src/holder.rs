@@ -4,15 +4,20 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use crate::client::RedLock;
-use crate::error::Error;
+use crate::error::{Error, NodeCause};
+use crate::lease::quorum;
 use crate::net::claim::Claim;
 use crate::net::command::Answer;
+use crate::net::race::all_but_stragglers;
+use crate::net::removal::Removal;
 use crate::net::replies::Sighting;
 use crate::net::verb::Verb;
 use crate::owner::Owner;
+use crate::round::Tally;
 
 /// The holder of a lock, as a majority of the nodes reports it. Returned by [`RedLock::holder`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +54,7 @@ impl RedLock {
     /// Safe to drop: nothing is changed anywhere.
     pub async fn holder(&self, key: impl Into<Vec<u8>>) -> Result<Option<Holder>, Error> {
         let nodes = &self.nodes;
-        let claim = self.inquiry(self.nodes.key(key))?;
+        let claim = Arc::new(Claim::new(vec![nodes.key(key)], Owner::random()?, nodes.count()));
         nodes.connect(claim.quorum(), None).await?;
         let mut round = nodes.ask(Verb::Look, &claim, nodes.timeout());
         let quorum = round.tally.quorum();
@@ -102,6 +107,9 @@ impl RedLock {
     /// renewal, and may go on until then. **Only a resource that checks
     /// [fencing tokens](crate::fence) is safe from it.**
     ///
+    /// A request that arrives late spares later holders, provided that the user may either run WATCH,
+    /// MULTI and EXEC, or see and release the lock.
+    ///
     /// # Errors
     /// [`Error::Unreachable`] if fewer than a majority answered: the lock may still be held.
     /// [`Error::Config`] as for [`holder`](Self::holder).
@@ -110,20 +118,35 @@ impl RedLock {
     /// If the future is dropped, some nodes may have deleted the lock and others not.
     pub async fn break_lock(&self, key: impl Into<Vec<u8>>) -> Result<bool, Error> {
         let nodes = &self.nodes;
-        let claim = self.inquiry(nodes.key(key))?;
+        let key = nodes.key(key);
         nodes.connect(nodes.count(), None).await?;
-        let mut round = nodes.ask(Verb::Break, &claim, nodes.timeout());
-        round.complete().await;
-        let answers = round.tally.outcomes().iter().flatten().filter(|outcome| outcome.is_ok());
-        if answers.count() < round.tally.quorum() {
-            return Err(round.tally.unreachable(&nodes.labels()));
+        if let Some(memory) = &nodes.node(0).config().memory {
+            return Ok(memory.remove(&key));
         }
-        Ok(round.tally.done() > 0)
-    }
-
-    /// A claim that takes nothing, for questions about a key.
-    fn inquiry(&self, key: Bytes) -> Result<Arc<Claim>, Error> {
-        Ok(Arc::new(Claim::new(vec![key], Owner::random()?, self.nodes.count())))
+        // Every node is looked at before any is changed, or a slow one could show the next holder.
+        let prepare = |node| {
+            let prepared = Removal::prepare(nodes.node(node).config(), &key, nodes.timeout());
+            async move { prepared.await.map(|it| (node, it)).map_err(|cause| (node, cause)) }
+        };
+        let limit = nodes.node(0).config().connect_timeout + nodes.timeout();
+        let attempts = (0..nodes.count()).map(prepare).collect();
+        let (removals, failures) = all_but_stragglers(attempts, || Instant::now() + limit).await;
+        let mut tally = Tally::new(nodes.count(), quorum(nodes.count()));
+        for (node, cause) in failures {
+            tally.record(node, Err(cause));
+        }
+        let executions = removals
+            .into_iter()
+            .map(|(node, removal)| async move { (node, removal.execute().await) });
+        for (node, outcome) in join_all(executions).await {
+            tally.record(node, outcome);
+        }
+        tally.give_up_on_open(&NodeCause::Timeout);
+        let answers = tally.outcomes().iter().flatten().filter(|outcome| outcome.is_ok());
+        if answers.count() < tally.quorum() {
+            return Err(tally.unreachable(&nodes.labels()));
+        }
+        Ok(tally.done() > 0)
     }
 }
 

@@ -221,6 +221,11 @@ impl Nodes {
         self.list[0].config().membership.conflict().map_or(Ok(()), |why| Err(Error::Config(why)))
     }
 
+    /// The warning that members of the cluster could not be compared. It is returned only once.
+    pub(crate) fn take_warning(&self) -> Option<String> {
+        self.list[0].config().membership.take_warning()
+    }
+
     /// Whether there is nothing to wait for.
     fn is_connected(&self, quorum: usize) -> bool {
         let reached = || self.list.iter().map(|node| node.config().reach.get());
@@ -255,8 +260,9 @@ impl Nodes {
     /// Asks every node for an answer, and leaves it time to connect.
     pub(crate) fn ping(&self) -> Result<Round, Error> {
         let claim = Arc::new(Claim::new(Vec::new(), Owner::random()?, self.count()));
-        let connect_timeout = self.list.iter().map(|node| node.config().connect_timeout).max();
-        let timeout = connect_timeout.unwrap_or_default() + self.timeout();
+        let configs = self.list.iter().map(|node| node.config());
+        let connecting = configs.map(|it| it.names.allowance(&it.addresses) + it.connect_timeout);
+        let timeout = connecting.max().unwrap_or_default() + self.timeout();
         Ok(self.ask(Verb::Ping, &claim, timeout))
     }
 

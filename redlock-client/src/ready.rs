@@ -27,9 +27,9 @@ impl NodeStatus {
 impl RedLock {
     /// Connects to all nodes and returns the status of each, in the order in which they were named.
     ///
-    /// Waits for each node at most the connect timeout and the node timeout. Not necessary before
-    /// the first lock, which also waits for connections. It is useful at the start of a program, to
-    /// report wrong URLs early.
+    /// Waits for each node at most the look-up of its name, the connect timeout and the node timeout.
+    /// Not necessary before the first lock, which also waits for connections. It is useful at the
+    /// start of a program, to report wrong URLs early.
     ///
     /// # Errors
     /// [`Error::Config`] if two nodes are the same server, or outside a tokio runtime.

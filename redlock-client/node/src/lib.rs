@@ -226,7 +226,7 @@ impl Acquisition {
         Ok(Held { lease, state: Mutex::new(Some(state)), runtime })
     }
 
-    /// Returns the warning about a long wait for unreachable nodes, if there is a new one.
+    /// Returns the latest warning about the nodes, if there is a new one.
     #[napi]
     pub fn take_warning(&self) -> Option<String> {
         self.warning.lock().unwrap_or_else(PoisonError::into_inner).take()

@@ -113,6 +113,13 @@ def _logging_warnings(step: Callable[..., Any], *args: object) -> Any:
             logging.getLogger("redlock_client").warning("%s", warning)
 
 
+def _finish(call: _native.Call) -> None:
+    """Ends the call. A traceback could keep it alive, and with it a lock that nobody has received."""
+    call.cancel()
+    while (warning := call.take_warning()) is not None:
+        logging.getLogger("redlock_client").warning("%s", warning)
+
+
 def wait(name: object, start: Callable[..., _native.Call], *args: object) -> Any:
     """Returns the result of `start(*args)`. Other threads and greenlets run meanwhile."""
     try:
@@ -127,8 +134,7 @@ def wait(name: object, start: Callable[..., _native.Call], *args: object) -> Any
                     woken.acquire()
                 return result[0]
         finally:
-            # A traceback can keep the call alive, and with it a lock that nobody has received.
-            call.cancel()
+            _finish(call)
     except _native.Failure as failure:
         raise translate(failure, name) from None
 
@@ -159,7 +165,7 @@ async def wait_async(name: object, start: Callable[..., _native.Call], *args: ob
                     woken.clear()
                 return result[0]
         finally:
-            call.cancel()
+            _finish(call)
     except _native.Failure as failure:
         raise translate(failure, name) from None
 

@@ -127,6 +127,11 @@ impl Call {
         }
     }
 
+    /// Returns a warning that has come too late to be raised.
+    fn take_warning(&mut self) -> Option<String> {
+        self.warnings.as_mut()?.get_mut()?.try_recv().ok()
+    }
+
     /// Ends the work. A lock that it has acquired and not delivered is released.
     fn cancel(&mut self) {
         if let Some(task) = self.task.take() {

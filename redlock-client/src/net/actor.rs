@@ -10,9 +10,12 @@
 //! it, or when its keys must have expired.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
 use std::mem;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -23,6 +26,8 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::error::NodeCause;
 use crate::net::by_key;
+use crate::net::claim::{Claim, Mode};
+use crate::net::closing::{Unanswered, undo_and_reset};
 use crate::net::codec::{Reply, decode};
 use crate::net::command::{Answer, Dialect, Request};
 use crate::net::link::Link;
@@ -40,7 +45,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// Longest delay, so that a node that has recovered is used again within seconds.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Delay before repeating a release that was refused, or that undoes a request written to a
-/// connection which broke: the server may process that request only after the first release.
+/// connection which broke: that request may arrive after any number of releases.
 const REPEAT_DELAY: Duration = Duration::from_secs(1);
 /// Least time from one connection to the next while the server answers "not here" from the start.
 /// An address can lead to a replica for a long time.
@@ -71,6 +76,14 @@ enum End {
     Overtaken(Box<Link>),
     /// Another node's name leads to this server too.
     Challenged,
+    /// A look-up has shown that the node's name no longer leads to this server.
+    Outdated,
+}
+
+/// What a connection has done.
+enum Progress {
+    Read(usize),
+    Written,
 }
 
 pub(crate) struct Actor {
@@ -80,6 +93,7 @@ pub(crate) struct Actor {
     waiting: VecDeque<Request>,
     /// Written but not answered. Replies come in this order.
     in_flight: VecDeque<InFlight>,
+    unanswered: Unanswered,
     /// Releases to repeat, with the time for it. All have the same delay, so the oldest is first.
     delayed: VecDeque<(Instant, Request)>,
     connect_failures: u32,
@@ -104,6 +118,7 @@ impl Actor {
             queue,
             waiting: VecDeque::new(),
             in_flight: VecDeque::new(),
+            unanswered: Unanswered::default(),
             delayed: VecDeque::new(),
             connect_failures: 0,
             dialect: Dialect::Plain,
@@ -117,13 +132,13 @@ impl Actor {
 
     /// Runs until every handle of the node is gone and every release is settled.
     pub(crate) async fn run(mut self) {
-        let mut is_challenged = false;
-        while mem::take(&mut is_challenged) || self.has_work().await {
+        let mut must_reconnect = false;
+        while mem::take(&mut must_reconnect) || self.has_work().await {
             let began = Instant::now();
             match connect(&self.config).await {
                 Ok(link) => match self.serve_and_fail_over(link).await {
                     End::Finished => return,
-                    End::Challenged => is_challenged = true,
+                    End::Challenged | End::Outdated => must_reconnect = true,
                     End::NotHere(_) if !self.has_served => {
                         sleep_until(began + RECONNECT_INTERVAL).await
                     }
@@ -144,7 +159,9 @@ impl Actor {
     async fn serve_and_fail_over(&mut self, mut link: Link) -> End {
         loop {
             self.adopt(&link);
-            let end = self.serve(link).await;
+            let mut output = BytesMut::new();
+            let end = self.serve(&mut link, &mut output).await;
+            self.close(link, &output);
             match &end {
                 End::Finished => {}
                 // With `raft-outage disconnect`, this is how a member says that it cannot serve.
@@ -158,10 +175,28 @@ impl Actor {
                 End::Silent => self.leave(&format!("silent for {:?}", self.config.silence_timeout)),
                 End::Overtaken(_) => self.leave("the member has stopped serving"),
                 End::Challenged => self.leave("another name leads to the same server"),
+                End::Outdated => self.leave("its name has another address now"),
             }
             let End::Overtaken(next) = end else { return end };
             self.stall_factor = self.stall_factor.saturating_mul(2);
             link = *next;
+        }
+    }
+
+    /// Closes the connection so that its unanswered requests leave nothing behind.
+    fn close(&self, mut link: Link, unwritten: &[u8]) {
+        let takes = self.in_flight.iter().map(|entry| &entry.request).filter(|it| it.takes_keys());
+        // A session's spare lease holds nothing.
+        let claims: Vec<Arc<Claim>> = takes
+            .filter(|request| request.claim.mode != Mode::Session)
+            .map(|request| Arc::clone(&request.claim))
+            .collect();
+        // Nothing can follow a command that is written only in part.
+        if claims.is_empty() || !unwritten.is_empty() {
+            link.set_closing(self.unanswered.closing());
+        } else {
+            link.dialect = self.dialect;
+            undo_and_reset(link, Arc::clone(&self.config), claims);
         }
     }
 
@@ -235,10 +270,8 @@ impl Actor {
         }
     }
 
-    async fn serve(&mut self, Link { stream, mut input, .. }: Link) -> End {
-        let (mut reader, mut writer) = tokio::io::split(stream);
-        input.reserve(READ_CAPACITY);
-        let mut output = BytesMut::new();
+    async fn serve(&mut self, link: &mut Link, output: &mut BytesMut) -> End {
+        link.input.reserve(READ_CAPACITY);
         let mut flushed = true;
         let mut queue_open = true;
         let mut heard = Instant::now();
@@ -248,10 +281,12 @@ impl Actor {
         let mut is_timer_set = false;
         let config = Arc::clone(&self.config);
         let mut challenged = pin!(config.peers.challenged(config.place));
+        let route = link.route.clone();
+        let mut outdated = pin!(config.names.outdated(&route));
         let mut search = None;
         let mut has_searched = false;
         for request in mem::take(&mut self.waiting) {
-            self.submit(request, Form::Digest, &mut output);
+            self.submit(request, Form::Digest, output);
         }
         loop {
             if !queue_open && self.in_flight.is_empty() && self.delayed.is_empty() {
@@ -267,41 +302,40 @@ impl Actor {
                 timer.as_mut().reset(at);
                 is_timer_set = true;
             }
-            let to_write = !output.is_empty() || !flushed;
+            link.set_closing(self.unanswered.closing());
+            let to_write = (!output.is_empty() || !flushed).then_some(&mut *output);
             tokio::select! {
-                read = reader.read_buf(&mut input) => {
-                    match read {
-                        Ok(0) => return End::Broken("closed by the server".to_owned()),
-                        Ok(_) => heard = Instant::now(),
-                        Err(e) => return End::Broken(e.to_string()),
+                progress = transfer(link, to_write) => match progress {
+                    Ok(Progress::Read(0)) => return End::Broken("closed by the server".to_owned()),
+                    Ok(Progress::Read(_)) => {
+                        heard = Instant::now();
+                        search = None;
+                        has_searched = false;
+                        if let Err(end) = self.receive_all(&mut link.input, output) {
+                            return end;
+                        }
                     }
-                    search = None;
-                    has_searched = false;
-                    if let Err(end) = self.receive_all(&mut input, &mut output) {
-                        return end;
-                    }
-                }
+                    Ok(Progress::Written) => flushed = output.is_empty(),
+                    Err(e) => return End::Broken(e.to_string()),
+                },
                 Some(found) = OptionFuture::from(search.as_mut()) => match found {
                     Some(link) => return End::Overtaken(Box::new(link)),
                     None => search = None,
                 },
                 () = &mut challenged, if idle => return End::Challenged,
+                () = &mut outdated, if idle => return End::Outdated,
                 request = self.queue.recv(), if queue_open => match request {
                     Some(request) => {
-                        self.submit(request, Form::Digest, &mut output);
+                        self.submit(request, Form::Digest, output);
                         // Other tasks that are ready may send more: let them run, then write
                         // everything at once.
                         tokio::task::yield_now().await;
                         for _ in 1..BATCH_MAX {
                             let Ok(request) = self.queue.try_recv() else { break };
-                            self.submit(request, Form::Digest, &mut output);
+                            self.submit(request, Form::Digest, output);
                         }
                     }
                     None => queue_open = false,
-                },
-                written = write_some(&mut writer, &mut output), if to_write => match written {
-                    Ok(()) => flushed = output.is_empty(),
-                    Err(e) => return End::Broken(e.to_string()),
                 },
                 () = &mut timer, if is_timer_set => {
                     is_timer_set = false;
@@ -314,7 +348,7 @@ impl Actor {
                         search = Some(Box::pin(failover::find_serving(&config, probe, timeout)));
                         has_searched = true;
                     }
-                    self.repeat_due(now, &mut output);
+                    self.repeat_due(now, output);
                 }
             }
             if !output.is_empty() {
@@ -359,6 +393,7 @@ impl Actor {
         } else {
             request.write(output, form, dialect, self.config.kind.key_tag())
         };
+        self.unanswered.add(&request);
         self.in_flight.push_back(InFlight {
             request,
             form,
@@ -401,6 +436,7 @@ impl Actor {
         else {
             return Err(End::Broken("reply to no request".to_owned()));
         };
+        self.unanswered.remove(&request);
         self.config.round_trip.note(sent_at.elapsed());
         if let Reply::Error(text) = reply
             && text.starts_with("NOSCRIPT")
@@ -444,9 +480,13 @@ impl Actor {
         }
         let outcome = request.read(reply, dialect);
         self.has_served |= outcome.is_ok();
-        if not_here.is_some() && request.takes_keys() {
+        if let Some(text) = not_here.filter(|_| request.takes_keys()) {
             // The old leader may or may not have committed the request.
-            request.claim.mark_suspect(request.node);
+            if text.starts_with("UNKNOWN") {
+                request.claim.mark_stray(request.node);
+            } else {
+                request.claim.mark_suspect(request.node);
+            }
         }
         if request.is_release() {
             let refused = outcome.is_err();
@@ -478,6 +518,7 @@ impl Actor {
         self.config.reach.set(Reached::Closed);
         self.config.counters.count(Event::disconnected);
         tracing::debug!(node = %self.config.label, %why, "connection lost");
+        self.unanswered = Unanswered::default();
         for InFlight { mut request, .. } in mem::take(&mut self.in_flight) {
             request.mark_unanswered();
             if request.is_release() || self.may_repeat(&request) {
@@ -525,17 +566,31 @@ pub(crate) fn report_dead(request: &mut Request) {
     request.report(outcome);
 }
 
+/// Reads into the link's input, or writes some of `output`, whichever is possible first.
+///
+/// Cancel-safe, as both of those are.
+async fn transfer(link: &mut Link, mut output: Option<&mut BytesMut>) -> io::Result<Progress> {
+    poll_fn(|context| {
+        if let Poll::Ready(read) = pin!(link.stream.read_buf(&mut link.input)).poll(context) {
+            return Poll::Ready(read.map(Progress::Read));
+        }
+        let Some(output) = &mut output else { return Poll::Pending };
+        pin!(write_some(&mut link.stream, output)).poll(context).map_ok(|()| Progress::Written)
+    })
+    .await
+}
+
 /// Writes what fits, or flushes when all is written.
 ///
 /// Cancel-safe: removes only written bytes from `output`.
 async fn write_some(
     writer: &mut (impl AsyncWrite + Unpin),
     output: &mut BytesMut,
-) -> std::io::Result<()> {
+) -> io::Result<()> {
     if !output.is_empty() {
         // Not `write_buf`: that calls writev, which takes a longer way through the kernel.
         match writer.write(output).await? {
-            0 => return Err(std::io::ErrorKind::WriteZero.into()),
+            0 => return Err(io::ErrorKind::WriteZero.into()),
             written => output.advance(written),
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::lease::{Ttl, quorum, semaphore_quorum};
@@ -13,6 +14,10 @@ use crate::owner::Owner;
 
 /// Longest description in bytes. The servers have the same limit.
 const DESCRIPTION_LEN_MAX: usize = 4096;
+
+/// For how long a request can still take effect after its connection was given up. Behind the
+/// packaged proxy, or between the members of a cluster, the limit is 7 s.
+const STRAY_TIME: Duration = Duration::from_secs(10);
 
 /// Refuses a description that the servers would refuse.
 pub(crate) fn check_description(text: &[u8]) -> Result<(), Error> {
@@ -83,6 +88,8 @@ struct Part {
     lease: AtomicU64,
     /// Shortest TTL in ms of an extension that was written to a connection which then broke.
     stray_extend_ms: AtomicU64,
+    /// Until when an unanswered request may still take the keys.
+    stray_until: Mutex<Option<Instant>>,
 }
 
 /// A request that takes the keys was written, so the node may hold them.
@@ -102,6 +109,7 @@ impl Claim {
             open_waits: AtomicU32::new(0),
             lease: AtomicU64::new(0),
             stray_extend_ms: AtomicU64::new(u64::MAX),
+            stray_until: Mutex::new(None),
         };
         Self {
             keys,
@@ -178,6 +186,22 @@ impl Claim {
         self.mark(node, SUSPECT);
     }
 
+    /// Records that a request which takes the keys will get no answer, and may still arrive.
+    pub(crate) fn mark_stray(&self, node: usize) {
+        self.mark_suspect(node);
+        let part = &self.nodes[node];
+        // It would replace the lease by a TTL.
+        part.marks.fetch_and(!TIED, Ordering::SeqCst);
+        *part.stray_until.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(Instant::now() + STRAY_TIME);
+    }
+
+    /// Whether such a request may still arrive.
+    pub(crate) fn has_stray(&self, node: usize) -> bool {
+        let until = *self.nodes[node].stray_until.lock().unwrap_or_else(PoisonError::into_inner);
+        until.is_some_and(|until| Instant::now() < until)
+    }
+
     /// Records that a request is about to wait in the node's queue, over its own connection.
     pub(crate) fn mark_asked(&self, node: usize) {
         self.nodes[node].waits.fetch_add(1, Ordering::SeqCst);
@@ -207,10 +231,13 @@ impl Claim {
         self.nodes[node].marks.load(Ordering::SeqCst) & FREED != 0
     }
 
-    /// Whether a request may take effect on the node after a release. Clears the marks.
+    /// Whether a request may take effect on the node after a release. Clears the marks, but a stray
+    /// request counts for as long as it may arrive.
     pub(crate) fn take_suspect(&self, node: usize) -> bool {
         let marks = self.nodes[node].marks.fetch_and(!SUSPECT, Ordering::SeqCst);
-        self.nodes[node].open_waits.swap(0, Ordering::SeqCst) > 0 || marks & SUSPECT != 0
+        self.nodes[node].open_waits.swap(0, Ordering::SeqCst) > 0
+            || marks & SUSPECT != 0
+            || self.has_stray(node)
     }
 
     /// The session's lease on this node.

@@ -16,9 +16,11 @@ use crate::net::by_key;
 use crate::net::claim::{Claim, Mode};
 use crate::net::codec::{Reply, encode};
 use crate::net::line::CHANNEL;
+use crate::net::link::Link;
 use crate::net::peers::ServerId;
 use crate::net::replies::{Sighting, granted, quarantine, refusal, sightings};
 use crate::net::script::{self, Form};
+use crate::net::settings::NodeKind;
 use crate::net::verb::{Across, Lifetime, Verb, write_acquire, write_acquire_one};
 
 /// Which lock commands a node understands.
@@ -88,7 +90,7 @@ impl Request {
             self.claim.mark_freed(self.node);
         }
         if self.takes_keys() {
-            self.claim.mark_suspect(self.node);
+            self.claim.mark_stray(self.node);
         }
         if let Some(ttl) = self.verb.ttl() {
             self.claim.mark_stray_extend(self.node, ttl);
@@ -99,7 +101,8 @@ impl Request {
     pub(crate) fn is_live(&self) -> bool {
         match self.verb {
             Verb::Release { not_after } => {
-                self.claim.is_sent(self.node) && BootInstant::now() < not_after
+                self.claim.is_sent(self.node)
+                    && (BootInstant::now() < not_after || self.claim.has_stray(self.node))
             }
             // This is what follows when a claim is abandoned.
             Verb::Unblock { .. } => Instant::now() < self.deadline,
@@ -137,6 +140,10 @@ impl Request {
         }
         if self.verb == Verb::Tie && self.claim.lease(self.node).is_none() {
             return Some(NodeCause::Refused("the session has no lease there now".to_owned()));
+        }
+        if self.verb == Verb::Tie && self.claim.has_stray(self.node) {
+            let why = "an earlier request may still arrive there, and untie the lock";
+            return Some(NodeCause::Disconnected(why.to_owned()));
         }
         let is_special = match self.verb {
             Verb::Acquire(_) | Verb::Reserve { .. } => {
@@ -187,6 +194,16 @@ impl Request {
         // The source, because some of the servers might know the digest and others not.
         keys.chunks(1).for_each(|key| self.write_plain(out, Form::Source, key));
         keys.len()
+    }
+
+    /// Appends the request for `link`, with the source of its script, so that no second round trip
+    /// is needed. Returns the number of replies that it gets.
+    pub(crate) fn write_in_full(&self, out: &mut BytesMut, link: &Link, kind: NodeKind) -> usize {
+        if link.is_proxy {
+            self.write_for_proxy(out, Form::Source)
+        } else {
+            self.write(out, Form::Source, link.dialect, kind.key_tag())
+        }
     }
 
     fn write_plain(&self, out: &mut BytesMut, form: Form, keys: &[Bytes]) {
@@ -285,7 +302,6 @@ impl Request {
                     &[b"PUBLISH", &[CHANNEL, &keys[0]].concat(), notice.encode().as_bytes()],
                 );
             }
-            Verb::Break => encode(out, &[b"DEL", &keys[0]]),
             Verb::Unblock { client_id, .. } => {
                 encode(out, &[b"CLIENT", b"UNBLOCK", client_id.to_string().as_bytes()]);
             }
@@ -335,10 +351,9 @@ impl Request {
             (_, reply) if self.takes_keys() && granted(reply).is_some() => {
                 Ok(Answer::Granted(granted(reply).unwrap_or_default()))
             }
-            (
-                Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Release { .. } | Verb::Break,
-                Reply::Int(1),
-            ) => Ok(Answer::Done),
+            (Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Release { .. }, Reply::Int(1)) => {
+                Ok(Answer::Done)
+            }
             (Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Tie, Reply::Nil | Reply::Int(0)) => {
                 Ok(Answer::Foreign)
             }
@@ -352,7 +367,7 @@ impl Request {
             }
             (Verb::Extend(_) | Verb::Fence { .. }, Reply::Int(-1)) => Ok(Answer::Foreign),
             (Verb::Extend(_) | Verb::Fence { .. }, Reply::Int(0) | Reply::Nil)
-            | (Verb::Release { .. } | Verb::Break, Reply::Int(0)) => Ok(Answer::Missing),
+            | (Verb::Release { .. }, Reply::Int(0)) => Ok(Answer::Missing),
             (Verb::Look, Reply::Nil) => Ok(Answer::Seen(Vec::new())),
             (Verb::Look, Reply::Text(owner)) => {
                 let owner = owner.clone();

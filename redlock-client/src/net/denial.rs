@@ -8,6 +8,25 @@ use crate::error::NodeCause;
 const BEFORE_REMEDY: &str = "; retrying cannot help: ";
 const ONLY_TLS: &str = "ERR this port accepts only TLS";
 
+/// Why one route led to no connection.
+pub(crate) struct RouteError {
+    pub(crate) why: String,
+    /// Whether this is the denial of a member that serves, and so that of its cluster.
+    pub(crate) is_confirmed: bool,
+}
+
+impl From<String> for RouteError {
+    fn from(why: String) -> Self {
+        Self { why, is_confirmed: false }
+    }
+}
+
+impl From<RouteError> for String {
+    fn from(error: RouteError) -> Self {
+        error.why
+    }
+}
+
 /// Describes a failure to connect that will repeat itself until somebody applies the `remedy`.
 pub(crate) fn denial(why: &str, remedy: &str) -> String {
     format!("{}{BEFORE_REMEDY}{remedy}", why.trim_end_matches('.'))

@@ -7,8 +7,9 @@ use tokio::time::Instant;
 use crate::net::address::{Address, Protocol};
 use crate::net::codec::{Reply, encode};
 use crate::net::command::Dialect;
-use crate::net::denial::{is_denial, refused, refuses_connection};
+use crate::net::denial::{RouteError, is_denial, refused, refuses_connection, without_remedy};
 use crate::net::link::Link;
+use crate::net::peers::RaftState;
 use crate::net::route::Route;
 use crate::net::tls::Tls;
 
@@ -22,12 +23,15 @@ enum Questions {
 enum Failure {
     /// The connection ended instead of an answer.
     Closed(String),
-    Refused(String),
+    Refused(RouteError),
 }
 
-impl From<Failure> for String {
-    fn from((Failure::Closed(why) | Failure::Refused(why)): Failure) -> Self {
-        why
+impl From<Failure> for RouteError {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Closed(why) => why.into(),
+            Failure::Refused(error) => error,
+        }
     }
 }
 
@@ -36,7 +40,7 @@ impl From<Failure> for String {
 ///
 /// The PING detects a server that accepts connections but does not answer. Requests written to it
 /// could take effect much later.
-pub(crate) async fn greet(route: &Route, tls: Option<&Tls>) -> Result<Link, String> {
+pub(crate) async fn greet(route: &Route, tls: Option<&Tls>) -> Result<Link, RouteError> {
     let mut link = Link::open(route, tls).await?;
     exchange(&mut link, Questions::DialectAndIdentity).await?;
     Ok(link)
@@ -47,7 +51,7 @@ pub(crate) async fn greet(route: &Route, tls: Option<&Tls>) -> Result<Link, Stri
 pub(crate) async fn greet_server_or_proxy(
     route: &Route,
     tls: Option<&Tls>,
-) -> Result<Link, String> {
+) -> Result<Link, RouteError> {
     let mut link = Link::open(route, tls).await?;
     let mut asked = exchange(&mut link, Questions::DialectAndIdentity).await;
     if matches!(asked, Err(Failure::Closed(_))) {
@@ -57,14 +61,17 @@ pub(crate) async fn greet_server_or_proxy(
         asked = exchange(&mut link, Questions::DialectAndIdentity).await;
     }
     if matches!(asked, Err(Failure::Closed(_))) {
-        return Ok(Link { dialect: Dialect::Plain, is_proxy: true, ..log_in(route, tls).await? });
+        link = log_in(route, tls).await?;
+        link.dialect = Dialect::Plain;
+        link.is_proxy = true;
+        return Ok(link);
     }
     asked?;
     Ok(link)
 }
 
 /// Connects without any question about the server.
-async fn log_in(route: &Route, tls: Option<&Tls>) -> Result<Link, String> {
+async fn log_in(route: &Route, tls: Option<&Tls>) -> Result<Link, RouteError> {
     let mut link = Link::open(route, tls).await?;
     let address = &route.address;
     let has_extras =
@@ -72,7 +79,7 @@ async fn log_in(route: &Route, tls: Option<&Tls>) -> Result<Link, String> {
     match exchange(&mut link, Questions::None).await {
         Ok(()) => Ok(link),
         Err(Failure::Closed(why)) if has_extras => {
-            Err(format!("{why}: for a proxy, name no database, user or protocol in the URL"))
+            Err(format!("{why}: for a proxy, name no database, user or protocol in the URL").into())
         }
         Err(failure) => Err(failure.into()),
     }
@@ -85,17 +92,17 @@ async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> 
     let sent_at = Instant::now();
     link.send(&mut out).await.map_err(Failure::Closed)?;
     let mut knows_dialect = true;
-    for name in names {
+    for (at, name) in names.iter().copied().enumerate() {
         let reply = link.reply().await.map_err(|why| {
             if is_denial(&why) {
-                Failure::Refused(why)
+                Failure::Refused(why.into())
             } else {
                 Failure::Closed(format!("{why} at {name}"))
             }
         })?;
         match (name, reply) {
             (_, Reply::Error(text)) if refuses_connection(&text) => {
-                return Err(Failure::Refused(refused(name, &text)));
+                return Err(Failure::Refused(refused(name, &text).into()));
             }
             ("COMMAND", Reply::Error(_)) => knows_dialect = false,
             // A server that does not say who it is cannot be compared with the others.
@@ -103,7 +110,15 @@ async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> 
             ("INFO", Reply::Text(info)) => link.identity.read(&String::from_utf8_lossy(&info)),
             // A refused PING is still an answer.
             ("PING", Reply::Error(text)) if text.starts_with("NOPERM") => {}
-            (_, Reply::Error(text)) => return Err(Failure::Refused(refused(name, &text))),
+            (_, Reply::Error(text)) => {
+                let why = refused(name, &text);
+                let state = if is_denial(&why) && questions == Questions::DialectAndIdentity {
+                    state_after(link, names.len() - at - 1).await
+                } else {
+                    None
+                };
+                return Err(Failure::Refused(weigh(why, state)));
+            }
             ("COMMAND", Reply::List(rows)) if !matches!(rows.first(), Some(Reply::List(_))) => {
                 link.dialect = Dialect::Plain;
             }
@@ -114,7 +129,41 @@ async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> 
     if !knows_dialect {
         link.dialect = probe_dialect(link).await.map_err(Failure::Closed)?;
     }
+    let is_asked = questions == Questions::DialectAndIdentity && link.dialect == Dialect::Native;
+    if is_asked && link.identity.server.is_none() {
+        identify(link).await.map_err(Failure::Closed)?;
+    }
     Ok(())
+}
+
+/// Asks Holdfast who it is, in the one way that is open to every user. Redis and older releases
+/// answer with an error, and stay unknown.
+async fn identify(link: &mut Link) -> Result<(), String> {
+    if let Reply::Text(fields) = link.ask(&[b"RAFT.CLUSTER", b"IDENTIFY"]).await? {
+        link.identity.read(&String::from_utf8_lossy(&fields));
+    }
+    Ok(())
+}
+
+/// The state of a server that has refused the set-up, and still owes `unread` replies.
+async fn state_after(link: &mut Link, unread: usize) -> Option<RaftState> {
+    for _ in 0..unread {
+        link.reply().await.ok()?;
+    }
+    identify(link).await.ok()?;
+    link.identity.state
+}
+
+/// What a denial means if it comes from a server in this state. One that does not serve may know
+/// only the users of its own files.
+fn weigh(why: String, state: Option<RaftState>) -> RouteError {
+    match state {
+        Some(RaftState::Unjoined | RaftState::Waiting) => {
+            format!("{} (it does not serve yet, and may lack users)", without_remedy(&why)).into()
+        }
+        Some(RaftState::Serving) => RouteError { why, is_confirmed: true },
+        Some(RaftState::Off) | None => why.into(),
+    }
 }
 
 /// Finds the dialect for a user who may not run COMMAND. A server looks a command up before it
@@ -160,4 +209,25 @@ fn greeting(address: &Address, questions: Questions, out: &mut BytesMut) -> Vec<
     names.push("PING");
     encode(out, &[b"PING"]);
     names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denial_counts_unless_the_server_may_lack_the_users() {
+        for (state, is_final, is_confirmed) in [
+            (None, true, false),
+            (Some(RaftState::Off), true, false),
+            (Some(RaftState::Unjoined), false, false),
+            (Some(RaftState::Waiting), false, false),
+            (Some(RaftState::Serving), true, true),
+        ] {
+            let error = weigh(refused("AUTH", "WRONGPASS"), state);
+            assert!(error.why.contains("WRONGPASS"));
+            let weight = (is_denial(&error.why), error.is_confirmed);
+            assert_eq!(weight, (is_final, is_confirmed), "{state:?}");
+        }
+    }
 }

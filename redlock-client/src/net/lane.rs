@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use crate::error::NodeCause;
 use crate::lease::Ttl;
 use crate::net::claim::Claim;
+use crate::net::closing::undo_and_reset;
 use crate::net::codec::{Reply, encode};
 use crate::net::command::{Answer, Dialect, Outcome};
 use crate::net::link::Link;
@@ -24,6 +25,7 @@ use crate::net::locate;
 use crate::net::peers::Identity;
 use crate::net::replies::{granted, is_not_here, quarantine, refusal};
 use crate::net::settings::NodeConfig;
+use crate::net::stream::Closing;
 use crate::net::verb::{Verb, write_acquire_one};
 use crate::stats::Event;
 
@@ -64,6 +66,20 @@ pub(crate) struct Wait<'a> {
     pub(crate) ttl: Ttl,
     pub(crate) block: Duration,
     pub(crate) age: Duration,
+}
+
+/// Why a wait has ended without an answer. The lane is of no further use.
+pub(crate) enum WaitError {
+    /// The server has the request, and only closing the connection ends it.
+    MustClose,
+    /// The request may be anywhere on its way.
+    Lost(String),
+}
+
+impl From<String> for WaitError {
+    fn from(why: String) -> Self {
+        Self::Lost(why)
+    }
 }
 
 impl Lanes {
@@ -151,14 +167,13 @@ impl Lane {
     /// sends a request over the node's main connection.
     ///
     /// # Errors
-    /// What is wrong with the connection. It must then be closed, and the claim may still be
-    /// granted.
+    /// The claim may then still be granted. Pass the error to [`give_up`](Self::give_up).
     pub(crate) async fn wait(
         &mut self,
         wait: &Wait<'_>,
         silence_timeout: Duration,
         unblock: impl Fn(Verb),
-    ) -> Result<Option<Outcome>, String> {
+    ) -> Result<Option<Outcome>, WaitError> {
         let Wait { claim, node, .. } = *wait;
         let mut output = BytesMut::new();
         let mut asks_id = self.client_id.is_none();
@@ -171,12 +186,15 @@ impl Lane {
         let options: [&[u8]; 4] = [b"BLOCK", block.as_bytes(), b"AGE", age.as_bytes()];
         write_acquire_one(&mut output, claim, wait.key, wait.ttl, &options);
         claim.mark_asked(node);
+        self.link.set_closing(Closing::Reset);
+        let late = || "no answer in time".to_owned();
         let answered_by = Instant::now() + wait.block + silence_timeout;
         let sent = timeout_at(answered_by, self.link.send(&mut output)).await;
-        sent.map_err(|_| "no answer in time")??;
+        sent.map_err(|_| late())??;
         let mut close_at = answered_by;
         let mut unblock_at: Option<Instant> = None;
         let mut delay = UNBLOCK_DELAY;
+        let mut has_released = false;
         let reply = loop {
             let wake_at = unblock_at.unwrap_or(close_at).min(close_at);
             tokio::select! {
@@ -189,42 +207,44 @@ impl Lane {
                     Reply::Error(_) if asks_id => asks_id = false,
                     reply => break reply,
                 },
-                _ = self.moves.changed() => return Err("the server has stopped serving".to_owned()),
+                _ = self.moves.changed() => {
+                    return Err(WaitError::Lost("the server has stopped serving".to_owned()));
+                }
                 () = claim.abandoned(), if unblock_at.is_none() => {
                     close_at = close_at.min(Instant::now() + UNBLOCK_PATIENCE);
                     unblock_at = Some(Instant::now());
                 }
                 () = sleep_until(wake_at) => {
                     if Instant::now() >= close_at {
-                        return Err("no answer in time".to_owned());
+                        return Err(WaitError::Lost(late()));
                     }
                     if let (Some(client_id), Some(server)) = (self.client_id, self.link.identity.server) {
                         unblock(Verb::Unblock { client_id, server });
                     } else if !asks_id {
-                        return Err("the wait cannot be ended otherwise".to_owned());
+                        return Err(WaitError::MustClose);
+                    }
+                    // The request may be stuck in a proxy, and the process may be about to end.
+                    if !std::mem::replace(&mut has_released, true) {
+                        timeout_at(close_at, self.send_release(wait)).await.map_err(|_| late())??;
                     }
                     unblock_at = Some(Instant::now() + delay);
                     delay *= 2;
                 }
             }
         };
+        self.link.set_closing(Closing::Deliver);
         if matches!(&reply, Reply::Error(text) if text.starts_with("UNKNOWN")) {
             // The old leader may have logged the grant, so the mark stays.
-            return Err("the leader was lost".to_owned());
+            return Err(WaitError::Lost("the leader was lost".to_owned()));
         }
-        if claim.is_abandoned() && granted(&reply).is_some() {
-            // The release over the main connection may have come before the grant. It may also come
-            // after this one, and find nothing.
-            claim.mark_freed(node);
-            encode(
-                &mut output,
-                &[b"LOCK.RELEASE", &claim.keys[wait.key], claim.owner.as_str().as_bytes()],
-            );
+        if has_released || claim.is_abandoned() && granted(&reply).is_some() {
             let released = async {
-                self.link.send(&mut output).await?;
+                if !has_released {
+                    self.send_release(wait).await?;
+                }
                 self.link.reply().await
             };
-            timeout(silence_timeout, released).await.map_err(|_| "no answer in time")??;
+            timeout(silence_timeout, released).await.map_err(|_| late())??;
         }
         claim.mark_answered(node);
         self.is_stale = matches!(&reply, Reply::Error(text) if is_not_here(text));
@@ -238,6 +258,34 @@ impl Lane {
                 Some(token) => Ok(Answer::Granted(token)),
                 None => Err(NodeCause::Protocol(format!("{reply:?}"))),
             }),
+        })
+    }
+
+    /// Sends the release of an abandoned wait. The one over the main connection may come before the
+    /// grant. It may also come after this one, and find nothing.
+    async fn send_release(&mut self, wait: &Wait<'_>) -> Result<(), String> {
+        let Wait { claim, node, key, .. } = *wait;
+        claim.mark_freed(node);
+        self.send(&[b"LOCK.RELEASE", &claim.keys[key], claim.owner.as_str().as_bytes()]).await
+    }
+
+    /// Closes the lane so that its wait for `claim` leaves nothing behind. Returns the cause to report.
+    pub(crate) fn give_up(
+        mut self,
+        config: &Arc<NodeConfig>,
+        claim: &Arc<Claim>,
+        error: WaitError,
+    ) -> NodeCause {
+        NodeCause::Disconnected(match error {
+            WaitError::MustClose => {
+                self.link.set_closing(Closing::Deliver);
+                "the wait cannot be ended otherwise".to_owned()
+            }
+            WaitError::Lost(why) => {
+                claim.mark_stray(config.place);
+                undo_and_reset(self.link, Arc::clone(config), vec![Arc::clone(claim)]);
+                why
+            }
         })
     }
 }

@@ -10,7 +10,7 @@ use crate::net::command::Dialect;
 use crate::net::denial::denial;
 use crate::net::peers::Identity;
 use crate::net::route::Route;
-use crate::net::stream::{self, Stream};
+use crate::net::stream::{self, Closing, Stream};
 use crate::net::tls::{self, Tls};
 
 /// How a TLS alert begins, with which a TLS port answers plain text.
@@ -28,6 +28,7 @@ pub(crate) struct Link {
     pub(crate) is_proxy: bool,
     /// How long the answers of the handshake took.
     pub(crate) round_trip: Duration,
+    closing: Closing,
 }
 
 impl Link {
@@ -42,7 +43,17 @@ impl Link {
             identity: Identity::default(),
             is_proxy: false,
             round_trip: Duration::ZERO,
+            closing: Closing::Deliver,
         })
+    }
+
+    /// Sets how the connection ends. It is set ahead, because the process may end at any time.
+    pub(crate) fn set_closing(&mut self, closing: Closing) {
+        if std::mem::replace(&mut self.closing, closing) != closing
+            && let Some(socket) = self.stream.tcp()
+        {
+            closing.apply_to(socket);
+        }
     }
 
     /// Sends one command, and waits for its reply.

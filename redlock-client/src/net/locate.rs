@@ -10,16 +10,18 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::net::command::Dialect;
+use crate::net::denial::RouteError;
 use crate::net::handshake::{greet, greet_server_or_proxy};
 use crate::net::link::Link;
 use crate::net::locate::cluster::{Member, compare_members};
 use crate::net::race::{all_but_stragglers, before, first_success};
-use crate::net::route::{Failure, HEAD_START, Route, explain, resolve};
+use crate::net::route::{Failure, HEAD_START, Route, explain};
 use crate::net::settings::{NodeConfig, NodeKind, Reached};
 use crate::owner::random_fraction;
 
 /// Connects to the node, or to the right one of its servers if it has several, within the connect
-/// timeout. The future is boxed, because it is large and those that contain it seldom need it.
+/// timeout. That begins when the addresses are known. The future is boxed, because it is large and
+/// those that contain it seldom need it.
 ///
 /// # Errors
 /// A text for people that says what went wrong. It never holds a password.
@@ -28,20 +30,19 @@ use crate::owner::random_fraction;
 /// Dropping the future closes its connections.
 pub(crate) fn connect(config: &NodeConfig) -> BoxFuture<'_, Result<Link, String>> {
     Box::pin(async move {
-        let deadline = Instant::now() + config.connect_timeout;
         let link = match config.kind {
-            NodeKind::Cluster => connect_to_cluster(config, deadline).await?,
-            _ => Search::resolve(config, deadline).await.race(|route| open(config, route)).await?,
+            NodeKind::Cluster => connect_to_cluster(config).await?,
+            _ => Search::resolve(config).await.race(|route| open(config, route)).await?,
         };
         config.dialect.set(link.dialect);
         Ok(link)
     })
 }
 
-async fn open(config: &NodeConfig, route: Route) -> Result<Link, String> {
+async fn open(config: &NodeConfig, route: Route) -> Result<Link, RouteError> {
     match config.kind {
-        NodeKind::Sentinel => replicated::master(config, &route).await,
-        NodeKind::RedisCluster => replicated::owner_of_slot(config, &route).await,
+        NodeKind::Sentinel => Ok(replicated::master(config, &route).await?),
+        NodeKind::RedisCluster => Ok(replicated::owner_of_slot(config, &route).await?),
         // Taken for a proxy, a Holdfast server would get commands that deny its native locks.
         _ if config.dialect.get() == Some(Dialect::Native) => {
             greet(&route, config.tls.as_ref()).await
@@ -50,12 +51,14 @@ async fn open(config: &NodeConfig, route: Route) -> Result<Link, String> {
     }
 }
 
-async fn connect_to_cluster(config: &NodeConfig, deadline: Instant) -> Result<Link, String> {
+async fn connect_to_cluster(config: &NodeConfig) -> Result<Link, String> {
     if let Some(route) = config.routes.current().filter(|_| config.reach.get() == Reached::Open) {
         // A lane joins the main connection, which watches that member and can end waits there.
-        return before(deadline, Member::connect(config, &route)).await.map(Member::into_link);
+        let deadline = Instant::now() + config.connect_timeout;
+        return Ok(before(deadline, Member::connect(config, &route)).await?.into_link());
     }
-    let search = Search::resolve(config, deadline).await;
+    let search = Search::resolve(config).await;
+    let deadline = search.deadline;
     let member = if config.membership.is_verified() {
         let connect = |route| async move {
             let member = Member::connect(config, &route).await?;
@@ -77,25 +80,25 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    async fn resolve(config: &'a NodeConfig, deadline: Instant) -> Self {
+    async fn resolve(config: &'a NodeConfig) -> Self {
         let mut lookups = Vec::new();
         for address in &config.addresses {
             lookups.push(async move {
-                before(deadline, resolve(address)).await.map_err(|why| Failure::new(address, why))
+                config.names.resolve(address).await.map_err(|why| Failure::of_name(address, why))
             });
         }
-        let cutoff = Instant::now() + config.connect_timeout / 4;
+        let cutoff = || Instant::now() + config.connect_timeout / 4;
         let (mut by_name, failures) = all_but_stragglers(lookups, cutoff).await;
         // Clients should not all begin with the same server.
         let first = (random_fraction() * by_name.len() as f64) as usize;
         by_name.rotate_left(first);
         let mut routes = by_name.concat();
         config.routes.rank(&mut routes);
-        Self { config, routes, failures, deadline }
+        Self { config, routes, failures, deadline: Instant::now() + config.connect_timeout }
     }
 
     /// Returns the first success of `open` on any route.
-    async fn race<T, F: Future<Output = Result<T, String>>>(
+    async fn race<T, F: Future<Output = Result<T, RouteError>>>(
         self,
         open: impl Fn(Route) -> F,
     ) -> Result<T, String> {
@@ -105,13 +108,12 @@ impl<'a> Search<'a> {
         let mut attempts = Vec::new();
         for route in routes {
             let opening = before(deadline, open(route.clone()));
-            attempts.push(
-                async move { opening.await.map_err(|why| Failure::new(&route.address, why)) },
-            );
+            attempts
+                .push(async move { opening.await.map_err(|why| Failure::of_route(&route, why)) });
         }
         first_success(attempts, HEAD_START.min(share)).await.map_err(|failed| {
             failures.extend(failed);
-            explain(&config.addresses, &failures)
+            explain(config.kind, &config.addresses, &failures)
         })
     }
 }

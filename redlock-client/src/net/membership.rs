@@ -19,6 +19,9 @@ struct State {
     members: Vec<Route>,
     is_verified: bool,
     conflict: Option<String>,
+    has_warned: bool,
+    /// The warning, until a binding has taken it.
+    warning: Option<String>,
 }
 
 impl Membership {
@@ -46,6 +49,15 @@ impl Membership {
         self.state().conflict.insert(mixed(one, other)).clone()
     }
 
+    /// Warns, once for each client, that two routes might lead to different clusters.
+    pub(crate) fn warn_uncompared(&self, one: &Route, other: &Route) {
+        self.state().warn_uncompared(one, other);
+    }
+
+    pub(crate) fn take_warning(&self) -> Option<String> {
+        self.state().warning.take()
+    }
+
     /// Adopts the `cluster` on which all that `answered` agree, out of the `named` routes.
     pub(crate) fn adopt(
         &self,
@@ -60,7 +72,10 @@ impl Membership {
         {
             return Err(state.conflict.insert(mixed(silent, &answered[0])).clone());
         }
-        *state = State { cluster, members: answered, is_verified: true, conflict: None };
+        state.cluster = cluster;
+        state.members = answered;
+        state.is_verified = true;
+        state.conflict = None;
         Ok(())
     }
 
@@ -71,10 +86,15 @@ impl Membership {
             state.is_verified = false;
             return Err(without_remedy(&mixed(&state.members[0], route)).to_owned());
         }
-        state.cluster = state.cluster.or(cluster);
         if !state.members.contains(route) {
+            if state.cluster.zip(cluster).is_none()
+                && let Some(first) = state.members.first().cloned()
+            {
+                state.warn_uncompared(&first, route);
+            }
             state.members.push(route.clone());
         }
+        state.cluster = state.cluster.or(cluster);
         Ok(())
     }
 }
@@ -82,6 +102,18 @@ impl Membership {
 impl State {
     fn is_foreign(&self, cluster: Option<ServerId>) -> bool {
         self.cluster.zip(cluster).is_some_and(|(own, other)| own != other)
+    }
+
+    fn warn_uncompared(&mut self, one: &Route, other: &Route) {
+        if std::mem::replace(&mut self.has_warned, true) {
+            return;
+        }
+        let warning = format!(
+            "cannot check that {one} and {other} belong to one cluster, and two clusters would both \
+             grant a lock: upgrade the servers, or give the user +raft.status"
+        );
+        tracing::warn!("{warning}");
+        self.warning = Some(warning);
     }
 }
 

@@ -41,6 +41,13 @@ struct Table {
 pub(crate) struct Memory(Mutex<Table>);
 
 impl Memory {
+    /// Removes the lock, whoever holds it. Returns whether there was one.
+    pub(crate) fn remove(&self, key: &Bytes) -> bool {
+        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        table.expire(BootInstant::now());
+        table.locks.remove(key).is_some()
+    }
+
     /// Carries out the request, which must be live.
     pub(crate) fn answer(&self, request: &Request) -> Outcome {
         let claim = &request.claim;
@@ -76,10 +83,6 @@ impl Memory {
                     waiters: 0,
                 });
                 Ok(Answer::Seen(seen.collect()))
-            }
-            Verb::Break => {
-                let was_held = table.locks.remove(&claim.keys[0]).is_some();
-                Ok(if was_held { Answer::Done } else { Answer::Missing })
             }
             Verb::Ping | Verb::Announce(_) | Verb::Unblock { .. } => Ok(Answer::Done),
             Verb::Reserve { .. } => unreachable!("a node in memory has no queues"),

@@ -14,11 +14,23 @@ use tokio::sync::Notify;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ServerId(u64);
 
+/// How a node stands towards its cluster, by RAFT.CLUSTER IDENTIFY.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum RaftState {
+    Off,
+    /// It runs Raft, but belongs to no cluster yet.
+    Unjoined,
+    /// It is a member, but behind the others or without a majority.
+    Waiting,
+    Serving,
+}
+
 /// Who answers at an address. A part is `None` if the server does not say it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Identity {
     pub(crate) server: Option<ServerId>,
     pub(crate) cluster: Option<ServerId>,
+    pub(crate) state: Option<RaftState>,
 }
 
 impl Identity {
@@ -33,6 +45,10 @@ impl Identity {
             match line.split_once(':') {
                 Some(("run_id", id)) => self.server = id_of(id),
                 Some(("raft_cluster_id", id)) => self.read_cluster(id),
+                Some(("raft_state", "off")) => self.state = Some(RaftState::Off),
+                Some(("raft_state", "unjoined")) => self.state = Some(RaftState::Unjoined),
+                Some(("raft_state", "waiting")) => self.state = Some(RaftState::Waiting),
+                Some(("raft_state", "serving")) => self.state = Some(RaftState::Serving),
                 _ => {}
             }
         }

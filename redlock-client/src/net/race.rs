@@ -30,38 +30,41 @@ pub(crate) async fn first_success<T, E>(
 }
 
 /// Starts all attempts at once, and returns their successes and failures. Once there is a success,
-/// the others have until `cutoff`, or only a moment if they are a minority.
+/// the others have until the time that `cutoff` then returns, or only a moment if they are a minority.
 pub(crate) async fn all_but_stragglers<T, E>(
     attempts: Vec<impl Future<Output = Result<T, E>>>,
-    mut cutoff: Instant,
+    cutoff: impl Fn() -> Instant,
 ) -> (Vec<T>, Vec<E>) {
     let began = Instant::now();
     let mut running: FuturesUnordered<_> = attempts.into_iter().collect();
     let mut successes = Vec::new();
     let mut failures = Vec::new();
+    let mut until = None;
     loop {
-        let next = if successes.is_empty() {
-            running.next().await
-        } else {
-            timeout_at(cutoff, running.next()).await.unwrap_or_default()
+        let next = match until {
+            None => running.next().await,
+            Some(until) => timeout_at(until, running.next()).await.unwrap_or_default(),
         };
         match next {
             Some(Ok(success)) => successes.push(success),
             Some(Err(failure)) => failures.push(failure),
             None => return (successes, failures),
         }
-        if successes.len() > running.len() {
-            cutoff = cutoff.min(Instant::now() + STRAGGLER_TIMEOUT.max(began.elapsed()));
+        if !successes.is_empty() {
+            let until = until.get_or_insert_with(&cutoff);
+            if successes.len() > running.len() {
+                *until = (*until).min(Instant::now() + STRAGGLER_TIMEOUT.max(began.elapsed()));
+            }
         }
     }
 }
 
 /// Limits a step of connecting to `deadline`.
-pub(crate) async fn before<T>(
+pub(crate) async fn before<T, E: From<String>>(
     deadline: Instant,
-    work: impl Future<Output = Result<T, String>>,
-) -> Result<T, String> {
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
     timeout_at(deadline, work)
         .await
-        .unwrap_or_else(|_| Err("no answer in time (connect_timeout)".to_owned()))
+        .unwrap_or_else(|_| Err("no answer in time (connect_timeout)".to_owned().into()))
 }

@@ -13,7 +13,6 @@ use crate::error::NodeCause;
 use crate::net::by_key;
 use crate::net::command::Request;
 use crate::net::locate;
-use crate::net::script::Form;
 use crate::net::settings::NodeConfig;
 
 /// Time for the answers, in addition to the connect timeout.
@@ -54,12 +53,7 @@ async fn release(config: &NodeConfig, requests: &mut [Request]) -> Result<(), St
     let mut out = BytesMut::new();
     let mut counts = Vec::new();
     for request in requests.iter() {
-        // Send the source: finding out whether the server knows the digest could cost a round trip.
-        counts.push(if link.is_proxy {
-            request.write_for_proxy(&mut out, Form::Source)
-        } else {
-            request.write(&mut out, Form::Source, link.dialect, config.kind.key_tag())
-        });
+        counts.push(request.write_in_full(&mut out, &link, config.kind));
     }
     link.send(&mut out).await?;
     for (request, count) in requests.iter_mut().zip(counts) {

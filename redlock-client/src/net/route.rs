@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::net::lookup_host;
 use tokio::sync::watch;
 
 use crate::net::address::{Address, Endpoint};
-use crate::net::denial::{is_denial, without_remedy};
+use crate::net::denial::{RouteError, is_denial, without_remedy};
+use crate::net::names::Names;
 use crate::net::race::first_success;
+use crate::net::settings::NodeKind;
 
 /// How long one route is tried before the next is tried too. RFC 8305 recommends no less.
 pub(crate) const HEAD_START: Duration = Duration::from_millis(100);
@@ -33,44 +34,45 @@ impl fmt::Display for Route {
     }
 }
 
-/// Looks up the routes to `address`. The caller must bound the time.
-pub(crate) async fn resolve(address: &Address) -> Result<Vec<Route>, String> {
-    let route = |socket| Route { address: address.clone(), socket };
-    let (Endpoint::Tcp { host, port } | Endpoint::Tls { host, port }) = &address.endpoint else {
-        return Ok(vec![route(None)]);
-    };
-    let sockets = lookup_host((host.as_str(), *port)).await.map_err(|e| e.to_string())?;
-    Ok(sockets.map(Some).map(route).collect())
-}
-
 /// Returns the first success of `open` on any route to `address`. The caller must bound the time.
-pub(crate) async fn on_any<T, F: Future<Output = Result<T, String>>>(
+pub(crate) async fn on_any<T, F: Future<Output = Result<T, RouteError>>>(
+    names: &Names,
     address: &Address,
     open: impl Fn(Route) -> F,
 ) -> Result<T, String> {
-    let attempts = resolve(address).await?.into_iter().map(open).collect();
-    first_success(attempts, HEAD_START).await.map_err(|causes| causes.join(", "))
+    let attempts = names.resolve(address).await?.into_iter().map(open).collect();
+    let causes = |errors: Vec<RouteError>| errors.into_iter().map(String::from).collect::<Vec<_>>();
+    first_success(attempts, HEAD_START).await.map_err(|errors| causes(errors).join(", "))
 }
 
 /// Why a URL, or one of its routes, led to no connection.
 pub(crate) struct Failure {
     endpoint: Endpoint,
-    why: String,
+    is_ipv6: bool,
+    error: RouteError,
 }
 
 impl Failure {
-    pub(crate) fn new(address: &Address, why: String) -> Self {
-        Self { endpoint: address.endpoint.clone(), why }
+    pub(crate) fn of_name(address: &Address, why: String) -> Self {
+        Self { endpoint: address.endpoint.clone(), is_ipv6: false, error: why.into() }
+    }
+
+    pub(crate) fn of_route(route: &Route, error: RouteError) -> Self {
+        let is_ipv6 = route.socket.is_some_and(|socket| socket.is_ipv6());
+        Self { endpoint: route.address.endpoint.clone(), is_ipv6, error }
     }
 }
 
 /// Names one cause for each URL. The result is a denial only if at least half of them are, because
 /// one misconfigured member says nothing about those that are down.
-pub(crate) fn explain(addresses: &[Address], failures: &[Failure]) -> String {
+pub(crate) fn explain(kind: NodeKind, addresses: &[Address], failures: &[Failure]) -> String {
     let cause_at = |address: &Address| {
-        let own = failures.iter().filter(|failure| failure.endpoint == address.endpoint);
-        let worst = own.max_by_key(|failure| is_denial(&failure.why));
-        let why = worst.map_or("its name was not resolved", |failure| &failure.why);
+        let own: Vec<_> = failures.iter().filter(|it| it.endpoint == address.endpoint).collect();
+        let worst = own.iter().max_by_key(|failure| is_denial(&failure.error.why));
+        let mut why = worst.map_or("its name was not resolved", |failure| &failure.error.why);
+        if kind == NodeKind::Cluster && !speaks_for_cluster(&own) {
+            why = without_remedy(why);
+        }
         if addresses.len() == 1 { why.to_owned() } else { format!("{address}: {why}") }
     };
     let mut causes: Vec<String> = addresses.iter().map(cause_at).collect();
@@ -79,6 +81,17 @@ pub(crate) fn explain(addresses: &[Address], failures: &[Failure]) -> String {
     let with_remedy = causes.pop_if(|_| 2 * denials >= addresses.len());
     let causes = causes.iter().map(|why| without_remedy(why)).chain(with_remedy.as_deref());
     causes.collect::<Vec<_>>().join(", ")
+}
+
+/// Whether the denials among the `failures` of one name are those of the cluster behind it. Each
+/// address may be another member, and the members may listen on only one version of IP.
+fn speaks_for_cluster(failures: &[&Failure]) -> bool {
+    let half_deny = |is_ipv6| {
+        let family = failures.iter().filter(|failure| failure.is_ipv6 == is_ipv6);
+        let denials = family.clone().filter(|failure| is_denial(&failure.error.why)).count();
+        denials > 0 && 2 * denials >= family.count()
+    };
+    failures.iter().any(|failure| failure.error.is_confirmed) || half_deny(false) || half_deny(true)
 }
 
 /// What the main connection of a node has found out about its routes.
@@ -90,7 +103,6 @@ pub(crate) struct Routes {
 
 #[derive(Default)]
 struct State {
-    resolved: Vec<Route>,
     current: Option<Route>,
     /// Where the server was silent or could not serve.
     left: Option<SocketAddr>,
@@ -101,22 +113,19 @@ impl Routes {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Remembers the `routes`, and sorts the current one first and one that was left last.
+    /// Sorts the current route first, and one that was left last.
     pub(crate) fn rank(&self, routes: &mut [Route]) {
-        let mut state = self.state();
+        let state = self.state();
         routes.sort_by_key(|route| {
             (route.socket == state.left, Some(route) != state.current.as_ref())
         });
-        state.resolved = routes.to_vec();
     }
 
-    /// The routes of the latest lookup, with the current one last.
-    pub(crate) fn alternatives(&self) -> Vec<Route> {
+    /// Sorts the current route last, after one that was left.
+    pub(crate) fn rank_alternatives(&self, routes: &mut [Route]) {
         let state = self.state();
         let current = state.current.as_ref().and_then(|route| route.socket);
-        let mut routes = state.resolved.clone();
         routes.sort_by_key(|route| (route.socket == current, route.socket == state.left));
-        routes
     }
 
     pub(crate) fn current(&self) -> Option<Route> {
@@ -144,5 +153,39 @@ impl Routes {
     /// Changes with each later call of [`leave`](Self::leave).
     pub(crate) fn moves(&self) -> watch::Receiver<()> {
         self.moves.subscribe()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::denial::denial;
+
+    #[test]
+    fn one_address_of_a_name_does_not_speak_for_a_cluster_unless_it_serves() {
+        let address = Address::parse("redis://name").unwrap();
+        // Each letter is an address: down, refusing, or serving and refusing. Capitals are IPv6.
+        for (kind, letters, is_final) in [
+            (NodeKind::Cluster, "r", true),
+            (NodeKind::Cluster, "rdd", false),
+            (NodeKind::Cluster, "rrd", true),
+            (NodeKind::Cluster, "sdd", true),
+            (NodeKind::Cluster, "rrdDDD", true),
+            (NodeKind::Cluster, "rddRDD", false),
+            (NodeKind::Server, "rdd", true),
+        ] {
+            let failure = |letter: char| {
+                let why = match letter {
+                    'd' | 'D' => "down".to_owned(),
+                    _ => denial("WRONGPASS", "correct it"),
+                };
+                let error = RouteError { why, is_confirmed: letter == 's' };
+                let is_ipv6 = letter.is_uppercase();
+                Failure { endpoint: address.endpoint.clone(), is_ipv6, error }
+            };
+            let failures: Vec<_> = letters.chars().map(failure).collect();
+            let why = explain(kind, std::slice::from_ref(&address), &failures);
+            assert!(why.contains("WRONGPASS") && is_denial(&why) == is_final, "{letters}: {why}");
+        }
     }
 }

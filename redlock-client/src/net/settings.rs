@@ -8,6 +8,7 @@ use crate::net::address::Address;
 use crate::net::command::Dialect;
 use crate::net::membership::Membership;
 use crate::net::memory::Memory;
+use crate::net::names::Names;
 use crate::net::peers::Peers;
 use crate::net::round_trip::RoundTrip;
 use crate::net::route::Routes;
@@ -27,6 +28,7 @@ pub(crate) struct NodeConfig {
     pub(crate) place: usize,
     /// All nodes of the client, to find servers that are named twice.
     pub(crate) peers: Arc<Peers>,
+    pub(crate) names: Names,
     pub(crate) routes: Routes,
     pub(crate) membership: Membership,
     pub(crate) dialect: LastDialect,

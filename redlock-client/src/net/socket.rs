@@ -19,6 +19,8 @@ use socket2::{SockAddr, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
+use crate::net::stream::Duplex;
+
 /// Linux's default limit on the descriptors of a process. Greater ones are not marked.
 const DESCRIPTORS_MAX: usize = 1 << 20;
 const BITS: usize = u64::BITS as usize;
@@ -106,6 +108,18 @@ fn begin_connecting(address: &SockAddr) -> io::Result<OwnedFd> {
     match socket.connect(address) {
         Err(error) if Errno::from_io_error(&error) != Some(Errno::INPROGRESS) => Err(error),
         _ => Ok(socket.into()),
+    }
+}
+
+impl Duplex for Marked<TcpStream> {
+    fn tcp(&self) -> Option<&TcpStream> {
+        Some(&self.socket)
+    }
+}
+
+impl Duplex for Marked<UnixStream> {
+    fn tcp(&self) -> Option<&TcpStream> {
+        None
     }
 }
 

@@ -1,14 +1,37 @@
 //! An open byte stream to a server, over TCP, TLS or a Unix socket.
 
+use std::time::Duration;
+
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 
 use crate::net::address::Endpoint;
 use crate::net::route::Route;
 use crate::net::socket;
 use crate::net::tls::Tls;
 
-pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
+pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {
+    /// The TCP socket below it, if there is one.
+    fn tcp(&self) -> Option<&TcpStream>;
+}
+
+/// What the kernel does with undelivered bytes when the socket is closed, or its process ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Closing {
+    /// It goes on delivering them. This is the default.
+    Deliver,
+    /// It discards them, and resets the connection.
+    Reset,
+}
+
+impl Closing {
+    pub(crate) fn apply_to(self, socket: &TcpStream) {
+        let linger = (self == Self::Reset).then_some(Duration::ZERO);
+        // Some systems refuse this once the connection has broken, and then nothing is delivered.
+        let _ = SockRef::from(socket).set_linger(linger);
+    }
+}
 
 /// Boxed, because one virtual call per batch costs nothing beside the system call.
 pub(crate) type Stream = Box<dyn Duplex>;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls;
@@ -20,6 +21,7 @@ use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, S
 
 use crate::error::Error;
 use crate::net::denial::denial;
+use crate::net::stream::Duplex;
 
 /// Which certificates to accept from `rediss://` nodes.
 ///
@@ -131,6 +133,12 @@ impl Tls {
         let name = self.server_name.clone().map_or_else(|| server_name(host), Ok)?;
         let connector = TlsConnector::from(Arc::clone(&self.config));
         connector.connect(name, stream).await.map_err(|e| format!("TLS: {}", explain(&e)))
+    }
+}
+
+impl<S: Duplex> Duplex for TlsStream<S> {
+    fn tcp(&self) -> Option<&TcpStream> {
+        self.get_ref().0.tcp()
     }
 }
 

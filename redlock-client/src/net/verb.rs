@@ -38,8 +38,6 @@ pub(crate) enum Verb {
     },
     /// Report who holds the first key.
     Look,
-    /// Delete the first key, even if another client holds the lock.
-    Break,
     /// Tell the other clients that wait for the first key.
     Announce(Notice),
     /// Answer.

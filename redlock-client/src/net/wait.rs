@@ -117,10 +117,10 @@ async fn wait_for_grant(
                     None => {}
                 }
             }
-            Err(why) => {
+            Err(error) => {
                 // The request may still arrive, and set the TTL back.
                 claim.mark_stray_extend(place, patience.ttl);
-                return Err(NodeCause::Disconnected(why));
+                return Err(lane.give_up(config, claim, error));
             }
         }
     }

@@ -6,6 +6,14 @@ use std::path::Path;
 
 use tokio::net::TcpStream;
 
+use crate::net::stream::Duplex;
+
+impl Duplex for TcpStream {
+    fn tcp(&self) -> Option<&TcpStream> {
+        Some(self)
+    }
+}
+
 /// Connects over TCP. The caller must bound the time.
 pub(crate) async fn tcp(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = TcpStream::connect(address).await?;

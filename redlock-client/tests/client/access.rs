@@ -7,12 +7,14 @@ use tokio::time::timeout;
 
 use crate::common::fake::FakeNode;
 use crate::common::relay::Relay;
-use crate::common::server::{Server, binaries, cluster, operate, ours};
+use crate::common::server::{Server, binaries, cluster, operate, our_binary, ours};
 use crate::common::{BOUND, LONG, eventually_async, patient};
 use crate::refusals::refused;
 
 /// The user of docs/tls-and-users.md.
 const WORKER: &str = "ACL SETUSER worker on >secret ~jobs:* +@list +@lock";
+/// A user who may do nothing but take, renew and release locks.
+const LOCKER: &str = "ACL SETUSER locker on >secret ~* +lock.acquire +lock.renew +lock.release";
 
 fn url(login: &str, server: &Server) -> String {
     format!("redis://{login}127.0.0.1:{}", server.port)
@@ -39,6 +41,10 @@ async fn a_user_who_may_only_lock_can_lock_on_a_cluster() {
     both.try_acquire().await.unwrap().release().await.unwrap();
 
     assert!(refused(redlock.lock("other", LONG)).await.to_string().contains("NOPERM"));
+    operate(&servers[0], LOCKER).await;
+    let locker = members("locker:secret@", &servers);
+    locker.lock("k", LONG).acquire_for(BOUND).await.unwrap().release().await.unwrap();
+    assert_eq!(locker.take_warning(), None);
     let error = refused(members("worker:wrong@", &servers).lock("jobs:a", LONG)).await;
     assert!(error.to_string().contains("WRONGPASS"), "{error}");
 }
@@ -49,8 +55,9 @@ async fn members_of_two_clusters_are_named_and_refused() {
     servers.extend(cluster(1, 1).await);
     for server in &servers {
         operate(server, WORKER).await;
+        operate(server, LOCKER).await;
     }
-    for login in ["", "worker:secret@"] {
+    for login in ["", "worker:secret@", "locker:secret@"] {
         let error = refused(members(login, &servers).lock("jobs:a", LONG)).await;
         let Error::Config(text) = &error else { panic!("{error}") };
         assert!(servers.iter().all(|server| text.contains(&server.url())), "{text}");
@@ -58,13 +65,71 @@ async fn members_of_two_clusters_are_named_and_refused() {
 
     // The second cluster is down at first, and must not take over later.
     servers[1].kill();
-    let lock = members("", &servers).lock("k", LONG);
+    let lock = members("locker:secret@", &servers).lock("k", LONG);
     let _guard = lock.acquire_for(BOUND).await.unwrap();
     servers[1].start_again().await;
     operate(&servers[1], "DBSIZE").await;
     servers[0].kill();
     let text = refused(lock).await.to_string();
     assert!(text.contains("different clusters"), "{text}");
+}
+
+#[tokio::test]
+async fn a_user_who_may_only_lock_cannot_count_a_server_or_a_cluster_twice() {
+    for servers in [ours(1).await, cluster(2, 1).await] {
+        for server in &servers {
+            operate(server, LOCKER).await;
+        }
+        let other = format!("redis://locker:secret@localhost:{}", servers.last().unwrap().port);
+        let builder = RedLock::builder().nodes([url("locker:secret@", &servers[0]), other]);
+        let redlock = builder.connect_timeout(BOUND).build().unwrap();
+        let is_refused = async || matches!(redlock.ready().await, Err(Error::Config(_)));
+        eventually_async("the two names are refused", is_refused).await;
+    }
+}
+
+/// Two servers that answer the user `locker` as releases without RAFT.CLUSTER IDENTIFY do.
+pub(crate) async fn anonymous_servers() -> Vec<Server> {
+    let mut servers = Vec::new();
+    for _ in 0..2 {
+        let server = Server::start(&our_binary(), &["--rename-command", "RAFT.CLUSTER", "X"]).await;
+        operate(&server, LOCKER).await;
+        servers.push(server);
+    }
+    servers
+}
+
+#[tokio::test]
+async fn members_that_cannot_be_compared_cause_one_warning() {
+    let servers = anonymous_servers().await;
+    let (warn, mut warnings) = tokio::sync::mpsc::unbounded_channel();
+    let lock = members("locker:secret@", &servers).lock("k", LONG);
+    let lock = lock.on_warning(move |text| drop(warn.send(text)));
+    for _ in 0..2 {
+        lock.acquire_for(BOUND).await.unwrap().release().await.unwrap();
+    }
+    let warning = warnings.try_recv().unwrap();
+    assert!(servers.iter().all(|server| warning.contains(&server.url())), "{warning}");
+    assert!(warnings.is_empty());
+}
+
+#[tokio::test]
+async fn a_machine_that_has_not_joined_does_not_end_the_wait() {
+    let servers = cluster(1, 1).await;
+    operate(&servers[0], LOCKER).await;
+    let fresh = Server::start(&our_binary(), &["--raft", "yes", "--requirepass", "admin"]).await;
+    let anonymous = fresh.call("RAFT.CLUSTER IDENTIFY").await;
+    assert!(anonymous.contains("unjoined") && !anonymous.contains("_id"), "{anonymous}");
+    for options in ["", "?protocol=resp3"] {
+        let name = Relay::start(fresh.port, Duration::ZERO).await;
+        let url = name.url().replace("//", "//locker:secret@") + options;
+        let redlock = RedLock::builder().node(url).cluster().connect_timeout(BOUND).build();
+        let lock = redlock.unwrap().lock("k", LONG);
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(error.is_transient() && error.to_string().contains("WRONGPASS"), "{error}");
+        name.move_to(servers[0].port);
+        lock.acquire_for(BOUND).await.unwrap().release().await.unwrap();
+    }
 }
 
 #[tokio::test]

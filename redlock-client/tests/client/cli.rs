@@ -20,7 +20,9 @@ use redlock_client::{RedLock, Retry};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
+use crate::access::anonymous_servers;
 use crate::common::server::{Server, binaries, nowhere, our_binary, ours};
+use crate::common::stall::StallingProxy;
 use crate::common::{BOUND, LONG, eventually, eventually_async};
 
 fn holdfast_lock(servers: &[Server], args: &[&str]) -> Command {
@@ -61,6 +63,32 @@ async fn a_command_runs_under_the_lock_and_its_status_is_returned() {
         assert_eq!(code, Some(127));
         nowhere(&servers, "job").await;
     }
+}
+
+#[tokio::test]
+async fn members_that_cannot_be_compared_are_reported() {
+    let servers = anonymous_servers().await;
+    let urls: Vec<_> =
+        servers.iter().map(|it| it.url().replace("//", "//locker:secret@")).collect();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-lock"));
+    command.args(["--cluster", "--nodes", &urls.join(","), "job", "--", "true"]);
+    let Output { status, stderr, .. } = command.output().await.unwrap();
+    let errors = String::from_utf8(stderr).unwrap();
+    assert!(status.success() && errors.contains("warning: cannot check"), "{errors}");
+}
+
+#[tokio::test]
+async fn a_wait_that_arrives_after_the_program_has_ended_leaves_no_lock() {
+    let server = ours(1).await.remove(0);
+    server.call("LOCK.ACQUIRE job other 600000").await;
+    let mut proxy = StallingProxy::start(server.port, "BLOCK").await;
+    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-lock"));
+    command.args(["--nodes", &format!("redis://127.0.0.1:{}", proxy.port), "--node-timeout", "2s"]);
+    let output = command.args(["--wait", "1s", "job", "--", "true"]).output().await.unwrap();
+    assert!(!output.status.success());
+    server.call("LOCK.RELEASE job other").await;
+    proxy.given_up().await.deliver().await;
+    assert!(!server.holds("job").await);
 }
 
 #[tokio::test]

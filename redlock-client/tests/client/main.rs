@@ -30,6 +30,7 @@ mod groups;
 mod hand_over;
 mod languages;
 mod latches;
+mod late;
 mod memory;
 mod native_servers;
 mod overtaking;

@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser as _;
-use redlock_client::{Election, Guarantee, RedLock, Retry};
+use redlock_client::{Election, Error, Guarantee, RedLock, Retry};
 use rustix::process::Signal;
 
 use grace::Grace;
@@ -30,6 +30,8 @@ use signals::Signals;
 
 /// Mean delay between two attempts where no server has a queue.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Time for the tasks of the runtime to send the release of an unanswered attempt.
+const CLEAN_UP_TIME: Duration = Duration::from_millis(100);
 /// How often a program that waits for the lock checks that the servers answer.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 const STRAY_URL: &str =
@@ -130,15 +132,22 @@ async fn run(options: &Options, signals: &mut Signals) -> Result<u8, Failure> {
             None => lock.hold().await,
         }
     };
-    let kept = tokio::select! {
-        kept = acquiring => kept.map_err(|error| failed(name, &error))?,
+    let acquired = tokio::select! {
+        acquired = acquiring => acquired,
         never = report_outages(name, &holder) => match never {},
         received = signals.next() => {
-            // Leave the tasks of this runtime time to release the cancelled attempt.
-            tokio::time::sleep(RETRY_DELAY).await;
+            tokio::time::sleep(CLEAN_UP_TIME).await;
             return Err((format!("stopped while waiting for {name:?}"), signalled(received.signal.as_raw())));
         }
     };
+    if let Some(warning) = redlock.take_warning() {
+        warn(&warning);
+    }
+    let has_queued = acquired.is_err() && options.wait != Some(Duration::ZERO);
+    if has_queued || matches!(acquired, Err(Error::Unreachable { .. })) {
+        tokio::time::sleep(CLEAN_UP_TIME).await;
+    }
+    let kept = acquired.map_err(|error| failed(name, &error))?;
     if options.verbose {
         let token = kept.token().map_or("none".to_owned(), |token| token.to_string());
         say(&format!("{name:?} held, token {token}, {:?}", kept.guarantee()));

@@ -4,9 +4,10 @@
 use tokio::time::{Instant, sleep};
 
 use crate::net::codec::Reply;
-use crate::net::denial::{denial, refused};
+use crate::net::denial::{RouteError, denial, refused};
 use crate::net::handshake::greet;
 use crate::net::link::Link;
+use crate::net::peers::RaftState;
 use crate::net::race::{all_but_stragglers, before};
 use crate::net::replies::field;
 use crate::net::route::{Failure, HEAD_START, Route, explain, on_any};
@@ -22,13 +23,13 @@ pub(crate) struct Member {
     /// `host:port`, if another member leads.
     leader: Option<String>,
     lacks_quorum: bool,
-    /// Whether the user may not ask which cluster this is.
+    /// Whether the member does not tell this user which cluster it belongs to.
     is_anonymous: bool,
     marker: Option<Marker>,
 }
 
 /// An empty lease with a random TTL. Only members of the same cluster know it, and every user of
-/// the category `@lock` can ask them.
+/// the category `@lock` can ask them. It is for releases that lack RAFT.CLUSTER IDENTIFY.
 #[derive(Clone, Copy)]
 struct Marker {
     id: i64,
@@ -36,16 +37,17 @@ struct Marker {
 }
 
 impl Member {
-    async fn greet(config: &NodeConfig, route: &Route) -> Result<Self, String> {
+    async fn greet(config: &NodeConfig, route: &Route) -> Result<Self, RouteError> {
         let mut link = greet(route, config.tls.as_ref()).await?;
         let status = match link.ask(&[b"RAFT.STATUS"]).await? {
             Reply::List(fields) => fields,
             Reply::Error(text) if text.starts_with("ERR") => {
                 let why = format!("not a member of a Raft cluster: {text}");
-                return Err(denial(&why, "name independent servers without the setting `cluster`"));
+                let remedy = "name independent servers without the setting `cluster`";
+                return Err(denial(&why, remedy).into());
             }
             Reply::Error(text) if !text.starts_with("NOPERM") => {
-                return Err(refused("RAFT.STATUS", &text));
+                return Err(refused("RAFT.STATUS", &text).into());
             }
             _ => Vec::new(),
         };
@@ -53,10 +55,18 @@ impl Member {
             Some(Reply::Text(text)) => String::from_utf8_lossy(text).into_owned(),
             _ => String::new(),
         };
+        if text("role") == "none" || link.identity.state == Some(RaftState::Unjoined) {
+            // It has neither the cluster's permissions nor an id to compare.
+            return Err("it belongs to no cluster yet".to_owned().into());
+        }
         link.identity.read_cluster(&text("cluster_id"));
+        if link.identity.state == Some(RaftState::Off) {
+            // A single server shares its locks with no other.
+            link.identity.cluster = link.identity.server;
+        }
         Ok(Self {
             leader: Some(text("leader")).filter(|at| !at.is_empty() && text("role") != "leader"),
-            lacks_quorum: text("quorum") == "no",
+            lacks_quorum: text("quorum") == "no" || link.identity.state == Some(RaftState::Waiting),
             is_anonymous: status.is_empty() && link.identity.cluster.is_none(),
             marker: None,
             link,
@@ -64,7 +74,7 @@ impl Member {
     }
 
     /// Connects to a member of the cluster that the client has adopted.
-    pub(crate) async fn connect(config: &NodeConfig, route: &Route) -> Result<Self, String> {
+    pub(crate) async fn connect(config: &NodeConfig, route: &Route) -> Result<Self, RouteError> {
         let member = Self::greet(config, route).await?;
         config.membership.admit(route, member.link.identity.cluster)?;
         Ok(member)
@@ -91,11 +101,12 @@ impl Member {
         let timeout = 2 * HEAD_START + 4 * self.link.round_trip;
         let connect = |route: Route| async move {
             if config.routes.was_left(&route) {
-                return Err("it did not serve".to_owned());
+                return Err("it did not serve".to_owned().into());
             }
             Self::connect(config, &route).await
         };
-        match before(deadline.min(Instant::now() + timeout), on_any(&leader, connect)).await {
+        let connecting = on_any(&config.names, &leader, connect);
+        match before(deadline.min(Instant::now() + timeout), connecting).await {
             Ok(leader) if !leader.lacks_quorum => leader.link,
             _ => self.link,
         }
@@ -113,20 +124,24 @@ impl Member {
         Ok(())
     }
 
-    /// Whether the answers prove that this member does not know the marker.
-    async fn lacks(&mut self, marker: Marker) -> Result<bool, String> {
+    /// Whether this member knows the marker. `None` if the user may not find out.
+    async fn knows(&mut self, marker: Marker) -> Result<Option<bool>, String> {
         let ttl = Reply::Int(marker.ttl_ms);
+        let mut knows = None;
         // A follower may be set to serve stale reads, so a write has the last word.
         for command in ["LEASE.INFO", "LEASE.RENEW"] {
-            match self.link.ask(&[command.as_bytes(), marker.id.to_string().as_bytes()]).await? {
-                Reply::List(fields) if field(&fields, "ttl") == Some(&ttl) => return Ok(false),
-                Reply::Error(text) if text.starts_with("NOPERM") => return Ok(false),
+            let id = marker.id.to_string();
+            knows = match self.link.ask(&[command.as_bytes(), id.as_bytes()]).await? {
+                Reply::List(fields) => Some(field(&fields, "ttl") == Some(&ttl)),
+                Reply::Error(text) if text.starts_with("NOPERM") => None,
                 Reply::Error(text) => return Err(refused(command, &text)),
-                remaining if remaining == ttl => return Ok(false),
-                _ => {}
+                remaining => Some(remaining == ttl),
+            };
+            if knows == Some(true) {
+                break;
             }
         }
-        Ok(true)
+        Ok(knows)
     }
 }
 
@@ -146,14 +161,14 @@ pub(crate) async fn compare_members(
             }
             Ok(member)
         });
-        attempts.push(async { greeting.await.map_err(|why| Failure::new(&route.address, why)) });
+        attempts.push(async { greeting.await.map_err(|why| Failure::of_route(route, why)) });
     }
-    let cutoff = deadline - config.connect_timeout / 4;
+    let cutoff = || deadline - config.connect_timeout / 4;
     let (mut members, failed) = all_but_stragglers(attempts, cutoff).await;
     if members.is_empty() {
         config.membership.forget_conflict();
         failures.extend(failed);
-        return Err(explain(&config.addresses, &failures));
+        return Err(explain(config.kind, &config.addresses, &failures));
     }
     members.sort_by_key(|member| {
         (member.link.identity.cluster.is_none(), member.lacks_quorum, member.leader.is_some())
@@ -162,12 +177,16 @@ pub(crate) async fn compare_members(
     let mut best = members.remove(0);
     let cluster = best.link.identity.cluster;
     for other in members {
-        let is_foreign = match other.marker {
-            Some(marker) => before(deadline, best.lacks(marker)).await?,
-            None => other.link.identity.cluster.is_some_and(|id| Some(id) != cluster),
+        let is_same = match other.marker {
+            Some(marker) => before(deadline, best.knows(marker)).await?,
+            None => other.link.identity.cluster.map(|id| Some(id) == cluster),
         };
-        if is_foreign {
-            return Err(config.membership.reject(&best.link.route, &other.link.route));
+        match is_same {
+            Some(true) => {}
+            Some(false) => {
+                return Err(config.membership.reject(&best.link.route, &other.link.route));
+            }
+            None => config.membership.warn_uncompared(&best.link.route, &other.link.route),
         }
     }
     config.membership.adopt(cluster, answered, routes)?;

@@ -63,7 +63,9 @@ pub(crate) async fn find_serving(
     probe: BytesMut,
     interval: Duration,
 ) -> Option<Link> {
-    let routes = config.routes.alternatives();
+    let mut routes: Vec<_> =
+        config.addresses.iter().flat_map(|it| config.names.known(it)).collect();
+    config.routes.rank_alternatives(&mut routes);
     let mut attempts = Vec::new();
     let mut not_before = Instant::now();
     while !routes.is_empty() && attempts.len() < ATTEMPTS_MIN {

@@ -77,7 +77,8 @@ pub(crate) async fn owner_of_slot(config: &NodeConfig, member: &Route) -> Result
 }
 
 async fn greet_at(config: &NodeConfig, address: &Address) -> Result<Link, String> {
-    on_any(address, |route| async move { greet(&route, config.tls.as_ref()).await }).await
+    let open = |route| async move { greet(&route, config.tls.as_ref()).await };
+    on_any(&config.names, address, open).await
 }
 
 /// Such a node can lose its latest writes when a replica takes over. Then its counter would go

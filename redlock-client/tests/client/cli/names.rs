@@ -1,11 +1,35 @@
-//! A name with several addresses. The program gets its own `/etc/hosts` in a mount namespace.
+//! Host names that have several addresses, or whose look-up is slow.
 
-use holdfast_tests::skip;
+use std::net::Ipv4Addr;
+
+use holdfast_tests::{skip, slow_names};
 use tokio::net::TcpSocket;
 use tokio::process::Command;
 
-use crate::common::server::{Server, our_binary};
+use crate::common::server::{Server, cluster, our_binary};
 
+#[tokio::test]
+async fn a_slow_look_up_is_not_part_of_the_connect_timeout() {
+    let server = cluster(1, 1).await.remove(0);
+    let environment = match slow_names::environment(server.dir()) {
+        Ok(environment) => environment,
+        Err(why) => return skip::unsupported(&format!("slow look-ups: {why}")),
+    };
+    slow_names::set_delay(server.dir(), 2000);
+    let url = format!("redis://{}:{}", slow_names::name_of(Ipv4Addr::LOCALHOST), server.port);
+    let run = |options: &[&str]| {
+        let mut program = Command::new(env!("CARGO_BIN_EXE_holdfast-lock"));
+        program.envs(environment.clone()).args(["--nodes", &url, "--node-timeout", "2s"]);
+        program.args(options).args(["--", "true"]).output()
+    };
+    let outputs =
+        tokio::join!(run(&["--wait", "0", "a"]), run(&["--cluster", "--wait", "20s", "b"]));
+    for output in <[_; 2]>::from(outputs).map(Result::unwrap) {
+        assert!(output.status.success(), "{output:?}");
+    }
+}
+
+/// The program gets its own `/etc/hosts` in a mount namespace.
 #[tokio::test]
 async fn a_silent_address_does_not_hide_the_others_of_its_name() {
     let server = Server::start(&our_binary(), &["--bind", "127.0.0.1", "127.0.0.6"]).await;

@@ -344,6 +344,7 @@ impl State {
         match name {
             "PING" => "+PONG\r\n".to_owned(),
             "INFO" => format!("${}\r\n{}\r\n", self.info.len(), self.info),
+            "RAFT.CLUSTER" => "-ERR unknown command 'RAFT.CLUSTER'\r\n".to_owned(),
             "SUBSCRIBE" => "-ERR not here\r\n".to_owned(),
             "CLIENT" => {
                 self.unblocked.insert(args[2].parse().unwrap());

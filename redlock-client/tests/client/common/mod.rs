@@ -5,6 +5,7 @@ pub mod drops;
 pub mod fake;
 pub mod relay;
 pub mod server;
+pub mod stall;
 
 use std::time::{Duration, Instant};
 

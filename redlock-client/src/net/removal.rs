@@ -1,0 +1,192 @@
+//! Takes a lock away from its holders on one node, over a connection of its own.
+//!
+//! A plain DEL that arrived late would remove a later holder's lock. So the client first looks at the
+//! key, and then sends a request that is void unless the key is still what it saw.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use tokio::time::timeout;
+
+use crate::error::NodeCause;
+use crate::net::codec::{Reply, encode};
+use crate::net::command::{Answer, Dialect, Outcome};
+use crate::net::denial::is_denied;
+use crate::net::link::Link;
+use crate::net::locate;
+use crate::net::replies::sightings;
+use crate::net::script::{self, Form};
+use crate::net::settings::NodeConfig;
+use crate::net::stream::Closing;
+
+/// What a node has at the key.
+#[derive(Clone, PartialEq, Debug)]
+enum Found {
+    Nothing,
+    /// A native lock with these owners.
+    Holders(Vec<Bytes>),
+    /// A string, as `SET NX` makes it.
+    Value(Bytes),
+    /// Something without an owner, or the user may not look.
+    Unknown,
+}
+
+impl Found {
+    /// Interprets the reply to LOCK.INFO or GET.
+    fn of(reply: Reply) -> Result<Self, NodeCause> {
+        Ok(match reply {
+            Reply::Nil => Self::Nothing,
+            Reply::Text(value) => Self::Value(value),
+            Reply::List(fields) => {
+                let owners: Vec<_> = sightings(&fields).into_iter().map(|one| one.owner).collect();
+                if owners.is_empty() { Self::Unknown } else { Self::Holders(owners) }
+            }
+            Reply::Error(text) if text.starts_with("WRONGTYPE") || text.starts_with("NOPERM") => {
+                Self::Unknown
+            }
+            other => return Err(failure(other)),
+        })
+    }
+}
+
+/// A removal that has changed nothing yet.
+pub(crate) struct Removal<'a> {
+    config: &'a NodeConfig,
+    link: Link,
+    key: Bytes,
+    /// The time limit for each round trip.
+    timeout: Duration,
+    found: Found,
+    /// Whether the key is watched, and MULTI has been accepted.
+    is_in_transaction: bool,
+}
+
+impl<'a> Removal<'a> {
+    /// Connects, and looks at the key.
+    pub(crate) async fn prepare(
+        config: &'a NodeConfig,
+        key: &[u8],
+        timeout: Duration,
+    ) -> Result<Self, NodeCause> {
+        let link = locate::connect(config).await.map_err(NodeCause::Connect)?;
+        config.peers.check(config.place, link.identity).map_err(NodeCause::Connect)?;
+        let key = Bytes::from([config.kind.key_tag().as_bytes(), key].concat());
+        let found = Found::Unknown;
+        let mut this =
+            Self { config, link, key: key.clone(), timeout, found, is_in_transaction: false };
+        // twemproxy would close the connection at WATCH.
+        let is_watched = !this.link.is_proxy && is_accepted(&this.ask(&[b"WATCH", &key]).await?);
+        if this.link.dialect == Dialect::Native {
+            this.found = Found::of(this.ask(&[b"LOCK.INFO", &key]).await?)?;
+        }
+        if this.found == Found::Unknown {
+            this.found = Found::of(this.ask(&[b"GET", &key]).await?)?;
+        }
+        // MULTI is answered before DEL is sent, because DEL would run at once after a refusal.
+        this.is_in_transaction = is_watched && is_accepted(&this.ask(&[b"MULTI"]).await?);
+        Ok(this)
+    }
+
+    /// Removes what was found.
+    pub(crate) async fn execute(mut self) -> Outcome {
+        if self.found == Found::Nothing {
+            return Ok(Answer::Missing);
+        }
+        let key = self.key.clone();
+        if self.is_in_transaction {
+            if let refusal @ Reply::Error(_) = self.ask(&[b"DEL", &key]).await? {
+                return Err(failure(refusal));
+            }
+            match self.ask(&[b"EXEC"]).await? {
+                Reply::List(replies) => return outcome_of(replies),
+                // A renewal counts as a change too, so the holders may still be there.
+                Reply::Nil => {}
+                other => return Err(failure(other)),
+            }
+        }
+        match self.release_by_owner().await {
+            Some(Err(cause)) if is_denied(&cause) && !self.is_in_transaction => {}
+            Some(outcome) => return outcome,
+            None if self.is_in_transaction => {
+                return Err(NodeCause::Refused("the key has changed meanwhile".to_owned()));
+            }
+            None => {}
+        }
+        tracing::warn!(
+            node = %self.config.label,
+            "a proxy could deliver this DEL late: let the user run WATCH, MULTI and EXEC"
+        );
+        outcome_of(vec![self.ask(&[b"DEL", &key]).await?])
+    }
+
+    /// Releases the lock in the name of each owner. `None` if no owner is known.
+    async fn release_by_owner(&mut self) -> Option<Outcome> {
+        let mut output = BytesMut::new();
+        let count = match &self.found {
+            Found::Holders(owners) => {
+                for owner in owners {
+                    encode(&mut output, &[b"LOCK.RELEASE", &self.key, owner]);
+                }
+                owners.len()
+            }
+            Found::Value(owner) => {
+                let keys = std::slice::from_ref(&self.key);
+                script::RELEASE.write(&mut output, Form::Source, keys, &[owner]);
+                1
+            }
+            Found::Nothing | Found::Unknown => return None,
+        };
+        Some(self.exchange(output, count).await.and_then(outcome_of))
+    }
+
+    async fn ask(&mut self, command: &[&[u8]]) -> Result<Reply, NodeCause> {
+        let mut output = BytesMut::new();
+        encode(&mut output, command);
+        Ok(self.exchange(output, 1).await?.remove(0))
+    }
+
+    /// Sends `count` commands, and returns their replies.
+    async fn exchange(
+        &mut self,
+        mut output: BytesMut,
+        count: usize,
+    ) -> Result<Vec<Reply>, NodeCause> {
+        let link = &mut self.link;
+        let exchange = async {
+            link.set_closing(Closing::Reset);
+            link.send(&mut output).await?;
+            let mut replies = Vec::new();
+            for _ in 0..count {
+                replies.push(link.reply().await?);
+            }
+            link.set_closing(Closing::Deliver);
+            Ok(replies)
+        };
+        let answered = timeout(self.timeout, exchange).await.map_err(|_| NodeCause::Timeout)?;
+        answered.map_err(NodeCause::Disconnected)
+    }
+}
+
+fn is_accepted(reply: &Reply) -> bool {
+    matches!(reply, Reply::Text(_))
+}
+
+/// Merges the replies of commands that each answer how many locks they have removed.
+fn outcome_of(replies: Vec<Reply>) -> Outcome {
+    let mut answer = Answer::Missing;
+    for reply in replies {
+        match reply {
+            Reply::Int(0) => {}
+            Reply::Int(_) => answer = Answer::Done,
+            other => return Err(failure(other)),
+        }
+    }
+    Ok(answer)
+}
+
+fn failure(reply: Reply) -> NodeCause {
+    match reply {
+        Reply::Error(text) => NodeCause::Refused(text),
+        other => NodeCause::Protocol(format!("{other:?}")),
+    }
+}
