@@ -3,6 +3,7 @@
 //! `leases` judges the library's clients, and `work` the process trees under `holdfast-lock`. With
 //! `--mutant` something is broken first, and the judge must find that.
 
+mod late;
 mod leases;
 mod schedule;
 mod servers;
@@ -105,6 +106,9 @@ enum Role {
     /// The client of a burst
     #[command(hide = true)]
     Burst(work::burst::Burst),
+    /// A client whose link is cut
+    #[command(hide = true)]
+    Late(late::client::Late),
 }
 
 /// Runs the workload, or one of its clients.
@@ -127,6 +131,7 @@ async fn run_client(role: &Role) -> Result<(), String> {
     match role {
         Role::Worker(orders) => worker::run(orders).await,
         Role::Burst(burst) => burst.run().await?,
+        Role::Late(late) => late.run().await.map_err(|error| error.to_string())?,
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 //! I1: a lock has one holder at a time, by the holders' own deadlines. I2: tokens are unique, and in
 //! the order of the grants. I3: a register that checks tokens loses no acknowledged write. I6: no lock
 //! outlives its TTL. I7: each lock is taken soon after a fault. I8: a repeated request has one effect.
+//! I9 is in [`late`](super::late).
 
 use std::path::Path;
 use std::thread::sleep;

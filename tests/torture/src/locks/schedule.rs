@@ -20,6 +20,7 @@ const RESOURCES: [&str; 3] = ["fenced:0", "fenced:1", UNFENCED];
 /// A name, what it needs of this machine, and a function that returns when the fault is to end.
 type Fault = (&'static str, Needs, fn(&mut Leases<'_>));
 
+/// A group is the clients of one host.
 const OF_ANY_SERVERS: &[Fault] = &[
     ("kill -9 of a server", Needs::Nothing, |run| kill(run, 1)),
     ("kill -9 of a majority", Needs::Nothing, |run| kill(run, run.options.nodes / 2 + 1)),
@@ -31,13 +32,15 @@ const OF_ANY_SERVERS: &[Fault] = &[
     ("wall clock of half the clients 1 h off", Needs::WallClocks, set_clock_of_clients),
     ("kill -9, wall clock 1 h off at the restart", Needs::WallClocks, restart_at_another_time),
     ("fsync stalls of 5 s", Needs::Disks, stall_disks),
-];
-
-/// A group is the clients of one host. The cluster workload covers the links and disks of members.
-const OF_INDEPENDENT_SERVERS: &[Fault] = &[
-    ("a server restarted empty", Needs::Nothing, empty_server),
     ("a group cut off from one server", Needs::Links, |run| endure(run, cut_one)),
     ("a group cut off from all servers", Needs::Links, |run| lose_bytes(run, cut_group)),
+    ("half-open connections of a group", Needs::Links, |run| endure(run, forget_at_servers)),
+    ("half-open connections of the servers", Needs::Links, |run| endure(run, forget_at_group)),
+];
+
+/// The cluster workload covers the links and disks of members.
+const OF_INDEPENDENT_SERVERS: &[Fault] = &[
+    ("a server restarted empty", Needs::Nothing, empty_server),
     ("each group sees another majority", Needs::Links, |run| endure(run, cut_bridge)),
     ("requests lost one way", Needs::Links, |run| endure(run, faults::deafen)),
     ("replies lost one way", Needs::Links, |run| lose_bytes(run, faults::mute)),
@@ -149,6 +152,19 @@ fn cut_one(all: &mut Conditions, at: &mut Target<'_>) {
 
 fn cut_group(all: &mut Conditions, at: &mut Target<'_>) {
     all.isolate(at.count + at.random.index(CLIENT_HOSTS));
+}
+
+/// The servers forget their connections, and no reset reaches one group.
+fn forget_at_servers(all: &mut Conditions, at: &mut Target<'_>) {
+    cut_group(all, at);
+    all.nodes[..at.count].iter_mut().for_each(|server| server.is_powerless = true);
+}
+
+/// One group forgets its connections, and no reset reaches the servers.
+fn forget_at_group(all: &mut Conditions, at: &mut Target<'_>) {
+    let host = at.count + at.random.index(CLIENT_HOSTS);
+    all.isolate(host);
+    all.nodes[host].is_powerless = true;
 }
 
 /// Each client host loses another server.

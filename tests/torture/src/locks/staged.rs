@@ -5,10 +5,10 @@ use std::time::Duration;
 use holdfast_tests::process::Process;
 use holdfast_tests::wait::wait_until_within;
 
-use super::Mutant;
 use super::leases::Leases;
 use super::schedule::HOUR_S;
 use super::servers::Storage;
+use super::{Mutant, late};
 use crate::faults::Needs;
 
 /// How long a client may take to get a lock, or to finish with it.
@@ -23,6 +23,9 @@ pub(super) fn run(run: &mut Leases<'_>) {
         }
         Some(Mutant::VolatileCounter) => empty_servers(run),
         None => {
+            if run.machines.allows.contains(&Needs::Links) {
+                late::run(run);
+            }
             pause_holders(run);
             if run.options.servers != Storage::Raft {
                 empty_servers(run);
