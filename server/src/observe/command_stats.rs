@@ -144,8 +144,10 @@ impl CommandStats {
     /// How long all commands took since the last reset, in µs.
     #[must_use]
     pub fn total_us(&self) -> u64 {
-        let ids = (0..self.len).filter_map(|id| u16::try_from(id).ok()).map(CommandId);
-        ids.map(|id| self.of(id).ns).sum::<u64>() / 1_000
+        let cells = self.stripes.all().flat_map(|cells| cells.iter());
+        let total_ns: u64 = cells.map(|cell| cell.ns.load(Relaxed)).sum();
+        let before_ns: u64 = self.baseline.lock().iter().map(|(before, _)| before.ns).sum();
+        total_ns.saturating_sub(before_ns) / 1_000
     }
 
     fn sum(&self, id: CommandId) -> CallStats {
@@ -250,7 +252,7 @@ mod tests {
         assert_eq!(stats.of(GET), CallStats::default());
         assert_eq!(stats.histogram(GET), None);
         stats.record(GET, 9_000, CallResult::Done, Tracking::On);
-        assert_eq!(stats.of(GET).calls, 1);
+        assert_eq!((stats.of(GET).calls, stats.total_us()), (1, 9));
         assert_eq!(stats.histogram(GET).map(|h| h.powers_of_two_us()), Some(vec![(16, 1)]));
     }
 
