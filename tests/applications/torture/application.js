@@ -1,10 +1,9 @@
 'use strict';
 // Producers, workers, publishers and subscribers on ioredis, behind the proxy and at each node.
 
-const fs = require('node:fs');
-const { Client, TIMEOUT_MS, choose, isStopped, pause } = require('./client');
+const { Client } = require('./client');
+const { ROUTES, TIMEOUT_MS, choose, isStopped, pause, rest } = require('./reports');
 
-const ROUTES = ['proxy', 1, 2, 3];
 const BACKLOG = 20;
 // The verdict knows the longest of these.
 const BLOCK_S = [2, 10];
@@ -22,19 +21,6 @@ const PROMOTE = `
 
 let lastId = 0;
 let backlog = 0;
-let isRush = false;
-const resting = new Set();
-
-// Clients save processor time, except while the file RUSH exists: a fault should meet calls in flight.
-setInterval(() => {
-  isRush = fs.existsSync(process.env.RUSH);
-  if (isRush) resting.forEach((wake) => wake());
-}, 40);
-
-const rest = (averageMs) => new Promise((wake) => {
-  resting.add(wake);
-  pause(isRush ? 2 : averageMs).then(() => wake(resting.delete(wake)));
-});
 
 // The ways in which an application writes.
 const shapes = {
@@ -107,15 +93,15 @@ async function move(client) {
 async function publish(client) {
   while (!isStopped()) {
     const id = `m${++lastId}`;
-    await client.call(`publish ${id}`, (redis) => redis.publish('news', id));
+    await client.call(`publish news ${id}`, (redis) => redis.publish('news', id));
     await rest(1500);
   }
 }
 
 async function subscribe(client) {
   const { redis } = client;
-  redis.on('message', (_, id) => client.report('heard', id));
-  redis.on('ready', () => redis.subscribe('news').then(() => client.report('subscribed'), (error) => {
+  redis.on('message', (_, id) => client.report('heard news', id));
+  redis.on('ready', () => redis.subscribe('news').then(() => client.report('subscribed news'), (error) => {
     if (error.name === 'ReplyError') redis.disconnect(true);
   }));
   while (!isStopped()) {

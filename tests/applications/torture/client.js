@@ -1,24 +1,15 @@
 'use strict';
-// A connection of ioredis that reports what it sees. tests/torture/src/application/history.rs describes the reports.
+// A connection of ioredis that reports what it sees.
 
-const fs = require('node:fs');
-const { setTimeout: sleep } = require('node:timers/promises');
 const Redis = require('ioredis');
+const { TIMEOUT_MS, hostOf, nodeOf, report, targetOf } = require('./reports');
 
-// As docs/connect.md advises.
-const TIMEOUT_MS = 10000;
 const RECONNECT_MS = 1500;
-const NODES = process.env.NODES.split(',');
-const events = fs.openSync(process.env.EVENTS, 'a');
-
-const isStopped = () => fs.existsSync(process.env.STOP);
-const pause = (averageMs) => sleep(averageMs * (0.5 + Math.random()));
-const choose = (choices) => choices[Math.floor(Math.random() * choices.length)];
 
 // The route is `proxy`, or the number of a node.
 function connect(route, options) {
   return new Redis({
-    host: route === 'proxy' ? process.env.HOST : NODES[route - 1],
+    host: hostOf(route),
     password: process.env.PASSWORD,
     tls: {},
     socketTimeout: TIMEOUT_MS,
@@ -33,21 +24,25 @@ function connect(route, options) {
 class Client {
   constructor(role, route, options) {
     this.name = `${role}@${route}`;
-    this.redis = connect(route, options).on('connect', () => this.watch(this.redis.stream));
+    this.isOpen = false;
+    this.redis = connect(route, options).on('connect', () => this.watch(this.redis.stream)).on('error', (error) => {
+      if (!this.isOpen) this.report('unreachable', targetOf(route), error.message);
+    });
   }
 
   watch(stream) {
-    // The certificate names the node, also behind the proxy. There is none if the connection has ended already.
-    const name = stream.getPeerCertificate()?.subject?.CN;
-    if (!name) return;
-    this.report('open', name.match(/(\d+)\./)[1]);
+    const node = nodeOf(stream);
+    if (!node) return;
+    this.isOpen = true;
+    this.report('open', node);
     stream.prependOnceListener('close', () => {
+      this.isOpen = false;
       this.report('close', /Socket timeout/.test(stream.errored?.message) ? 'timeout' : 'peer');
     });
   }
 
   report(...words) {
-    fs.writeSync(events, `${process.hrtime.bigint()} ${this.name} ${words.join(' ').replaceAll('\n', ' ')}\n`);
+    report(this.name, ...words);
   }
 
   // Reports a call and its outcome. Returns its reply, or undefined if it has failed.
@@ -64,4 +59,4 @@ class Client {
   }
 }
 
-module.exports = { Client, TIMEOUT_MS, choose, connect, isStopped, pause };
+module.exports = { Client, connect };

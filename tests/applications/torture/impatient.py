@@ -1,4 +1,4 @@
-"""Writers on redis-py that give up after a second, as a web request does. They report as client.js does."""
+"""Writers on redis-py that give up after a second, as a web request does. They report as reports.js says."""
 import itertools
 import os
 import random
@@ -22,6 +22,11 @@ def write(name, host, retries):
         os.write(EVENTS, f"{time.monotonic_ns()} {name} {text}\n".encode())
 
     class Connection(redis.SSLConnection):
+        def send_command(self, *args: object, **kwargs: object) -> None:
+            super().send_command(*args, **kwargs)
+            if args[0] == "RPUSH":
+                report("sent")
+
         def _connect(self):
             sock = super()._connect()
             report("open " + re.search(r"(\d+)\.", str(sock.getpeercert()["subject"]))[1])
@@ -29,10 +34,11 @@ def write(name, host, retries):
 
         def disconnect(self, *args, **kwargs):
             was_open = self._sock is not None
-            is_timeout = isinstance(sys.exc_info()[1], (TimeoutError, redis.TimeoutError))
+            # To give up is this client's habit, and no failure of its connection.
+            is_own = isinstance(sys.exc_info()[1], (type(None), TimeoutError, redis.TimeoutError))
             super().disconnect(*args, **kwargs)
             if was_open:
-                report("close timeout" if is_timeout else "close peer")
+                report("close own" if is_own else "close peer")
 
     client = redis.Redis(connection_pool=redis.ConnectionPool(
         connection_class=Connection, host=host, password=os.environ["PASSWORD"], socket_timeout=TIMEOUT_S,

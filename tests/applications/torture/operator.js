@@ -1,14 +1,16 @@
 'use strict';
-// Runs where no fault of a link reaches it. Usage: operator.js full|half-full|audit.
+// Runs where no fault of a link reaches it. Usage: operator.js full|half-full|calm|audit.
 //
-// It probes whether each node serves, fills and frees memory, asks for snapshots and moves the leadership.
-// With `audit` it only prints the lists.
+// It probes whether each node serves. Except with `calm`, it also fills and frees memory, asks for snapshots and moves
+// the leadership. With `audit` it only prints the lists.
 
 const { setTimeout: sleep } = require('node:timers/promises');
-const { Client, choose, connect, isStopped, pause } = require('./client');
+const { Client, connect } = require('./client');
+const { IMPORTED, fold } = require('./imports');
+const { ROUTES, choose, isStopped, pause, report } = require('./reports');
 
 const NODES = [1, 2, 3];
-const KEYS = ['ledger', 'urgent', 'backlog', 'reliable', 'running', 'delayed', ...['proxy', ...NODES].map((route) => `inbox-${route}`)];
+const KEYS = ['ledger', 'urgent', 'backlog', 'reliable', 'running', 'delayed', IMPORTED, ...ROUTES.map((route) => `inbox-${route}`)];
 // Unlike a transaction, it also runs while memory is full.
 const AUDIT = `
   local all = {}
@@ -18,9 +20,10 @@ const AUDIT = `
 const PROBE_INTERVAL_MS = 250;
 const PROBE = "#!lua flags=allow-oom\nreturn redis.call('RPUSH', KEYS[1], ARGV[1])";
 const BALLAST_BYTES = 260000;
-const ROOM_BYTES = 5000000;
-// A snapshot leaves the last 1,000 entries in the log.
-const OUTRUN_ENTRIES = 1100;
+const ROOM_BYTES = 7000000;
+// A snapshot leaves the last 1,000 entries in the log, and the others go in batches of 256.
+const OUTRUN_ENTRIES = 1300;
+const VISIT = "#!lua flags=allow-oom\nreturn redis.call('INCR', KEYS[1])";
 const once = { maxRetriesPerRequest: 0 };
 
 let lastId = 0;
@@ -58,12 +61,24 @@ async function fill(nodes, level) {
   for (;;) {
     await pause(2000);
     const isFull = level === 'full' && !isStopped() && Math.random() < 0.07;
+    if (isFull) report('operator', 'memory full');
     // Only the leader's figure is current.
     for (const redis of nodes.filter(({ status }) => status === 'ready')) {
-      await redis.info('raft')
-        .then((info) => /raft_role:leader/.test(info) && leaveRoom(redis, isFull ? -BALLAST_BYTES : ROOM_BYTES, level))
-        .catch(() => {});
+      await redis.info('raft').then(async (info) => {
+        if (!/raft_role:leader/.test(info)) return;
+        await leaveRoom(redis, isFull ? -BALLAST_BYTES : ROOM_BYTES, level);
+        if (!isFull) report('operator', 'memory free');
+      }).catch(() => {});
     }
+  }
+}
+
+/** @type {(redis: import('ioredis').Redis) => Promise<void>} */
+async function takeSnapshot(redis) {
+  const field = async (name) => Number((await redis.info('raft')).match(new RegExp(`${name}:(\\d+)`))[1]);
+  for (const applied = await field('raft_applied_index'); await field('raft_snapshot_index') < applied; await sleep(200)) {
+    // It is refused while an earlier snapshot is being written.
+    await redis.bgrewriteaof().catch(() => {});
   }
 }
 
@@ -78,10 +93,12 @@ async function outrun(nodes) {
     const index = async () => Number((await leader.info('raft')).match(/raft_last_index:(\d+)/)[1]);
     for (const end = await index() + OUTRUN_ENTRIES; await index() < end;) {
       if (!isOneAway()) return;
-      for (let sent = 0; sent < 100; sent++, await sleep(2)) leader.incr('visits').catch(() => {});
+      for (let sent = 0; sent < 100; sent++, await sleep(2)) leader.eval(VISIT, 1, 'visits').catch(() => {});
     }
-    await leader.bgrewriteaof();
-    await pause(30000);
+    // Either of the two may lead when the node returns.
+    await Promise.all(nodes.filter((_, at) => !isAway(at)).map(takeSnapshot));
+    report('operator', 'outrun');
+    while (isOneAway()) await sleep(500);
   };
   for (; !isStopped(); await pause(500)) if (isOneAway()) await attempt().catch(() => {});
 }
@@ -98,6 +115,7 @@ async function repeat(nodes, command, pauseMs) {
 function operate(level) {
   const connections = () => NODES.map((node) => connect(node, once));
   NODES.forEach(probe);
+  if (level === 'calm') return;
   outrun(connections());
   fill(connections(), level);
   repeat(connections(), 'BGREWRITEAOF', 6000);
@@ -106,6 +124,7 @@ function operate(level) {
 
 async function audit() {
   const redis = connect(choose(NODES));
+  await fold(redis);
   for (const [nth, ids] of (await redis.eval_ro(AUDIT, KEYS.length, KEYS)).entries()) console.log(KEYS[nth], ids.join(' '));
   process.exit(0);
 }

@@ -1,9 +1,12 @@
 //! The main workload: judges the set-up that we ship as an application sees it.
 //!
 //! `deployment` runs the files of `--new-cluster` behind the packaged HAProxy, `clients` and `libraries` run
-//! the programs of `tests/applications`, and `nemesis` inflicts faults. What the clients see is the `history`,
-//! and what happens to the nodes are the `incidents`. The `verdict` compares both with the data in the end.
+//! the programs of `tests/applications`, and either `nemesis` inflicts faults or `calm` does an operator's work.
+//! What the clients see is the `history`, and what those `causes` do to the nodes are the `incidents`. The `verdict`
+//! compares both with the data in the end.
 
+mod calm;
+mod causes;
 mod clients;
 mod deployment;
 mod history;
@@ -16,6 +19,7 @@ mod verdict;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::cluster::Plan;
 use crate::timeline::Timeline;
@@ -28,6 +32,29 @@ const NODES: usize = 3;
 const APPLICATION_HOST: usize = NODES;
 /// The summary shows so many failures of a run, and its timeline has all.
 const SHOWN_FAILURES_MAX: usize = 20;
+
+/// A run of a cluster that is at least this long must send a snapshot.
+const SOAK_MIN: Duration = Duration::from_secs(5 * 60);
+
+/// What a run does to its servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// It injects faults.
+    Faults,
+    /// It does only what an operator plans.
+    Calm,
+    /// It does the same to one Redis, to show that the calm mode demands no more than Redis gives.
+    Calibration,
+}
+
+/// What a run has besides its [`Plan`].
+#[derive(Debug)]
+pub struct Options {
+    /// What it does to its servers.
+    pub mode: Mode,
+    /// The job libraries that run beside the other clients.
+    pub libraries: Vec<Library>,
+}
 
 /// How often each thing has happened, by its line in the summary.
 #[derive(Debug, Default)]
@@ -71,15 +98,22 @@ pub fn is_possible() -> bool {
 /// # Panics
 /// When the machines cannot be started.
 #[must_use]
-pub fn run(plan: &Plan, libraries: &[Library]) -> Report {
+pub fn run(plan: &Plan, options: &Options) -> Report {
     let timeline = &if plan.tells { Timeline::printed() } else { Timeline::quiet() };
-    println!("seed {}: the application, {:?}, libraries {libraries:?}", plan.seed, plan.time);
-    let mut stage = Stage::new(timeline);
+    println!("seed {}: the application, {:?}, {options:?}", plan.seed, plan.time);
+    let mut stage = Stage::new(timeline, options.mode);
     let mut counts = Counts::default();
     timeline.catch(|| {
-        stage.start(libraries);
-        counts = nemesis::run(plan, &mut stage);
+        stage.start(&options.libraries);
+        counts = match options.mode {
+            Mode::Faults => nemesis::run(plan, &mut stage),
+            Mode::Calm | Mode::Calibration => calm::run(plan, options, &mut stage),
+        };
         counts.merge(&stage.finish());
+        let needs_snapshot = plan.time >= SOAK_MIN && options.mode != Mode::Calibration;
+        if needs_snapshot && stage.snapshots_sent() == 0 {
+            timeline.fail("no snapshot was sent, so the run has not tested that");
+        }
     });
     let evidence = stage.save_evidence(plan.seed);
     Report { seed: plan.seed, counts, failures: timeline.failures(), evidence }
@@ -90,7 +124,7 @@ pub fn print_summary(reports: &[Report]) {
     let mut sums = Counts::default();
     reports.iter().for_each(|report| sums.merge(&report.counts));
     println!();
-    sums.0.iter().for_each(|(what, count)| println!("{what:<72}{count:>8}"));
+    sums.0.iter().for_each(|(what, count)| println!("{what:<100}{count:>8}"));
     println!();
     for report in reports {
         println!("seed {}: {}", report.seed, if report.has_passed() { "passed" } else { "FAILED" });

@@ -39,6 +39,8 @@ pub(super) struct Machines {
     /// Nodes that never start. Clients run with their links and their wall clocks.
     client_hosts: Vec<Node>,
     net: Option<Net>,
+    /// The place of each host.
+    pub(super) places: Vec<Place>,
     /// The kinds of fault that this machine allows.
     pub(super) allows: Vec<Needs>,
     /// The nodes' ids in the cluster.
@@ -102,6 +104,7 @@ impl Machines {
             cluster: launch(&places[..servers]),
             client_hosts: places[servers..].iter().map(client_host).collect(),
             net,
+            places,
             allows,
             ids: (1..=servers as i64).collect(),
             status: vec![Status::default(); servers],

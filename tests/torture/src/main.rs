@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgGroup, CommandFactory as _, Parser, Subcommand, value_parser};
-use holdfast_torture::application::{self, Library};
+use holdfast_torture::application::{self, Library, Mode};
 use holdfast_torture::cluster::{GRACE, Plan, Report, run};
 use holdfast_torture::{fresh_seed, locks};
 
@@ -24,6 +24,8 @@ const COMMANDS: &str = "commands";
 
 /// Runs an application of stock clients on the files of --new-cluster, behind HAProxy and directly, under
 /// faults. Fails if a job or a write is lost, repeated or late without an excuse.
+///
+/// With --calm it injects no fault, and also fails for an error, a disconnect or an unplanned election.
 ///
 /// With --nodes, --groups, --pause-ms, --lease-reads or --export, it judges single commands instead.
 /// It then fails if a history is not
@@ -45,6 +47,12 @@ struct Options {
     /// Also run these job libraries through the proxy [default: all]
     #[arg(long, num_args = 0..=1, value_delimiter = ',', default_missing_value = "bullmq,celery,rq", conflicts_with = COMMANDS)]
     libraries: Vec<Library>,
+    /// Inject no fault, and do only what an operator plans: transfers, restarts, changes of members, snapshots, backups
+    #[arg(long, conflicts_with = COMMANDS)]
+    calm: bool,
+    /// Run the calm mode on one Redis behind a plain HAProxy, which must pass it too
+    #[arg(long, requires = "calm")]
+    calibrate: bool,
     /// Nodes of the cluster. Runs take turns with the numbers of a list such as 3,5
     #[arg(long, default_value = "3", value_delimiter = ',', value_parser = value_parser!(u8).range(3..=9))]
     nodes: Vec<u8>,
@@ -88,6 +96,15 @@ fn minutes(text: &str) -> Result<Duration, String> {
 }
 
 impl Options {
+    fn application(&self) -> application::Options {
+        let mode = match (self.calm, self.calibrate) {
+            (false, _) => Mode::Faults,
+            (true, false) => Mode::Calm,
+            (true, true) => Mode::Calibration,
+        };
+        application::Options { mode, libraries: self.libraries.clone() }
+    }
+
     fn plans(&self) -> Vec<Plan> {
         let first_seed = self.seed.unwrap_or_else(fresh_seed);
         let per_run_ms = PAUSE_MS_PER_RUN * u64::from(self.groups.min(2));
@@ -114,9 +131,9 @@ fn main() -> ExitCode {
     let plans = options.plans();
     if !Options::command().get_matches().contains_id(COMMANDS) {
         if application::is_possible() {
-            return run_applications(&plans, &options.libraries);
+            return run_applications(&plans, &options.application());
         }
-        if !options.libraries.is_empty() {
+        if options.calm || !options.libraries.is_empty() {
             return ExitCode::FAILURE;
         }
         println!("the application cannot run here, so single commands are judged instead");
@@ -162,12 +179,12 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn run_applications(plans: &[Plan], libraries: &[Library]) -> ExitCode {
+fn run_applications(plans: &[Plan], options: &application::Options) -> ExitCode {
     let reports: Vec<_> = std::thread::scope(|scope| {
         let start = |(plan, earlier)| {
             scope.spawn(move || {
                 std::thread::sleep(START_INTERVAL * earlier);
-                application::run(plan, libraries)
+                application::run(plan, options)
             })
         };
         let threads: Vec<_> = plans.iter().zip(0_u32..).map(start).collect();

@@ -2,129 +2,53 @@
 //!
 //! | event | meaning |
 //! | --- | --- |
-//! | `open NODE`, `close peer`, `close timeout` | its connection has reached that node, or has ended |
-//! | `write LIST ID SHAPE`, `pop LIST`, `move LIST`, `publish ID` | a call begins |
-//! | `ok REPLY`, `error TEXT`, `unanswered TEXT` | the call has ended |
-//! | `subscribed`, `heard ID` | SUBSCRIBE is confirmed, or a message has arrived |
+//! | `dial` | it connects for one visit, after which it may stay away |
+//! | `open NODE`, `unreachable NODE TEXT` | its connection has reached that node, or has failed. NODE may be `proxy` |
+//! | `close own`, `close timeout` | it has closed by its own choice, or because nothing came for too long |
+//! | `close early`, `close peer` | the other side has closed in order but owes replies, or has closed in any way |
+//! | `write LIST ID SHAPE`, `import FIRST-LAST SHAPE`, `read LIST`, `pop LIST`, `move LIST`, `publish CHANNEL ID` | a call begins |
+//! | `sent` | the kernel has all of the call |
+//! | `ok REPLY`, `error TEXT`, `partly TEXT`, `unanswered TEXT` | the call has ended; `partly` with errors for a part of it |
+//! | `subscribe CHANNEL`, `refused TEXT` | it has sent SUBSCRIBE, or has got an error for that |
+//! | `subscribed CHANNEL`, `unsubscribed CHANNEL`, `heard CHANNEL ID` | a confirmation or a message has arrived |
 //! | `served` | a probe has read its last write |
 //! | `fault TEXT` | it has got a wrong reply |
+//! | `memory full`, `memory free`, `outrun` | the operator has done that. After `outrun` an absent node needs a snapshot |
 //!
 //! The libraries resend by themselves, so a call counts as sent on each connection that was open while it lasted.
 
+mod records;
+
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
-use super::incidents::Span;
+use super::Counts;
+use super::incidents::{NEVER, Span};
 use super::verdict::Service;
+pub(super) use records::{Attempt, Call, Mishap, Outcome, Subscription, Symptom, Verb};
 
 /// The errors that say that a command did not run.
 const REFUSALS: [&str; 6] = ["OOM", "BUSY", "EXECABORT", "LOADING", "TRYAGAIN", "CLUSTERDOWN"];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verb {
-    Write,
-    /// BLPOP.
-    Pop,
-    /// BLMOVE, after which the server still has the job.
-    Move,
-    Publish,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
-    Pending,
-    Answered,
-    Refused,
-    /// The node, the proxy or the network has ended the connection, or the node has answered `UNKNOWN`.
-    Closed,
-    TimedOut,
-}
-
-/// A call on one connection.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Attempt {
-    pub(super) node: usize,
-    pub(super) span: Span,
-    pub(super) outcome: Outcome,
-}
-
-impl Attempt {
-    fn new(node: usize, sent: Duration) -> Self {
-        Self { node, span: Span::since(sent), outcome: Outcome::Pending }
-    }
-
-    pub(super) fn is_in_doubt(&self) -> bool {
-        !matches!(self.outcome, Outcome::Answered | Outcome::Refused)
-    }
-}
-
-#[derive(Debug)]
-pub(super) struct Call {
-    pub(super) client: String,
-    pub(super) verb: Verb,
-    pub(super) list: String,
-    /// What it writes or publishes, or the job that it has got.
-    pub(super) id: String,
-    shape: String,
-    pub(super) began: Duration,
-    pub(super) attempts: Vec<Attempt>,
-}
-
-impl Call {
-    pub(super) fn answered(&self) -> Option<Duration> {
-        self.attempts
-            .last()
-            .filter(|last| last.outcome == Outcome::Answered)
-            .map(|last| last.span.to)
-    }
-
-    pub(super) fn is_proxied(&self) -> bool {
-        self.client.ends_with("@proxy")
-    }
-
-    pub(super) fn doubts(&self) -> impl Iterator<Item = &Attempt> {
-        self.attempts.iter().filter(|attempt| attempt.is_in_doubt())
-    }
-
-    fn end_attempt(&mut self, at: Duration, outcome: Outcome) {
-        // A library may pass on a reply only after it has seen the end of the connection.
-        let is_open =
-            |last: &&mut Attempt| last.outcome == Outcome::Pending || outcome == Outcome::Answered;
-        if let Some(last) = self.attempts.last_mut().filter(is_open) {
-            last.span.to = at;
-            last.outcome = outcome;
-        }
-    }
-}
-
-impl fmt::Display for Call {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}: {:?} {} {} {}", self.client, self.verb, self.list, self.id, self.shape)?;
-        self.attempts.iter().try_for_each(|Attempt { node, span, outcome }| {
-            write!(out, " [node {}, {span}, {outcome:?}]", node + 1)
-        })
-    }
-}
-
-/// One connection of a subscriber.
-#[derive(Debug)]
-pub(super) struct Subscription {
-    pub(super) client: String,
-    /// From the confirmation to the end of the connection.
-    pub(super) span: Span,
-    pub(super) heard: Vec<String>,
-}
-
 #[derive(Default)]
 struct Client {
     node: Option<usize>,
+    opened: Duration,
     /// Its call in progress, as an index.
     call: Option<usize>,
-    subscription: Option<usize>,
+    /// The subscriptions of its connection, as indices by their channels.
+    subscriptions: BTreeMap<String, usize>,
     last_began: Duration,
     /// When it last got a reply or a message; `None` if it has not asked for any.
     last_success: Option<Duration>,
+    is_visitor: bool,
+}
+
+/// One line of a report, without its event.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    name: &'a str,
+    at: Duration,
 }
 
 #[derive(Default)]
@@ -136,6 +60,15 @@ pub(super) struct History {
     pub(super) subscriptions: Vec<Subscription>,
     pub(super) service: Service,
     pub(super) wrong_replies: Vec<(Duration, String)>,
+    pub(super) mishaps: Vec<Mishap>,
+    /// How often the visitors have shown each habit.
+    pub(super) habits: Counts,
+    /// When the operator last made an absent node need a snapshot.
+    pub(super) last_outrun: Duration,
+}
+
+fn node_index(number: &str) -> Option<usize> {
+    number.parse::<usize>().ok().map(|number| number - 1)
 }
 
 impl History {
@@ -147,69 +80,70 @@ impl History {
         let words: Vec<&str> = line.split_whitespace().collect();
         let at = Duration::from_nanos(words[0].parse().expect("a time")) - self.origin;
         let name = words[1];
+        let source = Source { name, at };
+        let text = || format!("{name} {}", words[2..].join(" "));
         let client = self.clients.entry(name.to_owned()).or_default();
         match words[2..] {
+            ["dial"] => client.is_visitor = true,
             ["open", number] => {
-                let node = number.parse::<usize>().expect("a node") - 1;
+                let node = node_index(number).expect("a node");
                 client.node = Some(node);
+                client.opened = at;
                 if let Some(call) = client.call {
                     self.calls[call].attempts.push(Attempt::new(node, at));
                 }
             }
-            ["close", cause] => {
-                client.node = None;
-                if let Some(subscription) = client.subscription.take() {
-                    self.subscriptions[subscription].span.to = at;
-                }
-                if let Some(call) = client.call {
-                    let outcome =
-                        if cause == "timeout" { Outcome::TimedOut } else { Outcome::Closed };
-                    self.calls[call].end_attempt(at, outcome);
-                }
+            ["unreachable", number, ..] => self.mishaps.push(Mishap {
+                symptom: Symptom::Unreachable,
+                node: node_index(number),
+                span: Span::at(at),
+                text: text(),
+            }),
+            ["close", cause] => self.close(source, cause),
+            ["write", list, id, shape] => self.begin(source, Verb::Write, [list, id, shape]),
+            ["import", id, shape] => self.begin(source, Verb::Import, ["", id, shape]),
+            ["read", list] => self.begin(source, Verb::Read, [list, "", ""]),
+            ["pop", list] => self.begin(source, Verb::Pop, [list, "", ""]),
+            ["move", list] => self.begin(source, Verb::Move, [list, "", ""]),
+            ["publish", channel, id] => self.begin(source, Verb::Publish, [channel, id, ""]),
+            ["sent"] => {
+                let call = &mut self.calls[client.call.expect("a call in progress")];
+                call.attempts.last_mut().expect("an open connection").is_sent = true;
             }
-            ["write", list, id, shape] => self.begin(name, at, Verb::Write, [list, id, shape]),
-            ["pop", list] => self.begin(name, at, Verb::Pop, [list, "", ""]),
-            ["move", list] => self.begin(name, at, Verb::Move, [list, "", ""]),
-            ["publish", id] => self.begin(name, at, Verb::Publish, ["", id, ""]),
             ["ok", ..] => {
                 client.last_success = Some(at);
-                let call = self.end(name, at, Outcome::Answered);
-                if let (Verb::Pop | Verb::Move, Some(job)) = (call.verb, words.get(3)) {
-                    call.id = (*job).to_owned();
+                let call = self.end(source, Outcome::Answered);
+                match (call.verb, words.get(3)) {
+                    (Verb::Pop | Verb::Move, Some(job)) => call.id = (*job).to_owned(),
+                    (Verb::Write | Verb::Read, Some(length)) => call.length = length.parse().ok(),
+                    _ => {}
                 }
             }
-            ["error", code, ..] if REFUSALS.contains(&code) => {
-                self.end(name, at, Outcome::Refused);
-                if code == "OOM" {
-                    self.service.note_full(at);
+            ["unanswered", ..] => _ = self.end(source, Outcome::Closed),
+            [event @ ("error" | "partly" | "refused"), code, ..] => {
+                self.note_error(source, code, text());
+                match event {
+                    "refused" => {}
+                    "error" if REFUSALS.contains(&code) => _ = self.end(source, Outcome::Refused),
+                    _ => _ = self.end(source, Outcome::Closed),
                 }
             }
-            ["unanswered", ..] | ["error", "UNKNOWN", ..] => {
-                _ = self.end(name, at, Outcome::Closed)
-            }
-            ["error", ..] => {
-                let text =
-                    format!("{} got {}", self.end(name, at, Outcome::Closed), words[3..].join(" "));
-                self.wrong_replies.push((at, text));
-            }
-            ["fault", ..] => {
-                self.wrong_replies.push((at, format!("{name} {}", words[3..].join(" "))))
-            }
-            ["subscribed"] if client.node.is_none() => {}
-            ["subscribed"] => {
-                client.subscription = Some(self.subscriptions.len());
+            ["fault", ..] => self.wrong_replies.push((at, text())),
+            ["subscribe", channel] => _ = self.subscription(source, channel),
+            ["subscribed", channel] => {
                 client.last_success.get_or_insert_default();
-                let span = Span::since(at);
-                self.subscriptions.push(Subscription {
-                    client: name.to_owned(),
-                    span,
-                    heard: Vec::new(),
-                });
+                if let Some(subscription) = self.subscription(source, channel) {
+                    subscription.confirmed = subscription.confirmed.min(at);
+                }
             }
-            ["heard", id] => {
+            ["unsubscribed", channel] => {
+                let index = client.subscriptions.remove(channel).expect("a subscription");
+                self.subscriptions[index].unsubscribed = Some(at);
+            }
+            ["heard", channel, id] => {
                 client.last_success = Some(at);
-                if let Some(subscription) = client.subscription {
-                    self.subscriptions[subscription].heard.push(id.to_owned());
+                if let Some(index) = client.subscriptions.get(channel) {
+                    self.subscriptions[*index].heard.push(id.to_owned());
                 }
             }
             ["served"] => {
@@ -217,39 +151,102 @@ impl History {
                     self.service.add(node, Span { from: client.last_began, to: at });
                 }
             }
+            ["memory", "full"] => self.service.begin_filling(at),
+            ["memory", "free"] => self.service.end_filling(at),
+            ["outrun"] => self.last_outrun = at,
             _ => panic!("no client reports {line:?}"),
         }
     }
 
-    fn begin(&mut self, name: &str, at: Duration, verb: Verb, details: [&str; 3]) {
-        let client = self.clients.get_mut(name).expect("a client");
-        client.call = Some(self.calls.len());
-        client.last_began = at;
-        client.last_success.get_or_insert_default();
-        let [list, id, shape] = details.map(str::to_owned);
-        let attempts = client.node.map(|node| Attempt::new(node, at)).into_iter().collect();
-        self.calls.push(Call {
-            client: name.to_owned(),
-            verb,
-            list,
-            id,
-            shape,
-            began: at,
-            attempts,
-        });
+    fn client(&mut self, source: Source<'_>) -> &mut Client {
+        self.clients.get_mut(source.name).expect("a client")
     }
 
-    fn end(&mut self, name: &str, at: Duration, outcome: Outcome) -> &mut Call {
-        let index = self.clients.get_mut(name).and_then(|client| client.call.take());
+    fn close(&mut self, source: Source<'_>, cause: &str) {
+        let client = self.client(source);
+        let node = client.node.take();
+        let span = Span { from: client.opened, to: source.at };
+        client.subscriptions.clear();
+        if let Some(index) = client.call {
+            let call = &mut self.calls[index];
+            let outcome = match cause {
+                "own" if call.attempts.last().is_some_and(|last| last.is_sent) => Outcome::Left,
+                // The client has given up before it got to send the call.
+                "own" => Outcome::Refused,
+                "timeout" => Outcome::TimedOut,
+                "early" => Outcome::ClosedEarly,
+                _ => Outcome::Closed,
+            };
+            call.end_attempt(source.at, outcome);
+        }
+        if cause != "own" {
+            let text = format!("{} close {cause}", source.name);
+            self.mishaps.push(Mishap { symptom: Symptom::Disconnect, node, span, text });
+        }
+    }
+
+    fn note_error(&mut self, source: Source<'_>, code: &str, text: String) {
+        if code == "OOM" {
+            self.service.note_full(source.at);
+        }
+        if code != "UNKNOWN" && !REFUSALS.contains(&code) {
+            return self.wrong_replies.push((source.at, text));
+        }
+        let symptom = if code == "LOADING" { Symptom::Loading } else { Symptom::Error };
+        let node = self.client(source).node;
+        self.mishaps.push(Mishap { symptom, node, span: Span::at(source.at), text });
+    }
+
+    /// Begins the subscription if it is new. `None` if the connection has ended.
+    fn subscription(&mut self, source: Source<'_>, channel: &str) -> Option<&mut Subscription> {
+        let next = self.subscriptions.len();
+        let client = self.client(source);
+        let node = client.node?;
+        let index = *client.subscriptions.entry(channel.to_owned()).or_insert(next);
+        if index == next {
+            self.subscriptions.push(Subscription {
+                client: source.name.to_owned(),
+                node,
+                channel: channel.to_owned(),
+                requested: source.at,
+                confirmed: NEVER,
+                unsubscribed: None,
+                heard: Vec::new(),
+            });
+        }
+        self.subscriptions.get_mut(index)
+    }
+
+    fn begin(&mut self, source: Source<'_>, verb: Verb, details: [&str; 3]) {
+        let Source { name, at } = source;
+        let index = self.calls.len();
+        let client = self.client(source);
+        client.call = Some(index);
+        client.last_began = at;
+        client.last_success.get_or_insert_default();
+        let is_visitor = client.is_visitor;
+        let [list, id, shape] = details.map(str::to_owned);
+        let attempts = client.node.map(|node| Attempt::new(node, at)).into_iter().collect();
+        let client = name.to_owned();
+        let call = Call { client, verb, list, id, shape, began: at, attempts, length: None };
+        if is_visitor {
+            let route = if call.is_proxied() { "behind the proxy" } else { "directly" };
+            self.habits.add(&format!("habit: {verb:?} {}, {route}", call.shape), 1);
+        }
+        self.calls.push(call);
+    }
+
+    fn end(&mut self, source: Source<'_>, outcome: Outcome) -> &mut Call {
+        let index = self.client(source).call.take();
         let call = &mut self.calls[index.expect("a call in progress")];
-        call.end_attempt(at, outcome);
+        call.end_attempt(source.at, outcome);
         call
     }
 
-    /// The clients that have got no reply or message since then.
+    /// The clients that stay, and have got no reply or message since then.
     pub(super) fn unserved_since(&self, since: Duration) -> Vec<String> {
         let is_unserved = |client: &Client| client.last_success.is_some_and(|at| at <= since);
-        let unserved = self.clients.iter().filter(|(_, client)| is_unserved(client));
+        let unserved = self.clients.iter().filter(|(_, it)| !it.is_visitor && is_unserved(it));
         unserved.map(|(name, _)| name.clone()).collect()
     }
 }

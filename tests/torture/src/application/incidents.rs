@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::causes::Cause;
+
 /// Later than any run ends, and far from an overflow.
 pub(super) const NEVER: Duration = Duration::from_secs(1 << 32);
 
@@ -17,6 +19,10 @@ impl Span {
     /// One that has not ended yet.
     pub(super) fn since(from: Duration) -> Self {
         Self { from, to: NEVER }
+    }
+
+    pub(super) fn at(moment: Duration) -> Self {
+        Self { from: moment, to: moment }
     }
 
     pub(super) fn around(moment: Duration, margin: Duration) -> Self {
@@ -45,52 +51,66 @@ pub(super) enum Trouble {
     Paused,
     /// Its connections to the application's host are cut, reset or forgotten.
     Severed,
-    /// One of its links drops some packets.
-    Lossy,
-    /// The proxy closes the connections of its clients.
+    /// It may be slow, or unable to serve.
+    Hindered,
+    /// The proxy closes the connections of its clients. That is an effect, whose cause is another incident.
     Dropped,
 }
 
-#[derive(Debug)]
-struct Incident {
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Incident {
     node: usize,
     trouble: Trouble,
-    span: Span,
+    /// The name of its [`Cause`], or the empty text for [`Trouble::Dropped`].
+    pub(super) cause: &'static str,
+    pub(super) span: Span,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Incidents(Vec<Incident>);
 
 impl Incidents {
-    pub(super) fn add(&mut self, node: usize, trouble: Trouble, span: Span) {
-        self.0.push(Incident { node, trouble, span });
+    pub(super) fn add_drop(&mut self, node: usize, span: Span) {
+        self.0.push(Incident { node, trouble: Trouble::Dropped, cause: "", span });
     }
 
-    /// Does nothing if the node has that trouble already.
-    pub(super) fn begin(&mut self, node: usize, trouble: Trouble, at: Duration) {
-        if self.ongoing(node, trouble).is_none() {
-            self.add(node, trouble, Span::since(at));
+    /// Makes these the causes in force. The change has taken the time of `change`, which its incidents include.
+    pub(super) fn change(&mut self, causes: &[Cause], change: Span) {
+        let mut new: Vec<_> = causes
+            .iter()
+            .flat_map(|cause| cause.troubles.iter().map(|(node, it)| (*node, *it, cause.name)))
+            .collect();
+        for old in self.0.iter_mut().filter(|it| it.span.to == NEVER) {
+            match new.iter().position(|it| *it == (old.node, old.trouble, old.cause)) {
+                Some(at) => _ = new.remove(at),
+                None => old.span.to = change.to,
+            }
+        }
+        let span = Span::since(change.from);
+        self.0.extend(new.into_iter().map(|(node, trouble, cause)| Incident {
+            node,
+            trouble,
+            cause,
+            span,
+        }));
+    }
+
+    /// Notes that the process of a node is gone.
+    pub(super) fn end_dying(&mut self, node: usize, at: Duration) {
+        for it in &mut self.0 {
+            if (it.node, it.trouble, it.span.to) == (node, Trouble::Dying, NEVER) {
+                it.span.to = at;
+            }
         }
     }
 
-    /// Does nothing unless the node has that trouble.
-    pub(super) fn end(&mut self, node: usize, trouble: Trouble, at: Duration) {
-        if let Some(incident) = self.ongoing(node, trouble) {
-            incident.span.to = at;
-        }
+    /// The incidents in which the node had that trouble, in the order in which they began.
+    pub(super) fn of(&self, node: usize, trouble: Trouble) -> impl Iterator<Item = Incident> {
+        self.0.iter().filter(move |it| (it.node, it.trouble) == (node, trouble)).copied()
     }
 
-    fn ongoing(&mut self, node: usize, trouble: Trouble) -> Option<&mut Incident> {
-        self.0.iter_mut().find(|it| (it.node, it.trouble, it.span.to) == (node, trouble, NEVER))
-    }
-
-    /// The periods in which the node had that trouble, in order.
-    pub(super) fn spans(&self, node: usize, trouble: Trouble) -> impl Iterator<Item = Span> {
-        self.0.iter().filter(move |it| (it.node, it.trouble) == (node, trouble)).map(|it| it.span)
-    }
-
-    /// The last of them that overlaps `span`.
-    pub(super) fn during(&self, node: usize, trouble: Trouble, span: Span) -> Option<Span> {
-        self.spans(node, trouble).filter(|own| own.overlaps(span)).last()
+    /// Of those that overlap `span`, the one that ends last.
+    pub(super) fn during(&self, node: usize, trouble: Trouble, span: Span) -> Option<Incident> {
+        self.of(node, trouble).filter(|it| it.span.overlaps(span)).max_by_key(|it| it.span.to)
     }
 }

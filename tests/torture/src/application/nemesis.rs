@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
-use holdfast_tests::netns::Link;
 use holdfast_tests::random::Random;
 
+use super::causes::Cause;
 use super::stage::Stage;
-use super::{Counts, NODES};
+use super::{Counts, NODES, SOAK_MIN};
 use crate::cluster::Plan;
-use crate::conditions::Conditions;
+use crate::conditions::{Conditions, Life};
 use crate::faults::{APPLICATION_KINDS, KINDS, Kind, Target};
 
 /// Most faults in force at once.
@@ -21,8 +21,6 @@ const SHORT_FAULT_MS_MAX: u64 = 4_000;
 const FAULT_MS_MAX: u64 = 20_000;
 /// The longest time from the start of one fault to that of the next.
 const INTERVAL_MS_MAX: u64 = 11_000;
-/// Between zones, without any fault.
-const ROUND_TRIP_MS: u16 = 4;
 /// The hosts in the timeline. The last is the application's.
 const HOSTS: [i64; NODES + 1] = [1, 2, 3, 4];
 
@@ -47,6 +45,11 @@ pub(super) fn run(plan: &Plan, stage: &mut Stage<'_>) -> Counts {
     let random = Random::new(plan.seed);
     let mut nemesis =
         Nemesis { plan, stage, random, faults: Vec::new(), counts: Counts::default() };
+    let is_soak = plan.time >= SOAK_MIN;
+    if is_soak {
+        // The node returns as the first faults begin, so they meet its snapshot.
+        nemesis.begin_long_absence();
+    }
     let mut now_ms = 0;
     let mut next_fault_ms = 0;
     while timeline.elapsed() < end {
@@ -69,6 +72,11 @@ pub(super) fn run(plan: &Plan, stage: &mut Stage<'_>) -> Counts {
     }
     nemesis.end_faults(u64::MAX);
     nemesis.impose();
+    if is_soak && nemesis.stage.snapshots_sent() == 0 {
+        nemesis.begin_long_absence();
+        nemesis.end_faults(u64::MAX);
+        nemesis.impose();
+    }
     nemesis.counts
 }
 
@@ -88,7 +96,11 @@ impl Nemesis<'_, '_> {
         let longest_ms = [SHORT_FAULT_MS_MAX, FAULT_MS_MAX][random.index(2)];
         let time_ms = random.between(FAULT_MS_MIN, longest_ms);
         let any = random.index(NODES);
-        let node = if random.below(2) == 0 { self.stage.leader().unwrap_or(any) } else { any };
+        let node = if random.below(2) == 0 {
+            self.stage.deployment().leader().unwrap_or(any)
+        } else {
+            any
+        };
         let mut target = Target { node, count: NODES, random };
         let mut conditions = Conditions::healthy(NODES);
         (kind.inflict)(&mut conditions, &mut target);
@@ -107,6 +119,20 @@ impl Nemesis<'_, '_> {
         self.faults.push(Fault { name: kind.name, conditions, until_ms: now_ms + time_ms });
     }
 
+    /// Kills a node, and waits until the others have dropped the entries that it lacks. Few random faults last that long.
+    fn begin_long_absence(&mut self) {
+        let name = "a long absence";
+        let node = self.random.index(NODES);
+        let mut conditions = Conditions::healthy(HOSTS.len());
+        conditions.nodes[node].life = Life::Killed;
+        self.stage.timeline().note(&format!("{name}: [{}]", conditions.describe(&HOSTS)));
+        self.counts.add(&format!("fault: {name}"), 1);
+        self.counts.add("faults in all", 1);
+        self.faults.push(Fault { name, conditions, until_ms: 0 });
+        self.impose();
+        self.stage.wait_outrun();
+    }
+
     fn end_faults(&mut self, now_ms: u64) {
         for fault in self.faults.extract_if(.., |fault| fault.until_ms <= now_ms) {
             self.stage.timeline().note(&format!("ended: {}", fault.name));
@@ -120,11 +146,11 @@ impl Nemesis<'_, '_> {
     }
 
     fn impose(&mut self) {
-        let mut all = Conditions::healthy(NODES);
-        all.set_links(|_, _| Link::with_round_trip(ROUND_TRIP_MS));
-        all.add_host(None);
+        let mut all = self.stage.deployment().without_faults();
         all.overlay(&self.in_force());
-        self.stage.impose(all, &mut self.random.fork());
+        let causes: Vec<Cause> =
+            self.faults.iter().map(|fault| Cause::fault(fault.name, &fault.conditions)).collect();
+        self.stage.impose(all, &causes, &mut self.random.fork());
     }
 
     fn check_progress(&mut self, changed: Duration) {

@@ -8,14 +8,15 @@ use std::time::Duration;
 use holdfast_tests::random::Random;
 use rustix::time::{ClockId, clock_gettime};
 
+use super::causes::Cause;
 use super::clients::{Clients, Ends, interpreter};
 use super::deployment::Deployment;
 use super::history::History;
-use super::incidents::{Incidents, Span, Trouble};
+use super::incidents::{Incidents, NEVER, Span, Trouble};
 use super::libraries::{Library, Queue};
 use super::tail::Tail;
 use super::verdict::{self, EndState, Verdict};
-use super::{APPLICATION_HOST, Counts, NODES};
+use super::{Counts, Mode};
 use crate::conditions::{Conditions, Life};
 use crate::faults::Needs;
 use crate::locks::store::Store;
@@ -27,7 +28,7 @@ const LOCK: &str = "lock";
 const WATCH_INTERVAL: Duration = Duration::from_millis(50);
 const RUSH_TIME: Duration = Duration::from_millis(150);
 /// How long anything may take while there is no fault.
-const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
+pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
 /// Celery looks for unacknowledged tasks every 100 s.
 const REDELIVERY_LIMIT: Duration = Duration::from_secs(130);
 /// A node may still be returning a job, so one that is missing is looked for again after this time.
@@ -35,6 +36,7 @@ const RETURN_LIMIT: Duration = Duration::from_secs(15);
 
 pub(super) struct Stage<'a> {
     timeline: &'a Timeline,
+    mode: Mode,
     /// Declared before `deployment`, so that the processes end before their namespace.
     clients: Clients,
     deployment: Deployment,
@@ -44,10 +46,12 @@ pub(super) struct Stage<'a> {
     history: History,
     incidents: Incidents,
     last_watched: Duration,
+    /// When all clients had been served for the first time.
+    started: Duration,
 }
 
 impl<'a> Stage<'a> {
-    pub(super) fn new(timeline: &'a Timeline) -> Self {
+    pub(super) fn new(timeline: &'a Timeline, mode: Mode) -> Self {
         // The clock is read last, so that no event seems later than it was.
         let elapsed = timeline.elapsed();
         let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).expect("a positive time");
@@ -56,7 +60,8 @@ impl<'a> Stage<'a> {
         let clients = Clients::new();
         Self {
             timeline,
-            deployment: Deployment::start(),
+            mode,
+            deployment: Deployment::start(mode),
             locks: Store::start(&clients.file(LOCK), None),
             queues: Vec::new(),
             events: Tail::new(&clients.file(EVENTS)),
@@ -64,6 +69,7 @@ impl<'a> Stage<'a> {
             history: History::new(origin),
             incidents: Incidents::default(),
             last_watched: elapsed,
+            started: elapsed,
         }
     }
 
@@ -75,8 +81,33 @@ impl<'a> Stage<'a> {
         self.deployment.machines.allows.contains(&needs)
     }
 
-    pub(super) fn leader(&self) -> Option<usize> {
-        (0..NODES).find(|node| self.deployment.passes(*node, "leader"))
+    pub(super) fn deployment(&self) -> &Deployment {
+        &self.deployment
+    }
+
+    pub(super) fn deployment_mut(&mut self) -> &mut Deployment {
+        &mut self.deployment
+    }
+
+    pub(super) fn snapshots_sent(&self) -> usize {
+        let logs = self.deployment.machines.cluster.nodes.iter().map(whole_log);
+        logs.map(|log| log.matches("has the snapshot").count()).sum()
+    }
+
+    /// Waits until the one node that is away needs a snapshot.
+    pub(super) fn wait_outrun(&mut self) {
+        let since = self.timeline.elapsed();
+        self.require("writing past an absent node", |stage| {
+            Vec::from_iter((stage.history.last_outrun < since).then(|| "the operator".to_owned()))
+        });
+    }
+
+    /// Waits until a node that was told to stop is gone.
+    pub(super) fn wait_ended(&mut self, node: usize) {
+        self.require("stopping a node", |stage| {
+            let dying = stage.incidents.during(node, Trouble::Dying, Span::at(NEVER));
+            Vec::from_iter(dying.map(|_| format!("node {}", node + 1)))
+        });
     }
 
     pub(super) fn has_served_since(&self, node: usize, since: Duration) -> bool {
@@ -94,25 +125,44 @@ impl<'a> Stage<'a> {
     /// Starts the clients once the cluster has formed, and waits until they work.
     pub(super) fn start(&mut self, libraries: &[Library]) {
         self.require("forming the cluster", |stage| {
-            let unready = (0..NODES).filter(|node| !stage.deployment.passes(*node, "ready"));
+            let nodes = 0..stage.deployment.node_count();
+            let unready = nodes.filter(|node| !stage.deployment.is_ready(*node));
             unready.map(|node| format!("node {}", node + 1)).collect()
         });
-        // The workers of the libraries do not survive OOM, with Redis neither.
-        self.operate(if libraries.is_empty() { "full" } else { "half-full" }, Ends::WithTheRun);
-        for (name, script) in
-            [("ioredis", "torture/application.js"), ("redis-py", "torture/impatient.py")]
-        {
-            let mut command = self.deployment.client_command(&interpreter(&[script]));
-            command.arg(script).env("EVENTS", self.clients.file(EVENTS));
-            self.clients.start(name, &command, Ends::WhenTold);
+        self.impose(self.deployment.without_faults(), &[], &mut Random::new(0));
+        let level = match self.mode {
+            Mode::Faults if libraries.is_empty() => "full",
+            // The workers of the libraries do not survive OOM, with Redis neither.
+            Mode::Faults => "half-full",
+            Mode::Calm | Mode::Calibration => "calm",
+        };
+        self.operate(level, Ends::WithTheRun);
+        self.start_script("ioredis", &["torture/application.js"], Ends::WhenTold);
+        self.start_script("redis-py", &["torture/impatient.py"], Ends::WhenTold);
+        if self.has_locks() {
+            self.start_lock_client("locks-proxy", &[self.deployment.proxy_url()]);
+            self.start_lock_client("locks-direct", &self.deployment.node_urls());
         }
-        self.start_lock_client("locks-proxy", &[self.deployment.proxy_url()]);
-        self.start_lock_client("locks-direct", &self.deployment.node_urls());
         self.require_service();
         for library in libraries {
             self.queues.push(Queue::start(*library, &self.deployment, &mut self.clients));
         }
-        self.require_service();
+        if !libraries.is_empty() {
+            self.require_service();
+        }
+        self.started = self.timeline.elapsed();
+        self.start_script("habits", &["torture/habits.js"], Ends::WhenTold);
+    }
+
+    /// Redis lacks the commands of the lock library.
+    fn has_locks(&self) -> bool {
+        self.mode != Mode::Calibration
+    }
+
+    fn start_script(&mut self, name: &str, args: &[&str], ends: Ends) {
+        let mut command = self.deployment.client_command(&interpreter(args));
+        command.args(args).env("EVENTS", self.clients.file(EVENTS));
+        self.clients.start(name, &command, ends);
     }
 
     fn operate(&mut self, task: &str, ends: Ends) {
@@ -136,30 +186,24 @@ impl<'a> Stage<'a> {
         self.watch_until(self.timeline.elapsed() + RUSH_TIME, |_| false);
     }
 
-    /// Changes the conditions. An incident includes the time that it takes to begin and to end.
-    pub(super) fn impose(&mut self, conditions: Conditions, random: &mut Random) {
+    pub(super) fn end_rush(&self) {
+        self.clients.end_rush();
+    }
+
+    /// Changes the conditions to those that follow from these causes.
+    pub(super) fn impose(&mut self, conditions: Conditions, causes: &[Cause], random: &mut Random) {
         let machines = &mut self.deployment.machines;
-        let before = self.timeline.elapsed();
+        let from = self.timeline.elapsed();
         let was_alive: Vec<bool> =
             machines.cluster.nodes.iter_mut().map(|node| node.is_alive()).collect();
-        machines.impose(conditions.clone(), random);
+        machines.impose(conditions, random);
         self.clients.end_rush();
-        for (node, was_alive) in was_alive.into_iter().enumerate() {
-            let life = conditions.nodes[node].life;
-            let is_lossy =
-                conditions.links[node].iter().any(|link| link.loss_percent > 0 && !link.is_cut());
-            for (trouble, is_in_force) in [
-                (Trouble::Dying, was_alive && life >= Life::Terminated),
-                (Trouble::Paused, life == Life::Paused),
-                (Trouble::Severed, !conditions.is_linked(node, APPLICATION_HOST)),
-                (Trouble::Lossy, is_lossy),
-            ] {
-                match is_in_force {
-                    true => self.incidents.begin(node, trouble, before),
-                    false => self.incidents.end(node, trouble, self.timeline.elapsed()),
-                }
-            }
+        // A node that was gone already does not die again.
+        let mut causes = causes.to_vec();
+        for cause in &mut causes {
+            cause.troubles.retain(|(node, it)| *it != Trouble::Dying || was_alive[*node]);
         }
+        self.incidents.change(&causes, Span { from, to: self.timeline.elapsed() });
     }
 
     /// Records what has happened since the last call.
@@ -169,7 +213,7 @@ impl<'a> Stage<'a> {
         self.queues.iter_mut().for_each(|queue| queue.watch(from, self.timeline));
         for (node, line) in self.deployment.newly_dropped() {
             self.timeline.note(&format!("    proxy: {line}"));
-            self.incidents.add(node, Trouble::Dropped, Span { from, to: self.timeline.elapsed() });
+            self.incidents.add_drop(node, Span { from, to: self.timeline.elapsed() });
         }
         for (name, status) in self.clients.reap() {
             let log = self.clients.log(&name);
@@ -177,7 +221,7 @@ impl<'a> Stage<'a> {
             self.timeline.fail(&format!("{name} has ended with {status}: {last}"));
         }
         let machines = &mut self.deployment.machines;
-        for at in 0..NODES {
+        for at in 0..machines.cluster.nodes.len() {
             let node = &mut machines.cluster.nodes[at];
             if !node.is_alive() {
                 let is_meant = machines.conditions.nodes[at].life >= Life::Terminated;
@@ -187,7 +231,7 @@ impl<'a> Stage<'a> {
                     at + 1,
                     node.log().lines().last()
                 );
-                self.incidents.end(at, Trouble::Dying, self.timeline.elapsed());
+                self.incidents.end_dying(at, self.timeline.elapsed());
             }
         }
     }
@@ -227,8 +271,8 @@ impl<'a> Stage<'a> {
         let missing = |stage: &Self| {
             let mut missing = stage.history.unserved_since(since);
             missing.extend(stage.history.subscriptions.is_empty().then(|| "ioredis".to_owned()));
-            missing
-                .extend((stage.locks.count(LOCK, "hold") == grants).then(|| "the lock".to_owned()));
+            let lacks_grant = stage.has_locks() && stage.locks.count(LOCK, "hold") == grants;
+            missing.extend(lacks_grant.then(|| "the lock".to_owned()));
             let idle = stage.queues.iter().filter(|queue| !queue.jobs().has_run_one_since(since));
             missing.extend(idle.map(|queue| queue.library().name().to_owned()));
             missing
@@ -255,9 +299,7 @@ impl<'a> Stage<'a> {
         self.locks.check(self.timeline);
         let mut counts = verdict.counts;
         counts.add("work: locks held", self.locks.count(LOCK, "hold") as usize);
-        for log in self.deployment.machines.cluster.nodes.iter().map(whole_log) {
-            counts.add("work: snapshots sent to a node", log.matches("has the snapshot").count());
-        }
+        counts.add("work: snapshots sent to a node", self.snapshots_sent());
         counts
     }
 
@@ -271,9 +313,13 @@ impl<'a> Stage<'a> {
         assert!(lists.starts_with("ledger "), "the end state cannot be read: {lists}");
         let mut verdict =
             verdict::judge(&self.history, &self.incidents, &EndState::new(read_after, &lists));
+        if self.mode != Mode::Faults {
+            verdict::mishaps::judge(&self.history, &self.incidents, self.started, &mut verdict);
+        }
         for queue in &self.queues {
             queue.jobs().judge(
                 queue.library(),
+                self.mode,
                 &self.history.service,
                 &self.incidents,
                 &mut verdict,

@@ -4,10 +4,14 @@
 //! Nothing is taken from the list `ledger`, so its order also shows when a write has landed. Every deviation needs
 //! one of the `excuses`, and is counted under it.
 
+mod drops;
 mod excuses;
+mod imports;
 mod jobs;
 mod losses;
 mod messages;
+pub(super) mod mishaps;
+mod reads;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -16,11 +20,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Counts;
-use super::history::{Call, History, Outcome, Verb};
+use super::history::{Attempt, Call, History, Outcome, Verb};
 use super::incidents::Incidents;
 use excuses::{Excuse, Excuses};
 pub(super) use jobs::Jobs;
 pub(super) use service::Service;
+
+/// The list that has what bulk imports have pushed, and no ids.
+const IMPORTED: &str = "imported";
 
 /// The lists at the end of a run.
 pub(super) struct EndState<'a> {
@@ -35,6 +42,10 @@ impl<'a> EndState<'a> {
         let lines = text.lines().map(str::split_whitespace);
         let lists = lines.filter_map(|mut words| Some((words.next()?, words.collect()))).collect();
         Self { read_after, lists }
+    }
+
+    fn list(&self, name: &str) -> &[&'a str] {
+        self.lists.get(name).map_or(&[], Vec::as_slice)
     }
 }
 
@@ -52,7 +63,7 @@ impl Verdict {
     }
 
     fn excuse(&mut self, what: &str, excuse: Excuse) {
-        self.counts.add(&format!("excused: {what}, {}", excuse.text()), 1);
+        self.counts.add(&format!("excused: {what}, {excuse}"), 1);
     }
 }
 
@@ -66,7 +77,8 @@ pub(super) fn judge(history: &History, incidents: &Incidents, end: &EndState<'_>
     let deliveries: Vec<&Call> = history.calls.iter().filter(is_delivery).collect();
     let mut copies = BTreeMap::<&str, usize>::new();
     let delivered = deliveries.iter().map(|call| call.id.as_str());
-    for id in end.lists.values().flatten().copied().chain(delivered) {
+    let lists = end.lists.iter().filter(|(name, _)| **name != IMPORTED);
+    for id in lists.flat_map(|(_, ids)| ids).copied().chain(delivered) {
         *copies.entry(id).or_default() += 1;
     }
     for (id, count) in &copies {
@@ -83,13 +95,13 @@ pub(super) fn judge(history: &History, incidents: &Incidents, end: &EndState<'_>
     let lost = lost
         .map(|write| (write, losses::time_in_queue(write, &writes, &deliveries, &history.service)));
     losses::judge(lost.collect(), history, &excuses, &mut verdict);
-    judge_order(
-        end.lists.get("ledger").map_or(&[], Vec::as_slice),
-        &writes,
-        &excuses,
-        &mut verdict,
-    );
-    messages::judge(history, &mut verdict);
+    for (id, write) in &writes {
+        drops::judge_write(write, copies.get(id).copied().unwrap_or(0), &excuses, &mut verdict);
+    }
+    judge_order(end.list("ledger"), &writes, &excuses, &mut verdict);
+    imports::judge(history, end.list(IMPORTED), &excuses, &mut verdict);
+    reads::judge(history, &mut verdict);
+    messages::judge(history, &excuses, &mut verdict);
     for (at, text) in &history.wrong_replies {
         verdict.reject("wrong reply", *at, text);
     }
@@ -102,6 +114,7 @@ pub(super) fn judge(history: &History, incidents: &Incidents, end: &EndState<'_>
         };
         verdict.counts.add(what, 1);
     }
+    verdict.counts.merge(&history.habits);
     verdict
 }
 
@@ -118,9 +131,13 @@ fn judge_copies(
     if may_have_run.next_back().is_none() {
         return verdict.reject("ran although refused", write.began, &write.to_string());
     }
-    let found = may_have_run.filter_map(|attempt| excuses.for_repeat(write, attempt));
-    let found: Vec<Excuse> = found.take(copies - 1).collect();
-    if found.len() < copies - 1 {
+    // A client that gives up by its own choice and sends again gets both copies, in Redis too.
+    let (left, broken): (Vec<&Attempt>, Vec<_>) =
+        may_have_run.partition(|attempt| attempt.outcome == Outcome::Left);
+    let repeats = (copies - 1).saturating_sub(left.len());
+    let found = broken.into_iter().filter_map(|attempt| excuses.for_repeat(write, attempt));
+    let found: Vec<Excuse> = found.take(repeats).collect();
+    if found.len() < repeats {
         let workers = deliveries.iter().filter(|call| call.id == write.id);
         let calls: Vec<_> = [&write].into_iter().chain(workers).map(ToString::to_string).collect();
         return verdict.reject(
@@ -151,11 +168,11 @@ fn judge_order(
         let mut attempts: Vec<_> =
             attempts.map(|attempt| (attempt, excuses.for_lateness(write, attempt))).collect();
         attempts.sort_by_key(|(attempt, grounds)| {
-            grounds.last().map_or(attempt.span.to, |it| it.span.to)
+            grounds.last().map_or_else(|| excuses.landing_limit(attempt), |it| it.span.to)
         });
         // Nobody knows which attempt has made which copy, so the last copy gets the last deadline.
         for (newer, (attempt, grounds)) in predecessors.iter().rev().zip(attempts.iter().rev()) {
-            if newer.began <= attempt.span.to
+            if newer.began <= excuses.landing_limit(attempt)
                 || write.answered().is_some_and(|at| newer.began <= at) && predecessors.len() == 1
             {
                 continue;

@@ -1,47 +1,65 @@
-//! All reasons for which a write may be repeated or late, or a job lost, and their bounds in time.
+//! All reasons for which a write may be repeated, late or dropped, or a job lost, and their bounds in time.
 //!
-//! Invariant: an excuse rests on the faults, the proxy's log, a client's timeout or the probes. That a node has
-//! closed a connection or answered `UNKNOWN` excuses nothing.
+//! Invariant: an excuse names the injected fault or the planned stop that has caused it. A timeout, an outage or a
+//! failed health check without such a cause excuses nothing, and neither does a close or an `UNKNOWN`.
 
+use std::fmt;
 use std::time::Duration;
 
 use super::service::Service;
 use crate::application::history::{Attempt, Call, Outcome};
-use crate::application::incidents::{Incidents, Span, Trouble};
+use crate::application::incidents::{Incident, Incidents, Span, Trouble};
 
 /// How far apart two processes may see one event.
 pub(super) const MARGIN: Duration = Duration::from_secs(1);
 /// The longest timeout of a BLPOP in `application.js`.
 const BLOCK_MAX: Duration = Duration::from_secs(10);
-/// What TCP takes to deliver a packet that is dropped four times in a row.
-const RETRANSMISSION_MAX: Duration = Duration::from_secs(5);
+/// What a fault adds to the two seconds in which a write may land after its client has left.
+const STUCK_MAX: Duration = Duration::from_secs(5);
+/// A node must hold a command for this long before it may drop it.
+const HOLD_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Excuse {
+pub(super) enum Reason {
     Died,
     Severed,
     Dropped,
     TimedOut,
     Outage,
     Crossed,
-    InFlight,
-    Retransmitted,
+    Stuck,
     CloseHidden,
+    Refused,
+    Delayed,
 }
 
-impl Excuse {
-    pub(super) fn text(self) -> &'static str {
-        match self {
-            Self::Died => "its node died",
-            Self::Severed => "the network broke its client's connection",
-            Self::Dropped => "the proxy dropped its node",
-            Self::TimedOut => "its client timed out",
-            Self::Outage => "its node could not serve",
-            Self::Crossed => "the reply crossed a close by the proxy or a timeout",
-            Self::InFlight => "on its way when its client left",
-            Self::Retransmitted => "on a link that dropped packets",
-            Self::CloseHidden => "its node could not see a direct client leave",
-        }
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Excuse {
+    pub(super) reason: Reason,
+    cause: &'static str,
+}
+
+impl Reason {
+    pub(super) fn by(self, cause: &'static str) -> Excuse {
+        Excuse { reason: self, cause }
+    }
+}
+
+impl fmt::Display for Excuse {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reason = match self.reason {
+            Reason::Died => "its node died",
+            Reason::Severed => "the network broke its client's connection",
+            Reason::Dropped => "the proxy dropped its node",
+            Reason::TimedOut => "its client timed out",
+            Reason::Outage => "its node could not serve",
+            Reason::Crossed => "the reply crossed a close by the proxy or a timeout",
+            Reason::Stuck => "stuck in the network",
+            Reason::CloseHidden => "its node could not see a direct client leave",
+            Reason::Refused => "refused while nobody read the replies",
+            Reason::Delayed => "its subscriber's node was late",
+        };
+        write!(out, "{reason} ({})", self.cause)
     }
 }
 
@@ -64,84 +82,157 @@ impl<'a> Excuses<'a> {
 
     /// Why the client had to send its call again, although this attempt may have run.
     pub(super) fn for_repeat(&self, call: &Call, attempt: &Attempt) -> Option<Excuse> {
-        let Attempt { node, span, outcome } = *attempt;
+        let Attempt { node, span, outcome, .. } = *attempt;
         let has_lasted =
             |outage: Span| Span { from: outage.from + MARGIN, ..outage }.overlaps(span);
-        let reasons = [
-            (Excuse::Died, self.incidents.during(node, Trouble::Dying, span).is_some()),
-            (Excuse::TimedOut, outcome == Outcome::TimedOut),
-            (Excuse::Dropped, self.was_dropped(call, attempt)),
-            (Excuse::Outage, self.service.outages(node).any(has_lasted)),
-            (Excuse::Severed, self.incidents.during(node, Trouble::Severed, span).is_some()),
-        ];
-        reasons.into_iter().find_map(|(excuse, holds)| holds.then_some(excuse))
+        let during = |trouble| self.incidents.during(node, trouble, span).map(|it| it.cause);
+        let timeout = self.cause(node, span).filter(|_| outcome == Outcome::TimedOut);
+        first([
+            (Reason::Died, during(Trouble::Dying)),
+            (Reason::TimedOut, timeout),
+            (Reason::Dropped, self.cause_of_drop(call, node, span)),
+            (Reason::Outage, self.cause_of_outage(node, span, has_lasted)),
+            (Reason::Severed, during(Trouble::Severed)),
+        ])
+    }
+
+    /// Why this attempt may not have run, although the client has sent it.
+    pub(super) fn for_drop(&self, call: &Call, attempt: &Attempt) -> Option<Excuse> {
+        let Attempt { node, span, .. } = *attempt;
+        // A client that has closed does not see when its command arrives.
+        let span = Span { from: span.from, to: self.service.settled(node, span.to) };
+        // A node that has started again refuses commands until it has loaded its data.
+        let is_down = |death: &Incident| {
+            Span { to: self.service.resumed(node, death.span.to), ..death.span }.overlaps(span)
+        };
+        let is_long = |outage: Span| outage.to - outage.from > HOLD_MIN && outage.overlaps(span);
+        let cut = self.incidents.during(node, Trouble::Severed, span);
+        first([
+            (
+                Reason::Died,
+                self.incidents.of(node, Trouble::Dying).find(is_down).map(|it| it.cause),
+            ),
+            (Reason::Severed, cut.map(|it| it.cause)),
+            (Reason::Dropped, self.cause_of_drop(call, node, span)),
+            (Reason::Outage, self.cause_of_outage(node, span, is_long)),
+            (Reason::Refused, self.service.was_filled(span).then_some("full memory")),
+        ])
     }
 
     /// Why this unanswered pop may have taken one job with it, and when.
     pub(super) fn for_loss(&self, call: &Call, attempt: &Attempt) -> Option<Ground> {
-        let Attempt { node, span, outcome } = *attempt;
+        let Attempt { node, span, outcome, .. } = *attempt;
         let ground = |excuse, to| Some(Ground { excuse, span: Span { from: span.from, to } });
         // A node has the job until it can return it. After its death, the leader needs a moment to notice.
         let held = Span { from: span.from, to: self.service.returned(node, span.to) };
-        let death = self.incidents.spans(node, Trouble::Dying).find(|death| death.overlaps(held));
-        let cut = self.severed(attempt);
-        if let Some(death) = death {
-            return ground(Excuse::Died, self.service.any_settled(death.to));
+        if let Some(death) =
+            self.incidents.of(node, Trouble::Dying).find(|it| it.span.overlaps(held))
+        {
+            return ground(Reason::Died.by(death.cause), self.service.any_settled(death.span.to));
         }
         // The node cannot know that nobody listens, and waits until the pop times out.
-        if let Some(cut) = cut {
-            return ground(
-                Excuse::Severed,
-                self.service.settled(node, cut.to.max(span.to) + BLOCK_MAX),
-            );
+        if let Some(cut) = self.severed(attempt) {
+            let end = self.service.settled(node, cut.span.to.max(span.to) + BLOCK_MAX);
+            return ground(Reason::Severed.by(cut.cause), end);
         }
         let close = Span::around(span.to, MARGIN);
-        let was_silent =
-            self.service.outages(node).any(|it| it.from < close.from && close.to < it.to);
-        let has_left = outcome == Outcome::TimedOut || self.was_dropped(call, attempt);
-        ground(Excuse::Crossed, close.to).filter(|_| has_left && !was_silent)
+        if self.service.outages(node).any(|it| it.from < close.from && close.to < it.to) {
+            return None;
+        }
+        let timeout = self.cause(node, span).filter(|_| outcome == Outcome::TimedOut);
+        let cause = timeout.or_else(|| self.cause_of_drop(call, node, span))?;
+        ground(Reason::Crossed.by(cause), close.to)
     }
 
-    /// Why this attempt may land after its end. The ground that lasts longest comes last.
+    /// Until when this attempt may land without an excuse. As in Redis, it can still be on its way when it ends.
+    pub(super) fn landing_limit(&self, attempt: &Attempt) -> Duration {
+        match attempt.is_in_doubt() {
+            true => self.service.any_settled(attempt.span.to),
+            false => attempt.span.to,
+        }
+    }
+
+    /// Why this attempt may land after that. The ground that lasts longest comes last.
     pub(super) fn for_lateness(&self, call: &Call, attempt: &Attempt) -> Vec<Ground> {
         if !attempt.is_in_doubt() {
             return Vec::new();
         }
         let Attempt { node, span, .. } = *attempt;
         let ground = |excuse, to| Ground { excuse, span: Span { from: span.to, to } };
-        let settled = self.service.any_settled(span.to);
-        let mut grounds = vec![ground(Excuse::InFlight, settled)];
-        if self.incidents.during(node, Trouble::Lossy, span).is_some() {
-            grounds.push(ground(Excuse::Retransmitted, settled + RETRANSMISSION_MAX));
-        }
+        let limit = self.landing_limit(attempt);
+        let stuck = self.cause(node, Span { from: span.from, to: limit });
+        let mut grounds =
+            Vec::from_iter(stuck.map(|cause| ground(Reason::Stuck.by(cause), limit + STUCK_MAX)));
         if !call.is_proxied() {
             let hidden =
                 [self.severed(attempt), self.incidents.during(node, Trouble::Paused, span)];
-            let ends = hidden.into_iter().flatten().map(|it| self.service.settled(node, it.to));
-            grounds.extend(ends.map(|end| ground(Excuse::CloseHidden, end)));
+            grounds.extend(hidden.into_iter().flatten().map(|it| {
+                ground(Reason::CloseHidden.by(it.cause), self.service.settled(node, it.span.to))
+            }));
         }
         grounds.sort_by_key(|ground| ground.span.to);
         grounds
     }
 
-    fn was_dropped(&self, call: &Call, attempt: &Attempt) -> bool {
-        // The proxy closes the connections first, and logs that afterwards.
-        let span = Span { from: attempt.span.from, to: attempt.span.to + MARGIN };
-        call.is_proxied() && self.incidents.during(attempt.node, Trouble::Dropped, span).is_some()
+    /// Why a SUBSCRIBE or a message may have been late at this node.
+    pub(super) fn for_delay(&self, node: usize, span: Span) -> Option<Excuse> {
+        self.cause(node, span).map(|cause| Reason::Delayed.by(cause))
     }
 
-    /// The period in which the network held up this attempt. TCP doubles its pauses, so after a cut it
-    /// can stay silent for as long again, and run into the next cut.
-    fn severed(&self, attempt: &Attempt) -> Option<Span> {
-        let mut silence: Option<Span> = None;
-        for cut in self.incidents.spans(attempt.node, Trouble::Severed) {
-            if cut.overlaps(attempt.span) || silence.is_some_and(|silence| silence.overlaps(cut)) {
-                let from = silence.map_or(cut.from.max(attempt.span.from), |silence| silence.from);
-                silence = Some(Span { from, to: cut.to + (cut.to - from) });
+    /// Why a client of this node may meet a failure at the end of `span`, which begins with its connection. An idle
+    /// client notices late that its node has stopped.
+    pub(super) fn for_mishap(&self, node: usize, span: Span) -> Option<Excuse> {
+        let death = self.incidents.during(node, Trouble::Dying, span).map(|it| it.cause);
+        first([(Reason::Died, death), (Reason::Outage, self.cause(node, Span::at(span.to)))])
+    }
+
+    /// The latest cause that has hindered this node within `span`. It lasts until the node has served again for two
+    /// seconds.
+    pub(super) fn cause(&self, node: usize, span: Span) -> Option<&'static str> {
+        let lasted = |it: &Incident| Span { to: self.service.settled(node, it.span.to), ..it.span };
+        let causes = self.incidents.of(node, Trouble::Hindered);
+        causes.filter(|it| lasted(it).overlaps(span)).last().map(|it| it.cause)
+    }
+
+    /// The cause of an outage that `counts`. What has begun after `span` has caused nothing within it.
+    fn cause_of_outage(
+        &self,
+        node: usize,
+        span: Span,
+        counts: impl Fn(Span) -> bool,
+    ) -> Option<&'static str> {
+        let mut outages = self.service.outages(node).filter(|outage| counts(*outage));
+        outages.find_map(|it| self.cause(node, Span { from: it.from, to: it.to.min(span.to) }))
+    }
+
+    /// Why the proxy has closed the connections of this node within `span`, if it has.
+    fn cause_of_drop(&self, call: &Call, node: usize, span: Span) -> Option<&'static str> {
+        // The proxy closes the connections first, and logs that afterwards.
+        let span = Span { from: span.from, to: span.to + MARGIN };
+        let drop = self.incidents.during(node, Trouble::Dropped, span);
+        self.cause(node, drop.filter(|_| call.is_proxied())?.span)
+    }
+
+    /// The cut that held up this attempt, with the period in which it did. TCP doubles its pauses, so after a cut
+    /// it can stay silent for as long again, and run into the next cut.
+    fn severed(&self, attempt: &Attempt) -> Option<Incident> {
+        let mut silence: Option<Incident> = None;
+        for mut cut in self.incidents.of(attempt.node, Trouble::Severed) {
+            let earlier = silence.map(|it| it.span);
+            if cut.span.overlaps(attempt.span) || earlier.is_some_and(|it| it.overlaps(cut.span)) {
+                let from = earlier.map_or(cut.span.from.max(attempt.span.from), |it| it.from);
+                let to = cut.span.to + cut.span.to.saturating_sub(from);
+                cut.span = Span { from, to: earlier.map_or(to, |it| it.to.max(to)) };
+                silence = Some(cut);
             }
         }
         silence
     }
+}
+
+/// The first of these reasons that has a cause.
+fn first<const N: usize>(reasons: [(Reason, Option<&'static str>); N]) -> Option<Excuse> {
+    reasons.into_iter().find_map(|(reason, cause)| Some(reason.by(cause?)))
 }
 
 /// Takes the ground that covers a part of `span` and ends first. Called in the order in which the spans end,

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::excuses::{Excuse, Ground, MARGIN, take_ground};
+use super::excuses::{Excuses, Ground, MARGIN, Reason, take_ground};
 use super::{Service, Verdict};
 use crate::application::incidents::{Incidents, NEVER, Span, Trouble};
-use crate::application::{Library, NODES};
+use crate::application::{Library, Mode, NODES};
 
 #[derive(Debug, Default)]
 struct Job {
@@ -25,6 +25,7 @@ pub(crate) struct Jobs {
     /// When the last two batches of acknowledgements were written. One call can add several jobs.
     last_added: [Duration; 2],
     faults: Vec<(Duration, String)>,
+    errors: Vec<(Span, String)>,
 }
 
 impl Jobs {
@@ -40,8 +41,7 @@ impl Jobs {
             Some(("done", name)) => self.job(name).runs.push(span.to),
             Some(("dropped", name)) => self.job(name).is_dropped = true,
             Some(("fault", text)) => self.faults.push((span.to, text.to_owned())),
-            // A call may fail.
-            _ => {}
+            _ => self.errors.push((span, line.to_owned())),
         }
     }
 
@@ -60,6 +60,7 @@ impl Jobs {
     pub(in crate::application) fn judge(
         &self,
         library: Library,
+        mode: Mode,
         service: &Service,
         incidents: &Incidents,
         verdict: &mut Verdict,
@@ -68,7 +69,8 @@ impl Jobs {
         let disruptions = disruptions(service, incidents);
         // Only Celery takes jobs with BRPOP. Its one worker can lose one job in each incident.
         let mut for_losses = disruptions.clone();
-        for_losses.retain(|ground| library == Library::Celery && ground.excuse != Excuse::Outage);
+        for_losses
+            .retain(|ground| library == Library::Celery && ground.excuse.reason != Reason::Outage);
         let mut jobs: Vec<_> =
             self.jobs.iter().filter_map(|(name, job)| Some((name, job, job.added?))).collect();
         jobs.sort_by_key(|(.., added)| added.to);
@@ -97,6 +99,14 @@ impl Jobs {
         for (at, text) in &self.faults {
             verdict.reject(&format!("wrong result in {library_name}"), *at, text);
         }
+        // Under faults any call may fail.
+        for (span, text) in self.errors.iter().filter(|_| mode != Mode::Faults) {
+            let what = format!("error in {library_name}");
+            match disruptions.iter().find(|ground| ground.span.overlaps(*span)) {
+                Some(ground) => verdict.excuse(&what, ground.excuse),
+                None => verdict.reject(&what, span.to, text),
+            }
+        }
     }
 
     /// When the first job ran that was added after this one.
@@ -113,16 +123,18 @@ fn disruptions(service: &Service, incidents: &Incidents) -> Vec<Ground> {
             Span { from: span.from.saturating_sub(MARGIN), to: service.any_settled(span.to) };
         Ground { excuse, span }
     };
+    let excuses = Excuses::new(service, incidents);
     let mut all = Vec::new();
-    for (trouble, excuse) in [
-        (Trouble::Dying, Excuse::Died),
-        (Trouble::Severed, Excuse::Severed),
-        (Trouble::Dropped, Excuse::Dropped),
-    ] {
-        let spans = (0..NODES).flat_map(|node| incidents.spans(node, trouble));
-        all.extend(spans.map(|span| ground(excuse, span)));
+    for (trouble, reason) in [(Trouble::Dying, Reason::Died), (Trouble::Severed, Reason::Severed)] {
+        let found = (0..NODES).flat_map(|node| incidents.of(node, trouble));
+        all.extend(found.map(|it| ground(reason.by(it.cause), it.span)));
     }
-    let outages = (0..NODES).flat_map(|node| service.outages(node));
-    all.extend(outages.map(|span| ground(Excuse::Outage, span)));
+    for node in 0..NODES {
+        let drops = incidents.of(node, Trouble::Dropped).map(|it| (Reason::Dropped, it.span));
+        let effects = drops.chain(service.outages(node).map(|span| (Reason::Outage, span)));
+        all.extend(effects.filter_map(|(reason, span)| {
+            Some(ground(reason.by(excuses.cause(node, span)?), span))
+        }));
+    }
     all
 }

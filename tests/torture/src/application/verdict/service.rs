@@ -20,6 +20,8 @@ pub(crate) struct Service {
     probes: [Vec<Span>; NODES],
     /// When a client got OOM. Probes never do.
     full: BTreeSet<Duration>,
+    /// When the operator kept the memory full.
+    filled: Vec<Span>,
 }
 
 impl Service {
@@ -31,6 +33,22 @@ impl Service {
         self.full.insert(at);
     }
 
+    pub(crate) fn begin_filling(&mut self, at: Duration) {
+        if self.filled.last().is_none_or(|last| last.to < NEVER) {
+            self.filled.push(Span::since(at));
+        }
+    }
+
+    pub(crate) fn end_filling(&mut self, at: Duration) {
+        if let Some(last) = self.filled.last_mut() {
+            last.to = last.to.min(at);
+        }
+    }
+
+    pub(super) fn was_filled(&self, span: Span) -> bool {
+        self.filled.iter().any(|filled| filled.overlaps(span))
+    }
+
     fn probes_since(&self, node: usize, since: Duration) -> &[Span] {
         let probes = &self.probes[node];
         &probes[probes.partition_point(|probe| probe.from < since)..]
@@ -38,6 +56,11 @@ impl Service {
 
     pub(crate) fn has_served_since(&self, node: usize, since: Duration) -> bool {
         !self.probes_since(node, since).is_empty()
+    }
+
+    /// When the node first served after `since`.
+    pub(super) fn resumed(&self, node: usize, since: Duration) -> Duration {
+        self.probes_since(node, since).first().map_or(NEVER, |probe| probe.to)
     }
 
     /// When the node had served for two seconds after `since`.
