@@ -2,13 +2,13 @@
 // A connection of ioredis that reports what it sees.
 
 const Redis = require('ioredis');
-const { TIMEOUT_MS, hostOf, nodeOf, report, targetOf } = require('./reports');
+const { CROWDED_TIMEOUT_MS, TIMEOUT_MS, hostOf, isCrowded, nodeOf, report, targetOf } = require('./reports');
 
 const RECONNECT_MS = 1500;
 
 // The route is `proxy`, or the number of a node.
 function connect(route, options) {
-  return new Redis({
+  const redis = new Redis({
     host: hostOf(route),
     password: process.env.PASSWORD,
     tls: {},
@@ -19,6 +19,9 @@ function connect(route, options) {
     maxLoadingRetryTime: RECONNECT_MS,
     ...options,
   }).on('error', () => {});
+  const { socketTimeout } = redis.options;
+  Object.defineProperty(redis.options, 'socketTimeout', { get: () => (isCrowded() ? CROWDED_TIMEOUT_MS : socketTimeout) });
+  return redis;
 }
 
 class Client {

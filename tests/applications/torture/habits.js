@@ -4,7 +4,7 @@
 const { setTimeout: sleep } = require('node:timers/promises');
 const { Client } = require('./client');
 const { fold, listOf } = require('./imports');
-const { ROUTES, choose, isStopped, pause, rest } = require('./reports');
+const { ROUTES, choose, isCrowded, isStopped, pause, rest } = require('./reports');
 const { Socket } = require('./socket');
 const { churn } = require('./subscriptions');
 
@@ -118,6 +118,8 @@ async function readSlowly(socket) {
 
 /** @type {Habit} */
 async function runSlowScript(socket) {
+  // Beside a crowd it could take so long that others get BUSY, in Redis too.
+  if (isCrowded()) return socket.close();
   const began = performance.now();
   await sendAndHalfClose(socket, [['EVAL', SLOW_PUSH, 1, 'ledger', beginWrite(socket, 'slow-script'), scriptSteps]]);
   // The clock stands still in a script, so its length follows from how long the last one took.

@@ -10,6 +10,8 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const ROUTES = ['proxy', 1, 2, 3];
 // As docs/connect.md advises.
 const TIMEOUT_MS = 10000;
+// A crowd can make a Redis so slow that clients would time out.
+const CROWDED_TIMEOUT_MS = 60000;
 const NODES = process.env.NODES.split(',');
 const events = fs.openSync(process.env.EVENTS, 'a');
 
@@ -17,6 +19,8 @@ const events = fs.openSync(process.env.EVENTS, 'a');
 const hostOf = (route) => (route === 'proxy' ? process.env.HOST : NODES[route - 1]);
 /** @type {() => boolean} */
 const isStopped = () => fs.existsSync(process.env.STOP);
+/** @type {() => boolean} */
+const isCrowded = () => fs.existsSync(process.env.CROWD);
 /** @type {(averageMs: number) => Promise<void>} */
 const pause = (averageMs) => sleep(averageMs * (0.5 + Math.random()));
 /** @type {<T>(choices: T[]) => T} */
@@ -57,4 +61,4 @@ const rest = (averageMs) => new Promise((wake) => {
   pause(isRush ? 2 : averageMs).then(() => wake(resting.delete(wake)));
 });
 
-module.exports = { ROUTES, TIMEOUT_MS, choose, hostOf, isStopped, nodeOf, pause, report, rest, targetOf };
+module.exports = { CROWDED_TIMEOUT_MS, ROUTES, TIMEOUT_MS, choose, hostOf, isCrowded, isStopped, nodeOf, pause, report, rest, targetOf };

@@ -4,7 +4,7 @@
 const { once } = require('node:events');
 const fs = require('node:fs');
 const tls = require('node:tls');
-const { hostOf, nodeOf, report, targetOf } = require('./reports');
+const { CROWDED_TIMEOUT_MS, hostOf, isCrowded, nodeOf, report, targetOf } = require('./reports');
 
 /** @typedef {string | number | null | Error | Reply[]} Reply */
 /** @typedef {(string | number)[]} Command */
@@ -48,10 +48,13 @@ function decode(text, start) {
   }
 }
 
-/** @type {(route: import('./reports').Route) => tls.TLSSocket} */
-function dial(route) {
-  const stream = tls.connect({ host: hostOf(route), port: Number(process.env.PORT), secureContext, allowHalfOpen: true });
-  return stream.setNoDelay().setTimeout(SILENCE_MAX_MS, () => stream.destroy(new Error('timeout')));
+/** @type {(route: import('./reports').Route, options?: tls.ConnectionOptions) => tls.TLSSocket} */
+function dial(route, options) {
+  const stream = tls.connect({ host: hostOf(route), port: Number(process.env.PORT), secureContext, allowHalfOpen: true, ...options });
+  return stream.setNoDelay().setTimeout(SILENCE_MAX_MS).on('timeout', () => {
+    if (isCrowded() && stream.timeout < CROWDED_TIMEOUT_MS) stream.setTimeout(CROWDED_TIMEOUT_MS);
+    else stream.destroy(new Error('timeout'));
+  });
 }
 
 class Socket {

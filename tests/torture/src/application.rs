@@ -54,6 +54,8 @@ pub struct Options {
     pub mode: Mode,
     /// The job libraries that run beside the other clients.
     pub libraries: Vec<Library>,
+    /// Whether thousands of clients come now and then on a calm day.
+    pub has_crowds: bool,
 }
 
 /// How often each thing has happened, by its line in the summary.

@@ -53,6 +53,9 @@ struct Options {
     /// Run the calm mode on one Redis behind a plain HAProxy, which must pass it too
     #[arg(long, requires = "calm")]
     calibrate: bool,
+    /// Add crowds of 2,000 clients that connect, send INFO and read a large hash
+    #[arg(long, requires = "calm")]
+    crowds: bool,
     /// Nodes of the cluster. Runs take turns with the numbers of a list such as 3,5
     #[arg(long, default_value = "3", value_delimiter = ',', value_parser = value_parser!(u8).range(3..=9))]
     nodes: Vec<u8>,
@@ -102,7 +105,7 @@ impl Options {
             (true, false) => Mode::Calm,
             (true, true) => Mode::Calibration,
         };
-        application::Options { mode, libraries: self.libraries.clone() }
+        application::Options { mode, libraries: self.libraries.clone(), has_crowds: self.crowds }
     }
 
     fn plans(&self) -> Vec<Plan> {

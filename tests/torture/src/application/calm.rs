@@ -28,12 +28,16 @@ enum Operation {
     ChangeOfMembers,
     Snapshots,
     Backup,
+    Crowd,
 }
 
 fn operations(options: &Options) -> Vec<Operation> {
     let mut all = vec![Operation::RollingRestart, Operation::Snapshots, Operation::Backup];
     if options.mode == Mode::Calm {
         all.extend([Operation::Transfers, Operation::ChangeOfMembers]);
+    }
+    if options.has_crowds {
+        all.push(Operation::Crowd);
     }
     all
 }
@@ -44,6 +48,8 @@ struct Operator<'a, 'b> {
     random: Random,
     /// The term that the planned changes of leader account for.
     planned_term: u64,
+    /// How many crowds have come.
+    crowds: usize,
     counts: Counts,
 }
 
@@ -56,6 +62,7 @@ pub(super) fn run(plan: &Plan, options: &Options, stage: &mut Stage<'_>) -> Coun
         stage,
         mode: options.mode,
         random: Random::new(plan.seed),
+        crowds: 0,
         counts: Counts::default(),
     };
     let mut round = operations(options);
@@ -82,6 +89,7 @@ impl Operator<'_, '_> {
             Operation::ChangeOfMembers => self.change_members(),
             Operation::Snapshots => self.take_snapshots(),
             Operation::Backup => self.back_up(),
+            Operation::Crowd => self.send_crowd(),
         }
     }
 
@@ -183,6 +191,18 @@ impl Operator<'_, '_> {
             self.wait_for("the continuous backup can be restored", Deployment::has_backup);
         }
         self.note("backup", node);
+    }
+
+    /// The first crowd comes through the proxy, and so to the leader. Every second one comes directly to any node.
+    fn send_crowd(&mut self) {
+        let route = match self.crowds % 2 {
+            0 => "proxy".to_owned(),
+            _ => (1 + self.random.index(NODES)).to_string(),
+        };
+        self.crowds += 1;
+        self.stage.timeline().note(&format!("    crowd@{route}"));
+        self.stage.run_script("crowd", &["torture/crowd.js", &route]);
+        self.counts.add("operation: crowd", 1);
     }
 
     fn stop(&mut self, node: usize) {

@@ -12,6 +12,8 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const STOP: &str = "stop";
 /// While this file exists, clients do not pause.
 const RUSH: &str = "rush";
+/// While this file exists, a crowd is there, and the other clients wait longer.
+const CROWD: &str = "crowd";
 
 /// A path below the directory into which `scripts/applications` installs libraries.
 fn installed(path: &str) -> PathBuf {
@@ -39,6 +41,8 @@ pub(super) fn interpreter(args: &[&str]) -> PathBuf {
 pub(super) enum Ends {
     /// By itself, after [`Clients::stop`].
     WhenTold,
+    /// Once its work is done.
+    ByItself,
     WithTheRun,
 }
 
@@ -81,6 +85,7 @@ impl Clients {
             .current_dir(Path::new(ROOT).join("tests/applications"))
             .env("STOP", self.file(STOP))
             .env("RUSH", self.file(RUSH))
+            .env("CROWD", self.file(CROWD))
             .env("NODE_PATH", installed("node/node_modules"))
             .env("PYTHONPATH", ".:queues")
             .env("PYTHONDONTWRITEBYTECODE", "1")
@@ -113,8 +118,8 @@ impl Clients {
 
     /// The names of the processes that have yet to end by themselves.
     pub(super) fn unfinished(&self) -> Vec<String> {
-        let told = self.running.iter().filter(|client| client.ends == Ends::WhenTold);
-        told.map(|client| client.name.clone()).collect()
+        let ending = self.running.iter().filter(|client| client.ends != Ends::WithTheRun);
+        ending.map(|client| client.name.clone()).collect()
     }
 
     /// Forgets the processes that have ended, and returns those that should not have.
@@ -123,7 +128,12 @@ impl Clients {
         let mut failed = Vec::new();
         self.running.retain_mut(|client| {
             let Ok(Some(status)) = client.child.try_wait() else { return true };
-            if !(status.success() && client.ends == Ends::WhenTold && stop.exists()) {
+            let is_due = match client.ends {
+                Ends::WhenTold => stop.exists(),
+                Ends::ByItself => true,
+                Ends::WithTheRun => false,
+            };
+            if !(status.success() && is_due) {
                 failed.push((client.name.clone(), status));
             }
             false

@@ -29,6 +29,8 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(50);
 const RUSH_TIME: Duration = Duration::from_millis(150);
 /// How long anything may take while there is no fault.
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
+/// How long a crowd may take, whose handshakes alone need half a minute of a slow processor.
+const SCRIPT_LIMIT: Duration = Duration::from_secs(240);
 /// Celery looks for unacknowledged tasks every 100 s.
 const REDELIVERY_LIMIT: Duration = Duration::from_secs(130);
 /// A node may still be returning a job, so one that is missing is looked for again after this time.
@@ -163,6 +165,15 @@ impl<'a> Stage<'a> {
         let mut command = self.deployment.client_command(&interpreter(args));
         command.args(args).env("EVENTS", self.clients.file(EVENTS));
         self.clients.start(name, &command, ends);
+    }
+
+    /// Runs a client to its end.
+    pub(super) fn run_script(&mut self, name: &str, args: &[&str]) {
+        self.start_script(name, args, Ends::ByItself);
+        let has_ended = |stage: &Self| stage.clients.unfinished().iter().all(|other| other != name);
+        if !self.watch_until(self.timeline.elapsed() + SCRIPT_LIMIT, has_ended) {
+            self.timeline.fail(&format!("{name} has not ended within {SCRIPT_LIMIT:?}"));
+        }
     }
 
     fn operate(&mut self, task: &str, ends: Ends) {
