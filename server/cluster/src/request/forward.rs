@@ -399,7 +399,7 @@ impl SequenceSender {
         arrived: Instant,
         mut blocking: Vec<(usize, BlockingCommand)>,
     ) {
-        let Remote { issued, link, .. } = self.take_remote();
+        let Remote { leader, issued, link, .. } = self.take_remote();
         let missing = Missing {
             first: matches!(self.batches, Batches::OfConnection(_)).then_some(self.answered),
             count: self.sent.iter().map(|sent| sent.count).sum(),
@@ -428,7 +428,9 @@ impl SequenceSender {
             }
         }
         recovery.next = recovery.next.max(logged.next);
-        recovery.has_lost_leader = self.client.known.term() > issued.ticket().term;
+        // A leader that has handed over is not lost, and says nothing against these commands.
+        let is_alive = link.is_alive() && self.client.peers.answers_probes(leader);
+        recovery.has_lost_leader = self.client.known.term() > issued.ticket().term && !is_alive;
         loss.looks_like_crash = self.client.peers.reach().aborts.any_since(arrived)
             || !link.is_alive() && self.runs_long.load(Relaxed);
     }

@@ -6,18 +6,19 @@ use std::net::TcpStream;
 use std::thread::scope;
 use std::time::Duration;
 
-use holdfast_tests::client::Client;
+use holdfast_tests::client::{Client, encode};
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::followers::{receive, send};
+use holdfast_tests::followers::send;
 use holdfast_tests::server::free_port;
 use holdfast_tests::wait::wait_until_blocked;
+use holdfast_tests::wire::Reply;
 
 /// Few enough for the usual limit on open files.
 const CROWD: usize = 800;
 /// Longer than `timeout check` in the packaged file of HAProxy, and a fraction of the time that the crowd takes.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// It takes a few milliseconds, which is too short to leave its thread.
-const SLOW_WRITE: &str = "for n = 1, 600000 do end return redis.call('incr', KEYS[1])";
+const SLOW_WRITE: &str = "for n = 1, 200000 do end return redis.call('incr', KEYS[1])";
 
 fn is_ready(admin_port: u16) -> bool {
     let mut http = TcpStream::connect(("127.0.0.1", admin_port)).unwrap();
@@ -44,15 +45,14 @@ fn a_crowd_of_slow_commands_costs_no_election_no_health_check_and_no_reply() {
     let term = cluster.nodes[leader].number("raft_term");
     for node in [leader, (leader + 1) % 3] {
         let mut crowd = crowd_at(&cluster.nodes[node]);
+        let two_writes = encode(&["EVAL", SLOW_WRITE, "1", "n"]).repeat(2);
         cluster.catch_up();
         scope(|threads| {
             let served = threads.spawn(|| {
-                crowd
-                    .iter_mut()
-                    .for_each(|client| client.send(&["EVAL", SLOW_WRITE, "1", "n"]).unwrap());
+                crowd.iter_mut().for_each(|client| client.send_raw(&two_writes).unwrap());
                 for client in &mut crowd {
-                    let reply = receive(client, "a slow command");
-                    assert!(!reply.is_any_error(), "{reply:?}");
+                    let replies = [client.read(), client.read()];
+                    assert!(!replies.iter().any(Reply::is_any_error), "{replies:?}");
                 }
             });
             while !served.is_finished() {
@@ -62,7 +62,7 @@ fn a_crowd_of_slow_commands_costs_no_election_no_health_check_and_no_reply() {
         });
     }
     assert_eq!(cluster.nodes[leader].number("raft_term"), term);
-    assert_eq!(cluster.client().line("GET n").int(), 2 * CROWD as i64);
+    assert_eq!(cluster.client().line("GET n").int(), 4 * CROWD as i64);
 }
 
 #[test]
