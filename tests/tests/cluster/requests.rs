@@ -10,3 +10,4 @@ mod pipelines;
 mod reads;
 mod sessions;
 mod stalls;
+mod transfers;

@@ -82,6 +82,7 @@ impl Succession {
 
         let _gives_up = GivesUp(&self.replica, self.replica.term());
         self.replica.applied().role.advance(self.replica.term(), Role::Draining);
+        self.wait_for_scripts().await;
         // In turn with the entries that Raft has been given, and has not appended yet.
         let last = running.raft.with_raft_state(|_| ());
         let applied = async {
@@ -91,6 +92,18 @@ impl Succession {
         };
         if !running.is_held() {
             let _ = tokio::time::timeout(self.peers.answer_timeout(), applied).await;
+        }
+    }
+
+    /// Waits for the commands that are running now. A hand-over would discard their work, and the next leader would begin
+    /// it again. They get most of `raft-wait-timeout`, unless this node's disk could not commit them anyway.
+    async fn wait_for_scripts(&self) {
+        let Some(tenure) = self.replica.applied().access.tenure() else { return };
+        let asked = self.replica.clock();
+        let limit_ms = (self.peers.wait_timeout() * 4 / 5).as_millis() as i64;
+        let is_awaited = |began| began <= asked && self.replica.clock().ms_since(began) < limit_ms;
+        while tenure.running_since().is_some_and(is_awaited) && !self.replica.has_stalled_disk() {
+            sleep(Duration::from_millis(1)).await;
         }
     }
 
@@ -135,6 +148,8 @@ impl Succession {
                 None => *others.first().ok_or_else(|| refused("there is no other voter"))?,
             };
             let mut leader = self.replica.known().follow_leader();
+            // Other clients are still served meanwhile, which they are not once this node drains.
+            self.wait_for_scripts().await;
             self.drain(running).await;
             let triggered = running.raft.trigger().transfer_leader(target).await;
             triggered.map_err(refused)?;

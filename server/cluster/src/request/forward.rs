@@ -15,6 +15,8 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use holdfast_blocking::BlockingCommand;
+use holdfast_engine::Reply;
+use holdfast_engine::error::Outage;
 use holdfast_raft::ENTRY_LEN_MAX;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -433,5 +435,28 @@ impl SequenceSender {
         recovery.has_lost_leader = self.client.known.term() > issued.ticket().term && !is_alive;
         loss.looks_like_crash = self.client.peers.reach().aborts.any_since(arrived)
             || !link.is_alive() && self.runs_long.load(Relaxed);
+        if is_alive {
+            _ = timeout_at(deadline, self.await_long_replies(&mut recovery.results)).await;
+        }
+    }
+
+    /// Completes the results that were too long for the log. A former leader that is alive is still sending them.
+    async fn await_long_replies(&mut self, mut results: &mut [CommandResult]) {
+        let is_lost = |result: &CommandResult| matches!(result.reply(), Some(Reply::Error(error)) if error.outage() == Some(Outage::ReplyLost));
+        for Sent { reply, count, .. } in &mut self.sent {
+            let (own, later) = results.split_at_mut(*count);
+            results = later;
+            if let Pending::Forwarded(line) = reply
+                && own.iter().any(is_lost)
+                && let Some(response) = poll_fn(|context| line.poll_next(context)).await
+                && let Ok(Executed { outcomes, .. }) = Executed::from_response(response)
+            {
+                for (result, outcome) in own.iter_mut().zip(outcomes) {
+                    if is_lost(result) && outcome.is_over() {
+                        *result = outcome.into();
+                    }
+                }
+            }
+        }
     }
 }
