@@ -201,7 +201,7 @@ impl Operator<'_, '_> {
         };
         self.crowds += 1;
         self.stage.timeline().note(&format!("    crowd@{route}"));
-        self.stage.run_script("crowd", &["torture/crowd.js", &route]);
+        self.stage.run_crowd(&route);
         self.counts.add("operation: crowd", 1);
     }
 

@@ -53,6 +53,8 @@ pub(super) enum Trouble {
     Severed,
     /// It may be slow, or unable to serve.
     Hindered,
+    /// Its clients may queue behind a crowd. That is no fault, and excuses only that a write lands late.
+    Crowded,
     /// The proxy closes the connections of its clients. That is an effect, whose cause is another incident.
     Dropped,
 }
@@ -72,6 +74,10 @@ pub(super) struct Incidents(Vec<Incident>);
 impl Incidents {
     pub(super) fn add_drop(&mut self, node: usize, span: Span) {
         self.0.push(Incident { node, trouble: Trouble::Dropped, cause: "", span });
+    }
+
+    pub(super) fn add_crowd(&mut self, node: usize, span: Span) {
+        self.0.push(Incident { node, trouble: Trouble::Crowded, cause: "crowd", span });
     }
 
     /// Makes these the causes in force. The change has taken the time of `change`, which its incidents include.

@@ -16,7 +16,7 @@ use super::incidents::{Incidents, NEVER, Span, Trouble};
 use super::libraries::{Library, Queue};
 use super::tail::Tail;
 use super::verdict::{self, EndState, Verdict};
-use super::{Counts, Mode};
+use super::{Counts, Mode, NODES};
 use crate::conditions::{Conditions, Life};
 use crate::faults::Needs;
 use crate::locks::store::Store;
@@ -174,6 +174,14 @@ impl<'a> Stage<'a> {
         if !self.watch_until(self.timeline.elapsed() + SCRIPT_LIMIT, has_ended) {
             self.timeline.fail(&format!("{name} has not ended within {SCRIPT_LIMIT:?}"));
         }
+    }
+
+    /// Lets a crowd come by this route, and waits until it has gone.
+    pub(super) fn run_crowd(&mut self, route: &str) {
+        let from = self.timeline.elapsed();
+        self.run_script("crowd", &["torture/crowd.js", route]);
+        let span = Span { from, to: self.timeline.elapsed() };
+        (0..NODES).for_each(|node| self.incidents.add_crowd(node, span));
     }
 
     fn operate(&mut self, task: &str, ends: Ends) {

@@ -31,6 +31,7 @@ pub(super) enum Reason {
     CloseHidden,
     Refused,
     Delayed,
+    Queued,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +59,7 @@ impl fmt::Display for Excuse {
             Reason::CloseHidden => "its node could not see a direct client leave",
             Reason::Refused => "refused while nobody read the replies",
             Reason::Delayed => "its subscriber's node was late",
+            Reason::Queued => "it waited for its turn at a busy node",
         };
         write!(out, "{reason} ({})", self.cause)
     }
@@ -170,6 +172,9 @@ impl<'a> Excuses<'a> {
                 ground(Reason::CloseHidden.by(it.cause), self.service.settled(node, it.span.to))
             }));
         }
+        let crowd = self.incidents.during(node, Trouble::Crowded, span);
+        let served = self.service.settled(node, span.to);
+        grounds.extend(crowd.map(|crowd| ground(Reason::Queued.by(crowd.cause), served)));
         grounds.sort_by_key(|ground| ground.span.to);
         grounds
     }
