@@ -50,10 +50,12 @@ install_peers() {
 
 have_nextest() { cargo nextest --version >/dev/null 2>&1; }
 
-# Runs a profile of .config/nextest.toml. Leaves out the first tier, and what scripts/languages runs.
+# nextest PROFILE TESTS_PER_CORE: runs a profile of .config/nextest.toml. Leaves out the first tier, and what
+# scripts/languages runs.
 nextest() {
     local report=target/nextest/$1/junit.xml status
     with_report "$report" cargo nextest run "${workspace[@]}" --tests --cargo-quiet --profile "$1" \
+        --test-threads $(($2 * $(nproc))) \
         --filterset "not ($(quick_filter) | binary(=client) & test(~languages::))"
     status=$?
     sed -n 's/.*<testcase name="\([^"]*\)".* time="\([^"]*\)".*/\2 \1/p' "$report" >>"${HOLDFAST_TEST_TIMES:-/dev/null}"
@@ -65,6 +67,13 @@ build_release() {
     local program
     program=$(scripts/previous-release) || return
     [[ -z $program ]] || export HOLDFAST_PREVIOUS_SERVER_BIN=$program
+}
+
+# Later parts report what has failed.
+prepare_release() {
+    renice -n 10 "$BASHPID"
+    scripts/previous-release
+    return 0
 }
 
 # Uses the processor time that the tests leave. Later parts report what has failed.
@@ -95,7 +104,7 @@ test_judges() {
 }
 
 integration() {
-    local preparation
+    local clients release
     compile_once
     part installing install_peers
     part "benchmark harness" python_units -s benches/harness/tests -t benches
@@ -103,12 +112,16 @@ integration() {
     part "documentation tests" cargo_test --doc
     if have_nextest; then
         CARGO_BUILD_JOBS=1 prepare_clients >/dev/null 2>&1 </dev/null &
-        preparation=$!
-        part "single servers" nextest servers
-        part simulation nextest simulation
+        clients=$!
+        prepare_release >/dev/null 2>&1 </dev/null &
+        release=$!
+        # Tests of processes mostly wait, and simulations never do.
+        part "single servers" nextest servers 2
+        part simulation nextest simulation 1
+        part "preparing the last release" wait "$release"
         part "the last release" build_release
-        part clusters nextest clusters
-        part "preparing clients" wait "$preparation"
+        part clusters nextest clusters 2
+        part "preparing clients" wait "$clients"
     else
         part "the last release" build_release
         HOLDFAST_TEST_TIMEOUT=1800 part "all tests of cargo" cargo_test --tests -- --skip languages::
