@@ -7,7 +7,7 @@
 //! Invariant: another task waits for one [`SLICE`] of clients and for the client that is running, however many are ready.
 //! Invariant: no client waits for a task that is running, because a long command leaves its worker to another thread.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 
 /// How long clients run before the other tasks do. Looking at the sockets takes about a thousandth of it.
 const SLICE: Duration = Duration::from_millis(1);
-/// So many tasks of each line are called for one slice. Those that it has no time for keep their places.
+/// At most so many tasks of each line are called for one slice.
 const CALLED_MAX: usize = 64;
 /// Clients get their next slice after so many rounds of the other tasks, even if those still queue.
 const ROUNDS_MAX: usize = 64;
@@ -36,31 +36,35 @@ pub enum Clients {
     Forwarded,
 }
 
-/// The tasks that wait for their turns, in the order of their arrival.
+/// The tasks that wait for their turns, by their tickets, which have the order of their arrival.
 #[derive(Debug, Default)]
 struct Line {
-    /// These were called, but the slice was over.
-    passed_over: VecDeque<Waker>,
-    waiting: VecDeque<Waker>,
-    /// How many tasks have ever left `waiting`. A task's ticket is the number of those that came before it.
-    called: u64,
+    waiting: BTreeMap<u64, Waker>,
+    tickets: u64,
+    /// How many tasks may be called for one slice.
+    limit: usize,
+    /// How many were called for this one, and have found it over.
+    passed_over: usize,
 }
 
 impl Line {
     fn join(&mut self, waker: &Waker) -> u64 {
-        self.waiting.push_back(waker.clone());
-        self.called + self.waiting.len() as u64 - 1
+        self.tickets += 1;
+        self.waiting.insert(self.tickets, waker.clone());
+        self.tickets
     }
 
+    /// Calls about as many tasks as fit into a slice. tokio runs those in any order, so with more of them the first could be
+    /// passed over again and again.
     fn call(&mut self, called: &mut Vec<Waker>) {
-        let again = self.passed_over.len().min(CALLED_MAX);
-        let new = self.waiting.len().min(CALLED_MAX - again);
-        called.extend(self.passed_over.drain(..again).chain(self.waiting.drain(..new)));
-        self.called += new as u64;
-    }
-
-    fn is_empty(&self) -> bool {
-        self.passed_over.is_empty() && self.waiting.is_empty()
+        let limit = match self.passed_over {
+            0 => 2 * self.limit,
+            passed_over => self.limit.saturating_sub(passed_over),
+        };
+        self.limit = limit.clamp(1, CALLED_MAX);
+        self.passed_over = 0;
+        let first = std::iter::from_fn(|| self.waiting.pop_first());
+        called.extend(first.take(self.limit).map(|(_, waker)| waker));
     }
 }
 
@@ -147,8 +151,12 @@ impl Turns {
         let line = &mut lines[clients as usize];
         match *ticket {
             None => *ticket = Some(line.join(context.waker())),
-            Some(ticket) if ticket >= line.called => {}
-            Some(_) if self.is_slice_over() => line.passed_over.push_back(context.waker().clone()),
+            Some(ticket) if line.waiting.contains_key(&ticket) => {}
+            // It was called, but keeps its place for the next slice.
+            Some(ticket) if self.is_slice_over() => {
+                line.passed_over += 1;
+                line.waiting.insert(ticket, context.waker().clone());
+            }
             Some(_) => {
                 *ticket = None;
                 return Poll::Ready(());
@@ -170,11 +178,7 @@ impl Turns {
                 let mut lines = self.lines();
                 lines[first_line].call(&mut called);
                 lines[1 - first_line].call(&mut called);
-                self.is_closed.store(!lines.iter().all(Line::is_empty), Relaxed);
-            }
-            // tokio runs the task first that was woken last.
-            if !called.is_empty() {
-                called.rotate_left(1);
+                self.is_closed.store(lines.iter().any(|line| !line.waiting.is_empty()), Relaxed);
             }
             called.drain(..).for_each(Waker::wake);
         }
