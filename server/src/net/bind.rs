@@ -84,29 +84,36 @@ impl Listeners {
     /// Accepts clients until the node shuts down, and applies changes of `port`, `tls-port` and
     /// `bind`.
     pub fn accept(self, node: &Arc<Node>, workers: &Arc<Workers>) {
+        let layers = [
+            follow_changes((node, workers), Layer::Plain, &["port", "bind"]),
+            follow_changes((node, workers), Layer::Tls, &["tls-port", "bind"]),
+            follow_changes((node, workers), Layer::Sentinel, &["bind"]),
+        ];
+        // The first client may send CONFIG SET, which must wait until all sockets are served.
+        let mut locked = layers.each_ref().map(|open| open.lock());
+        for (open, sockets) in locked.iter_mut().zip([self.tcp, self.tls, self.sentinel]) {
+            open.tasks = serve((node, workers), sockets, open.layer);
+        }
         if let Some((listener, path)) = self.unix {
             task::spawn(accept_unix(Arc::clone(node), Arc::clone(workers), listener, path));
         }
-        follow_changes((node, workers), Layer::Plain, self.tcp, &["port", "bind"]);
-        follow_changes((node, workers), Layer::Tls, self.tls, &["tls-port", "bind"]);
-        follow_changes((node, workers), Layer::Sentinel, self.sentinel, &["bind"]);
     }
 }
 
-/// Accepts clients from `sockets`, and replaces these when one of `directives` changes.
+/// Returns the sockets of a layer, none so far, and replaces them when one of `directives` changes.
 fn follow_changes(
     (node, workers): (&Arc<Node>, &Arc<Workers>),
     layer: Layer,
-    sockets: Vec<TcpListener>,
     directives: &'static [&'static str],
-) {
+) -> Arc<Mutex<Open>> {
     let place = place(&node.settings, layer);
-    let open = Mutex::new(Open { layer, place, tasks: serve((node, workers), sockets, layer) });
-    let (weak, workers) = (Arc::downgrade(node), Arc::clone(workers));
+    let open = Arc::new(Mutex::new(Open { layer, place, tasks: Vec::new() }));
+    let (weak, workers, followed) = (Arc::downgrade(node), Arc::clone(workers), Arc::clone(&open));
     node.config.on_change(directives, move |settings| match weak.upgrade() {
-        Some(node) => open.lock().follow((&node, &workers), settings),
+        Some(node) => followed.lock().follow((&node, &workers), settings),
         None => Ok(()),
     });
+    open
 }
 
 fn serve(
