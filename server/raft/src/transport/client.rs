@@ -36,6 +36,8 @@ pub const SNAPSHOT_STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const TURN_PATIENCE: Duration = Duration::from_millis(500);
 /// Timeout for the other member to install a snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// How often the sender of a snapshot looks whether the receiver has restarted.
+const RESTART_POLL: Duration = Duration::from_secs(1);
 
 type Snapshot = openraft::storage::Snapshot<LeaderId, Membership, SnapshotFile>;
 
@@ -145,6 +147,19 @@ async fn step_of<T>(
 }
 
 impl Peer {
+    /// Names the member's process, as far as its probes have told.
+    fn run(&self) -> Option<u64> {
+        self.network.reach.vitals(self.target, |vitals| vitals.mark.run)
+    }
+
+    /// Waits until the member has another process than `run`, or than the first that it tells of.
+    async fn restart_after(&self, mut run: Option<u64>) {
+        while run.is_none() || run == self.run() {
+            run = run.or_else(|| self.run());
+            tokio::time::sleep(RESTART_POLL).await;
+        }
+    }
+
     async fn send_snapshot<C: Types>(
         &self,
         vote: Vote,
@@ -166,6 +181,7 @@ impl Peer {
         if kind != msg::SNAPSHOT_FROM {
             return Err(failure(kind, &bytes));
         }
+        let run = self.run();
         let mut at = wire::Reader::new(&bytes).u64("offset")?.min(len);
         tracing::info!("sending a snapshot of {len} bytes to node {} from {at} on", self.target);
         let mut told = Instant::now();
@@ -185,7 +201,12 @@ impl Peer {
             }
         }
         drop(turn);
-        let answered = within(INSTALL_TIMEOUT, connection.reader.next()).await?;
+        let answered = tokio::select! {
+            biased;
+            answered = within(INSTALL_TIMEOUT, connection.reader.next()) => answered?,
+            // A host that has crashed closes no connection.
+            () = self.restart_after(run) => return Err(io::Error::other("the node has restarted")),
+        };
         match answered {
             Some((msg::INSTALLED, bytes)) => {
                 tracing::info!("node {} has the snapshot", self.target);
