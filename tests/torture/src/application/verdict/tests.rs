@@ -212,7 +212,8 @@ fn an_abandoned_write_lands_soon_or_never() {
     assert_eq!(Run::calm().judge(&newer(14), "ledger new"), "");
     assert_eq!(Run::calm().judge(&newer(14), "ledger new old"), LATE);
     // A crowd excuses nothing once its node serves again.
-    let crowded = Run::calm().with(1, Trouble::Crowded, 9.0..20.0);
+    let crowd = Cause { name: "crowd", troubles: vec![(0, Trouble::Crowded)] };
+    let crowded = Run::calm().caused(crowd, 9.0..20.0);
     assert_eq!(crowded.judge(&newer(14), "ledger new old"), LATE);
     assert_eq!(Run::calm().judge(&newer(12), "ledger new old"), "");
     let lossy = Run::calm().hindered(9.0..20.0);
