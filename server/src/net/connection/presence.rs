@@ -18,7 +18,7 @@ pub(super) const HELD_MAX: Duration = Duration::from_secs(2);
 pub(super) enum Stage {
     /// It would run now.
     Ready,
-    /// CLIENT PAUSE holds it back.
+    /// CLIENT PAUSE holds it back, or the pause for clients of Sentinel, which close and send it again.
     Paused,
     /// It has had to wait for its keys, and may have taken a job since.
     Blocked,

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
-use holdfast_blocking::{BlockingCommand, PauseScope, undoing};
+use holdfast_blocking::{BlockingCommand, undoing};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_store::journal::Target;
 use tokio::io::AsyncReadExt;
@@ -276,13 +276,7 @@ impl Connection {
                 Ok(_) | Err(End::Left) => {}
                 Err(end) => return Err(end),
             }
-            // The server's own pause, in a transfer of leadership, is no CLIENT PAUSE.
-            let stage = if self.node.pause.covers(PauseScope::Writes) {
-                Stage::Paused
-            } else {
-                Stage::Ready
-            };
-            if decide(stage, self.departure.peer(), Delay::default()) != Verdict::GoOn {
+            if decide(Stage::Paused, self.departure.peer(), Delay::default()) != Verdict::GoOn {
                 return Err(End::Left);
             }
         }

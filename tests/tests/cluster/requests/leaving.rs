@@ -95,9 +95,9 @@ fn no_push_on_a_connection_of_its_own_vanishes_in_a_transfer() {
     assert_transfers_drop_nothing(&["--raft-outage", "disconnect"], 20);
 }
 
-/// For the clients of Sentinel, a transfer holds writes back as CLIENT PAUSE does.
+/// A transfer holds writes back only if a client waits for `+switch-master`.
 #[test]
-fn none_vanishes_in_the_pause_for_sentinel_clients() {
+fn none_vanishes_in_a_transfer_that_no_sentinel_client_follows() {
     assert_transfers_drop_nothing(&["--sentinel", "yes"], 2);
 }
 
