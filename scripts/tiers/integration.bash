@@ -50,13 +50,20 @@ install_peers() {
 
 have_nextest() { cargo nextest --version >/dev/null 2>&1; }
 
-# nextest PROFILE TESTS_PER_CORE: runs a profile of .config/nextest.toml. Leaves out the first tier, and what
-# scripts/languages runs.
+# `scripts/test soak slow` runs these: the longest sweeps, and most tests of several groups. A quick one of each subject stays.
+slow_tests='binary(=cluster) & not test(/::(a_lock_whose_release|impossible_merges|every_group_follows|writes_and_messages_come|the_last_node_serves|a_group_that_is_down)/)
+& test(/^groups::(faults|programs|relocation|outsider|recovery|leases)::|::several_groups_evict$|::members_of_eight_groups_|^backup::shares::no_process_/)
+| binary(=tree) & test(=documents::procedures_for_several_groups_work)
+| test(/^sim::nodes::((weather::)?many_seeds|a_seed_replays|backup::every_moment_is_whole)$/)
+| test(/::records_give_equal_data_whatever|^oracle::sets::random_commands_agree$|^log::tests::every_cut_zero_and_flip/)'
+
+# nextest PROFILE TESTS_PER_CORE [FILTER]: runs a profile of .config/nextest.toml, by default without the slow tests.
+# Leaves out the first tier, and what scripts/languages runs.
 nextest() {
     local report=target/nextest/$1/junit.xml status
     with_report "$report" cargo nextest run "${workspace[@]}" --tests --cargo-quiet --profile "$1" \
         --test-threads $(($2 * $(nproc))) \
-        --filterset "not ($(quick_filter) | binary(=client) & test(~languages::))"
+        --filterset "(${3:-not ($slow_tests)}) & not ($(quick_filter) | binary(=client) & test(~languages::))"
     status=$?
     sed -n 's/.*<testcase name="\([^"]*\)".* time="\([^"]*\)".*/\2 \1/p' "$report" >>"${HOLDFAST_TEST_TIMES:-/dev/null}"
     return $status

@@ -2,9 +2,15 @@
 # The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
 # scales the number of seeds.
 
-soak_parts=(mutants torture porcupine locks seeds compat fuzz packages dist windows kubernetes large upgrades)
+soak_parts=(slow mutants torture porcupine locks seeds compat fuzz packages dist windows kubernetes large upgrades)
 minutes=${HOLDFAST_SOAK_MINUTES:-10}
 seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
+
+soak_slow() {
+    install_peers && build && build_release || return
+    have_nextest || { skip "the slow tests" "cargo-nextest is missing; without it the second tier runs them"; return 0; }
+    nextest default 1 "$slow_tests"
+}
 
 soak_mutants() { scripts/mutants; }
 
