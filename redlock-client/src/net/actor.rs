@@ -30,13 +30,14 @@ use crate::net::claim::{Claim, Mode};
 use crate::net::closing::{Unanswered, undo_and_reset};
 use crate::net::codec::{Reply, decode};
 use crate::net::command::{Answer, Dialect, Request};
+use crate::net::kind::NodeKind;
 use crate::net::link::Link;
 use crate::net::locate::{self, failover};
 use crate::net::peers::ServerId;
 use crate::net::replies::{is_not_here, is_not_master};
 use crate::net::rescue;
 use crate::net::script::Form;
-use crate::net::settings::{NodeConfig, NodeKind, Reached};
+use crate::net::settings::{NodeConfig, Reached};
 use crate::owner::random_fraction;
 use crate::stats::Event;
 

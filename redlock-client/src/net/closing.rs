@@ -93,7 +93,7 @@ async fn undo(link: &mut Link, config: &NodeConfig, claims: Vec<Arc<Claim>>) -> 
             permit: None,
         };
         let mut output = BytesMut::new();
-        release.write_in_full(&mut output, link, config.kind);
+        link.write_in_full(&release, &mut output, config.kind);
         link.send(&mut output).await?;
     }
     loop {

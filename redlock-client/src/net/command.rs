@@ -16,11 +16,9 @@ use crate::net::by_key;
 use crate::net::claim::{Claim, Mode};
 use crate::net::codec::{Reply, encode};
 use crate::net::line::CHANNEL;
-use crate::net::link::Link;
 use crate::net::peers::ServerId;
 use crate::net::replies::{Sighting, granted, quarantine, refusal, sightings};
 use crate::net::script::{self, Form};
-use crate::net::settings::NodeKind;
 use crate::net::verb::{Across, Lifetime, Verb, write_acquire, write_acquire_one};
 
 /// Which lock commands a node understands.
@@ -194,16 +192,6 @@ impl Request {
         // The source, because some of the servers might know the digest and others not.
         keys.chunks(1).for_each(|key| self.write_plain(out, Form::Source, key));
         keys.len()
-    }
-
-    /// Appends the request for `link`, with the source of its script, so that no second round trip
-    /// is needed. Returns the number of replies that it gets.
-    pub(crate) fn write_in_full(&self, out: &mut BytesMut, link: &Link, kind: NodeKind) -> usize {
-        if link.is_proxy {
-            self.write_for_proxy(out, Form::Source)
-        } else {
-            self.write(out, Form::Source, link.dialect, kind.key_tag())
-        }
     }
 
     fn write_plain(&self, out: &mut BytesMut, form: Form, keys: &[Bytes]) {

@@ -6,10 +6,12 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::net::codec::{Reply, decode, encode};
-use crate::net::command::Dialect;
+use crate::net::command::{Dialect, Request};
 use crate::net::denial::denial;
+use crate::net::kind::NodeKind;
 use crate::net::peers::Identity;
 use crate::net::route::Route;
+use crate::net::script::Form;
 use crate::net::stream::{self, Closing, Stream};
 use crate::net::tls::{self, Tls};
 
@@ -32,6 +34,21 @@ pub(crate) struct Link {
 }
 
 impl Link {
+    /// Appends `request` with the source of its script, so that no second round trip is needed.
+    /// Returns the number of replies that it gets.
+    pub(crate) fn write_in_full(
+        &self,
+        request: &Request,
+        out: &mut BytesMut,
+        kind: NodeKind,
+    ) -> usize {
+        if self.is_proxy {
+            request.write_for_proxy(out, Form::Source)
+        } else {
+            request.write(out, Form::Source, self.dialect, kind.key_tag())
+        }
+    }
+
     /// Connects, and sends nothing yet. The caller must bound the time.
     pub(crate) async fn open(route: &Route, tls: Option<&Tls>) -> Result<Self, String> {
         Ok(Self {

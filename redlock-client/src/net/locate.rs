@@ -12,11 +12,12 @@ use tokio::time::Instant;
 use crate::net::command::Dialect;
 use crate::net::denial::RouteError;
 use crate::net::handshake::{greet, greet_server_or_proxy};
+use crate::net::kind::NodeKind;
 use crate::net::link::Link;
 use crate::net::locate::cluster::{Member, compare_members};
 use crate::net::race::{all_but_stragglers, before, first_success};
 use crate::net::route::{Failure, HEAD_START, Route, explain};
-use crate::net::settings::{NodeConfig, NodeKind, Reached};
+use crate::net::settings::{NodeConfig, Reached};
 use crate::owner::random_fraction;
 
 /// Connects to the node, or to the right one of its servers if it has several, within the connect

@@ -14,7 +14,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::net::address::{Address, Endpoint};
-use crate::net::route::Route;
+use crate::net::denial::RouteError;
+use crate::net::race::first_success;
+use crate::net::route::{HEAD_START, Route};
 
 /// Least time for a look-up without a previous answer. Resolvers try their next server after 5 s.
 const LOOK_UP_TIMEOUT_MIN: Duration = Duration::from_secs(12);
@@ -159,6 +161,17 @@ impl Names {
         }
         pending().await
     }
+}
+
+/// Returns the first success of `open` on any route to `address`. The caller must bound the time.
+pub(crate) async fn on_any<T, F: Future<Output = Result<T, RouteError>>>(
+    names: &Names,
+    address: &Address,
+    open: impl Fn(Route) -> F,
+) -> Result<T, String> {
+    let attempts = names.resolve(address).await?.into_iter().map(open).collect();
+    let causes = |errors: Vec<RouteError>| errors.into_iter().map(String::from).collect::<Vec<_>>();
+    first_success(attempts, HEAD_START).await.map_err(|errors| causes(errors).join(", "))
 }
 
 /// Waits until no look-up is running.

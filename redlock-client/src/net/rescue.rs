@@ -53,7 +53,7 @@ async fn release(config: &NodeConfig, requests: &mut [Request]) -> Result<(), St
     let mut out = BytesMut::new();
     let mut counts = Vec::new();
     for request in requests.iter() {
-        counts.push(request.write_in_full(&mut out, &link, config.kind));
+        counts.push(link.write_in_full(request, &mut out, config.kind));
     }
     link.send(&mut out).await?;
     for (request, count) in requests.iter_mut().zip(counts) {

@@ -9,9 +9,7 @@ use tokio::sync::watch;
 
 use crate::net::address::{Address, Endpoint};
 use crate::net::denial::{RouteError, is_denial, without_remedy};
-use crate::net::names::Names;
-use crate::net::race::first_success;
-use crate::net::settings::NodeKind;
+use crate::net::kind::NodeKind;
 
 /// How long one route is tried before the next is tried too. RFC 8305 recommends no less.
 pub(crate) const HEAD_START: Duration = Duration::from_millis(100);
@@ -32,17 +30,6 @@ impl fmt::Display for Route {
             _ => f.write_str(&url),
         }
     }
-}
-
-/// Returns the first success of `open` on any route to `address`. The caller must bound the time.
-pub(crate) async fn on_any<T, F: Future<Output = Result<T, RouteError>>>(
-    names: &Names,
-    address: &Address,
-    open: impl Fn(Route) -> F,
-) -> Result<T, String> {
-    let attempts = names.resolve(address).await?.into_iter().map(open).collect();
-    let causes = |errors: Vec<RouteError>| errors.into_iter().map(String::from).collect::<Vec<_>>();
-    first_success(attempts, HEAD_START).await.map_err(|errors| causes(errors).join(", "))
 }
 
 /// Why a URL, or one of its routes, led to no connection.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::net::address::Address;
 use crate::net::command::Dialect;
+use crate::net::kind::NodeKind;
 use crate::net::membership::Membership;
 use crate::net::memory::Memory;
 use crate::net::names::Names;
@@ -42,31 +43,6 @@ pub(crate) struct NodeConfig {
     /// A connection is closed if answers are due and nothing arrives for this long.
     pub(crate) silence_timeout: Duration,
     pub(crate) counters: Arc<Counters>,
-}
-
-/// What a node is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum NodeKind {
-    Server,
-    /// A Raft cluster. Connections go to its leader.
-    Cluster,
-    /// A master and its replicas. Connections go to the master that Sentinels name.
-    Sentinel,
-    /// A Redis Cluster. Connections go to the master that has the slot of the locks.
-    RedisCluster,
-}
-
-impl NodeKind {
-    /// Whether a replica that lacks the latest writes can take over.
-    pub(crate) fn may_forget(self) -> bool {
-        matches!(self, Self::Sentinel | Self::RedisCluster)
-    }
-
-    /// Comes before every key. Keys with the same text in braces are in the same slot of a Redis
-    /// Cluster, so one connection is enough, and several resources can be locked together.
-    pub(crate) fn key_tag(self) -> &'static str {
-        if self == Self::RedisCluster { "{redlock}" } else { "" }
-    }
 }
 
 /// What Sentinels know a master by, and the credentials of the Sentinels.

@@ -3,18 +3,13 @@
 use std::time::Duration;
 
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use crate::net::address::Endpoint;
+use crate::net::duplex::Duplex;
 use crate::net::route::Route;
 use crate::net::socket;
 use crate::net::tls::Tls;
-
-pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {
-    /// The TCP socket below it, if there is one.
-    fn tcp(&self) -> Option<&TcpStream>;
-}
 
 /// What the kernel does with undelivered bytes when the socket is closed, or its process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,7 +1,8 @@
 //! Parses the URL of a node, which may name several servers.
 
 use crate::net::address::{Address, explain, percent_decode};
-use crate::net::settings::{NodeKind, Service};
+use crate::net::kind::NodeKind;
+use crate::net::settings::Service;
 
 const SENTINEL_PORT_DEFAULT: u16 = 26379;
 

@@ -21,7 +21,7 @@ use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, S
 
 use crate::error::Error;
 use crate::net::denial::denial;
-use crate::net::stream::Duplex;
+use crate::net::duplex::Duplex;
 
 /// Which certificates to accept from `rediss://` nodes.
 ///

@@ -2,8 +2,8 @@
 //!
 //! [`state`] has its fields and [`serve`] its loop. `lane`, `cluster` and `starting` run commands,
 //! `waits` has the commands that wait, `feed` serves replicas, and `io` reads and writes. `confirm` holds back the
-//! confirmations of subscriptions. `presence` decides what becomes of the commands of a client that leaves, `departure`
-//! carries that out, and `ending` closes the socket.
+//! confirmations of subscriptions. `presence` decides what becomes of the commands of a client that leaves, from its
+//! `signs`. `departure` carries that out, and `ending` closes the socket.
 
 mod cluster;
 mod confirm;
@@ -16,6 +16,7 @@ mod outage;
 mod prefetch;
 mod presence;
 pub mod serve;
+mod signs;
 mod starting;
 pub mod state;
 mod waits;

@@ -7,10 +7,11 @@ use crate::net::codec::Reply;
 use crate::net::denial::{RouteError, denial, refused};
 use crate::net::handshake::greet;
 use crate::net::link::Link;
+use crate::net::names::on_any;
 use crate::net::peers::RaftState;
 use crate::net::race::{all_but_stragglers, before};
 use crate::net::replies::field;
-use crate::net::route::{Failure, HEAD_START, Route, explain, on_any};
+use crate::net::route::{Failure, HEAD_START, Route, explain};
 use crate::net::settings::NodeConfig;
 use crate::owner::random_fraction;
 

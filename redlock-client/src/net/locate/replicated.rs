@@ -6,7 +6,8 @@ use crate::net::command::Dialect;
 use crate::net::denial::{denial, is_denial, refused, without_remedy};
 use crate::net::handshake::greet;
 use crate::net::link::Link;
-use crate::net::route::{Route, on_any};
+use crate::net::names::on_any;
+use crate::net::route::Route;
 use crate::net::settings::NodeConfig;
 
 /// Most redirections to follow. One is enough unless the slot moves at this moment.

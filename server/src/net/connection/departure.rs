@@ -25,54 +25,6 @@ const BULK_LEN_MIN: usize = 64 << 10;
 /// The sockets of a client and of a proxy hold less, so a client that sends more is still there.
 const STUCK_LEN_MAX: usize = 32 << 20;
 
-/// What reads and writes have shown of a client. The kernel may know more, see [`Connection::judge`].
-#[derive(Debug, Default)]
-pub(super) struct Departure {
-    has_input_ended: bool,
-    reader: Reader,
-}
-
-/// Whether a client takes its replies.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Reader {
-    #[default]
-    Presumed,
-    /// It has taken bytes after closing its sending side, without a reset.
-    Proven,
-    Gone,
-}
-
-impl Departure {
-    pub(super) fn end_input(&mut self) {
-        self.has_input_ended = true;
-    }
-
-    /// Notes that no reply can reach the client. What it has sent before can still be read.
-    pub(super) fn end_output(&mut self) {
-        self.reader = Reader::Gone;
-    }
-
-    /// Whether all that the client has sent is read.
-    #[inline]
-    pub(super) fn has_input_ended(&self) -> bool {
-        self.has_input_ended
-    }
-
-    #[inline]
-    pub(super) fn has_output_ended(&self) -> bool {
-        self.reader == Reader::Gone
-    }
-
-    #[inline]
-    pub(super) fn peer(&self) -> Peer {
-        match self.reader {
-            Reader::Gone => Peer::Gone,
-            _ if self.has_input_ended => Peer::Ended,
-            _ => Peer::Present,
-        }
-    }
-}
-
 impl Connection {
     /// Decides about a command. It asks the kernel, which knows of a close even if unread input comes before it.
     pub(super) fn judge(&self, stage: Stage, delay: Delay) -> Verdict {
@@ -107,10 +59,9 @@ impl Connection {
         if self.output.is_empty() {
             return;
         }
-        let limit =
-            if self.departure.reader == Reader::Proven { Duration::ZERO } else { RESET_TIMEOUT };
+        let limit = if self.departure.is_proven_reader() { Duration::ZERO } else { RESET_TIMEOUT };
         if timeout(limit, self.provoke_reset()).await.is_err() {
-            self.departure.reader = Reader::Proven;
+            self.departure.prove_reader();
             return;
         }
         self.departure.end_output();

@@ -9,7 +9,7 @@ use holdfast_config::settings::ClientClass;
 use holdfast_resp::{ArgRoom, Batch, Limits, Output, Protocol, ProtocolError, RequestParser};
 use tokio::time::Instant;
 
-use super::departure::Departure;
+use super::signs::Departure;
 use crate::acl::User;
 use crate::lifecycle::lacks_users;
 use crate::net::Stream;

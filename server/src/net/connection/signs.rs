@@ -1,0 +1,60 @@
+//! The signs that a client has left, as its connection meets them.
+
+use crate::net::stream::Peer;
+
+/// What reads and writes have shown of a client. The kernel may know more.
+#[derive(Debug, Default)]
+pub(super) struct Departure {
+    has_input_ended: bool,
+    reader: Reader,
+}
+
+/// Whether a client takes its replies.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Reader {
+    #[default]
+    Presumed,
+    /// It has taken bytes after closing its sending side, without a reset.
+    Proven,
+    Gone,
+}
+
+impl Departure {
+    pub(super) fn end_input(&mut self) {
+        self.has_input_ended = true;
+    }
+
+    /// Notes that no reply can reach the client. What it has sent before can still be read.
+    pub(super) fn end_output(&mut self) {
+        self.reader = Reader::Gone;
+    }
+
+    /// Notes that the client has taken bytes without a reset, after it has closed its sending side.
+    pub(super) fn prove_reader(&mut self) {
+        self.reader = Reader::Proven;
+    }
+
+    pub(super) fn is_proven_reader(&self) -> bool {
+        self.reader == Reader::Proven
+    }
+
+    /// Whether all that the client has sent is read.
+    #[inline]
+    pub(super) fn has_input_ended(&self) -> bool {
+        self.has_input_ended
+    }
+
+    #[inline]
+    pub(super) fn has_output_ended(&self) -> bool {
+        self.reader == Reader::Gone
+    }
+
+    #[inline]
+    pub(super) fn peer(&self) -> Peer {
+        match self.reader {
+            Reader::Gone => Peer::Gone,
+            _ if self.has_input_ended => Peer::Ended,
+            _ => Peer::Present,
+        }
+    }
+}
