@@ -1,19 +1,4 @@
-//! What the clients have seen. Each makes one call at a time, and reports lines of `NANOSECONDS ROLE@ROUTE EVENT`:
-//!
-//! | event | meaning |
-//! | --- | --- |
-//! | `dial` | it connects for one visit, after which it may stay away |
-//! | `open NODE`, `unreachable NODE TEXT` | its connection has reached that node, or has failed. NODE may be `proxy` |
-//! | `close own`, `close timeout` | it has closed by its own choice, or because nothing came for too long |
-//! | `close early`, `close peer` | the other side has closed in order but owes replies, or has closed in any way |
-//! | `write LIST ID SHAPE`, `import FIRST-LAST SHAPE`, `read LIST`, `pop LIST`, `move LIST`, `publish CHANNEL ID` | a call begins |
-//! | `sent` | the kernel has all of the call |
-//! | `ok REPLY`, `error TEXT`, `partly TEXT`, `unanswered TEXT` | the call has ended; `partly` with errors for a part of it |
-//! | `subscribe CHANNEL`, `refused TEXT` | it has sent SUBSCRIBE, or has got an error for that |
-//! | `subscribed CHANNEL`, `unsubscribed CHANNEL`, `heard CHANNEL ID` | a confirmation or a message has arrived |
-//! | `served` | a probe has read its last write |
-//! | `fault TEXT` | it has got a wrong reply |
-//! | `memory full`, `memory free`, `outrun` | the operator has done that. After `outrun` an absent node needs a snapshot |
+//! What the clients have seen. Each makes one call at a time, and reports the lines that [`History::add`] reads.
 //!
 //! The libraries resend by themselves, so a call counts as sent on each connection that was open while it lasted.
 
@@ -76,6 +61,22 @@ impl History {
         Self { origin, ..Self::default() }
     }
 
+    /// Reads a line of `NANOSECONDS ROLE@ROUTE EVENT`:
+    ///
+    /// | event | meaning |
+    /// | --- | --- |
+    /// | `dial` | it connects for one visit, after which it may stay away |
+    /// | `open NODE`, `unreachable NODE TEXT` | its connection has reached that node, or has failed. NODE may be `proxy` |
+    /// | `close own`, `close timeout` | it has closed by its own choice, or because nothing came for too long |
+    /// | `close early`, `close peer` | the other side has closed in order but owes replies, or has closed in any way |
+    /// | `write LIST ID SHAPE`, `import FIRST-LAST SHAPE`, `read LIST`, `pop LIST`, `move LIST`, `publish CHANNEL ID` | a call begins |
+    /// | `sent` | the kernel has all of the call |
+    /// | `ok REPLY`, `error TEXT`, `partly TEXT`, `unanswered TEXT` | the call has ended; `partly` with errors for a part of it |
+    /// | `subscribe CHANNEL`, `refused TEXT` | it has sent SUBSCRIBE, or has got an error for that |
+    /// | `subscribed CHANNEL`, `unsubscribed CHANNEL`, `heard CHANNEL ID` | a confirmation or a message has arrived |
+    /// | `served` | a probe has read its last write |
+    /// | `fault TEXT` | it has got a wrong reply |
+    /// | `memory full`, `memory free`, `outrun` | the operator has done that. After `outrun` an absent node needs a snapshot |
     pub(super) fn add(&mut self, line: &str) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let at = Duration::from_nanos(words[0].parse().expect("a time")) - self.origin;
