@@ -4,7 +4,7 @@
 //! each health check would wait for seconds. So the tasks of clients share a budget. Once that is spent they wait in a
 //! line of their own, until the worker has looked at its sockets and has run everything else that is ready.
 //!
-//! Invariant: another task waits for one [`SLICE`] of clients and for the client that is running, however many are ready.
+//! Invariant: another task waits for one slice of clients and for the client that is running, however many are ready.
 //! Invariant: no client waits for a task that is running, because a long command leaves its worker to another thread.
 
 use std::collections::BTreeMap;
