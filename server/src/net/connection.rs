@@ -15,6 +15,7 @@ mod lane;
 mod outage;
 mod prefetch;
 mod presence;
+mod releases;
 pub mod serve;
 mod signs;
 mod starting;

@@ -10,6 +10,7 @@ use holdfast_blocking::BlockingCommand;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::presence::{Delay, Stage, Verdict, decide};
+use super::releases::only_releases;
 use super::state::{Connection, End, Event};
 use crate::net::stream::Peer;
 use crate::route::wake;
@@ -99,6 +100,8 @@ impl Connection {
                 Err(end) => return Err(end),
             }
         }
-        Ok(self.judge(Stage::Ready, Delay { held, may_be_dropped: false }))
+        let is_release = only_releases(&self.input, self.parser.limits());
+        let stage = if is_release { Stage::Releasing } else { Stage::Ready };
+        Ok(self.judge(stage, Delay { held, may_be_dropped: false }))
     }
 }

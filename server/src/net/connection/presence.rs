@@ -18,6 +18,8 @@ pub(super) const HELD_MAX: Duration = Duration::from_secs(2);
 pub(super) enum Stage {
     /// It would run now.
     Ready,
+    /// It would run now, and only gives up the client's own lock, which others may be waiting for.
+    Releasing,
     /// CLIENT PAUSE holds it back, or the pause for clients of Sentinel, which close and send it again.
     Paused,
     /// It has had to wait for its keys, and may have taken a job since.
@@ -101,6 +103,7 @@ mod tests {
             (Ready, short_partition, [GoOn, GoOn, GoOn]),
             (Ready, outage, [GoOn, Reset, Reset]),
             (Ready, partition, [Refuse, Reset, Reset]),
+            (Releasing, outage, [GoOn, GoOn, GoOn]),
             (Paused, calm, [GoOn, Close, Close]),
             (Paused, outage, [GoOn, Close, Close]),
             (Paused, partition, [Refuse, Close, Close]),

@@ -72,6 +72,32 @@ fn a_write_that_a_cut_has_held_runs_only_if_its_client_is_still_there() {
 }
 
 #[test]
+fn the_last_release_of_a_client_that_has_left_still_runs() {
+    from_another_host(|net, addr, mut observer| {
+        let last_words = [
+            ("plain", "LOCK.RELEASE plain me\r\n", 0),
+            ("renewed", "LOCK.RENEW renewed me 600000\r\nlock.release renewed me\r\n", 0),
+            ("mixed", "SET k old\r\nLOCK.RELEASE mixed me\r\n", 1),
+        ];
+        let holders = last_words.map(|(lock, words, _)| {
+            let mut client = named(addr, "leaving");
+            assert!(client.cmd(&["LOCK.ACQUIRE", lock, "me", "600000"]).elements()[0].int() > 0);
+            (client, words)
+        });
+        net.set_links(|_, _| Link::CUT);
+        for (mut client, words) in holders {
+            client.send_raw(words.as_bytes()).unwrap();
+        }
+        sleep(CUT);
+        net.heal();
+        wait_until("all are gone", || !observer.line("CLIENT LIST").text().contains("leaving"));
+        for (lock, _, left) in last_words {
+            assert_eq!(observer.cmd(&["EXISTS", lock, "k"]).int(), left, "{lock}");
+        }
+    });
+}
+
+#[test]
 fn idle_clients_and_slow_readers_on_a_lossy_link_lose_nothing() {
     const LEN: usize = 8 << 20;
     from_another_host(|net, addr, mut observer| {
