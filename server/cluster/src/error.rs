@@ -101,6 +101,8 @@ pub enum OperationError {
     NoReply(NodeId),
     /// The error of a command or of another node, with its own code.
     Command(CommandError),
+    /// Another node could not do it because of an election, so a later attempt may succeed.
+    Election(String),
     /// It was not done, for a reason that no caller acts on.
     Rejected(String),
     /// It was done in part, or may still be done.
@@ -124,7 +126,7 @@ impl std::fmt::Display for OperationError {
             Self::NewSeed => f.write_str("ERR this node has taken over the cluster's hash seed: restart it and let it join again"),
             Self::NoReply(id) => write!(f, "ERR node {id} does not answer"),
             Self::Command(error) => write!(f, "{error}"),
-            Self::Rejected(text) => write!(f, "ERR {text}"),
+            Self::Election(text) | Self::Rejected(text) => write!(f, "ERR {text}"),
             Self::Incomplete(text) => write!(f, "UNKNOWN {text}"),
         }
     }
@@ -133,12 +135,16 @@ impl std::fmt::Display for OperationError {
 impl std::error::Error for OperationError {}
 
 impl OperationError {
-    /// Whether an election is the cause, so that a later attempt may succeed. Another member reports only a text.
-    #[must_use]
-    pub fn is_election(&self) -> bool {
-        [Self::NotLeader, Self::NoMajority]
-            .iter()
-            .any(|cause| self.reason().contains(&cause.reason()))
+    /// Decodes why the leader at `addr` has not let this node join. Members send only a text, so those of these causes are
+    /// frozen.
+    pub(crate) fn of_join(addr: &str, answer: &io::Error) -> Self {
+        let text = format!("joining by {addr} failed: {answer}");
+        let causes = [Self::NotLeader, Self::NoMajority];
+        if causes.iter().any(|cause| text.contains(&cause.reason())) {
+            Self::Election(text)
+        } else {
+            Self::Rejected(text)
+        }
     }
 
     /// The text without the code `ERR`, for use within another one.
@@ -210,7 +216,12 @@ mod tests {
 
     #[test]
     fn an_election_is_recognised_in_the_texts_of_released_members() {
-        let is_election = |text| refused(format!("joining by a:1 failed: {text}")).is_election();
+        let is_election = |text| {
+            matches!(
+                OperationError::of_join("a:1", &io::Error::other(text)),
+                OperationError::Election(_)
+            )
+        };
         assert!(is_election("this node does not lead the cluster"));
         assert!(is_election("this node does not lead the cluster any longer"));
         assert!(is_election("the leader reaches no majority"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_cluster::{LocalGroup, OperationError};
 
-use super::locate::{NO_LEADER, ask_for_leader};
+use super::locate::ask_for_leader;
 use crate::lifecycle::profile;
 use crate::lifecycle::restart::{Files, restart};
 use crate::lifecycle::shared_settings::{Entering, enrollment, enter};
@@ -34,11 +34,13 @@ pub(crate) async fn join(
         tries += 1;
         let joined = match ask_for_leader(node, raft, addr).await {
             Ok(leader) => enter(node, Entering::Joins, enrollment(node)?.join(&leader, None)).await,
-            Err(text) => Err(text.into()),
+            Err(error) => Err(error),
         };
         match joined {
             Ok(id) => return Ok(fill(node, id).await?),
-            Err(text) if tries < TRIES_MAX && is_electing(&text) => tokio::time::sleep(RETRY).await,
+            Err(OperationError::Election(_)) if tries < TRIES_MAX => {
+                tokio::time::sleep(RETRY).await
+            }
             Err(text) => return Err(text),
         }
     }
@@ -55,11 +57,6 @@ async fn fill(node: &Node, id: u64) -> Result<u64, String> {
         ));
     }
     Ok(id)
-}
-
-/// Whether joining failed because of an election.
-fn is_electing(error: &OperationError) -> bool {
-    error.is_election() || error.reason().ends_with(NO_LEADER)
 }
 
 /// Tries the addresses in `raft-join` until this node is a member, by them or by a command.

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::BytesMut;
-use holdfast_cluster::LocalGroup;
 use holdfast_cluster::autopilot::Card;
 use holdfast_cluster::membership::addresses::is_loopback;
+use holdfast_cluster::{LocalGroup, OperationError};
 use holdfast_config::special::reason_of;
 use holdfast_raft::transport::handshake::Secret;
 use holdfast_raft::transport::socket::{Encryption, Mode};
@@ -26,7 +26,6 @@ use crate::outbound::{self, Client, put_command};
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Limit on its answer, which has a few hundred bytes per member.
 const ANSWER_LEN_MAX: usize = 256 << 10;
-pub(super) const NO_LEADER: &str = "knows of no leader";
 pub(crate) const WRONG_SECRET: &str = "WRONGPASS raft-secret must be the same on all members";
 
 pub(crate) fn proof_of(secret: &Secret) -> u64 {
@@ -39,8 +38,10 @@ pub(crate) async fn ask_for_leader(
     node: &Node,
     raft: &LocalGroup,
     addr: &str,
-) -> Result<String, String> {
-    let failed = |what: &str| format!("ERR {addr} cannot be asked where the leader is: {what}");
+) -> Result<String, OperationError> {
+    use OperationError::{Election, Rejected};
+    let failed =
+        |what: &str| Rejected(format!("{addr} cannot be asked where the leader is: {what}"));
     let Told { text: answer, error, is_remote } =
         match tokio::time::timeout(ASK_TIMEOUT, ask(node, raft.peers().secret(), addr)).await {
             Ok(Ok(answer)) => answer,
@@ -48,15 +49,21 @@ pub(crate) async fn ask_for_leader(
             Err(_) => return Err(failed("it does not answer")),
         };
     if field(&answer, "run_id") == Some(node.run_id.as_str()) {
-        return Err("ERR a node cannot join itself: RAFT.CLUSTER INIT makes it a cluster".into());
+        return Err(Rejected(
+            "a node cannot join itself: RAFT.CLUSTER INIT makes it a cluster".into(),
+        ));
     }
     admission::check(node, &[contact(addr, &answer)])
         .map_err(|faults| format!("ERR this node would harm the cluster: {faults}"))?;
     match (field(&answer, "raft_role"), field(&answer, "raft_leader_raft")) {
-        (Some("none"), _) => Err(format!("ERR the node at {addr} belongs to no cluster itself")),
-        (Some(_), Some(leader)) if is_remote && is_loopback(leader) => beside(addr, leader).await,
+        (Some("none"), _) => {
+            Err(Rejected(format!("the node at {addr} belongs to no cluster itself")))
+        }
+        (Some(_), Some(leader)) if is_remote && is_loopback(leader) => {
+            Ok(beside(addr, leader).await?)
+        }
         (Some(_), Some(leader)) if !leader.is_empty() => Ok(leader.to_owned()),
-        (Some(_), _) => Err(format!("ERR the node at {addr} {NO_LEADER}")),
+        (Some(_), _) => Err(Election(format!("the node at {addr} knows of no leader"))),
         _ if error.contains(WRONG_SECRET) => Err(failed(
             "it does not know this node's raft-secret: it must be the same on all members",
         )),

@@ -291,8 +291,7 @@ impl Enrollment {
             if known.as_ref().is_some_and(|known| known.member) {
                 return Err(OperationError::AlreadyMember);
             }
-            let failed =
-                |error: io::Error| refused(format!("joining by {leader_raft} failed: {error}"));
+            let failed = |error: io::Error| OperationError::of_join(leader_raft, &error);
             if let Some(known) = known.clone()
                 && self.home.applied().position().membership.voter_ids().any(|id| id == known.id)
             {
