@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use crate::archive::backup::Backups;
 use crate::archive::captures::Captures;
 use crate::archive::collect::Collector;
+use crate::autopilot::Preference;
 use crate::autopilot::pilot::Pilot;
 use crate::autopilot::weight::GroupSizes;
 use crate::error::{OperationError, StartError};
@@ -40,6 +41,8 @@ pub struct Cluster {
     pub gossip: Arc<Gossip>,
     /// Changes their members and leaders.
     pub orders: Arc<Orders>,
+    /// Keeps the leader in the preferred zone.
+    pub preference: Arc<Preference>,
     /// All that exists only for several groups. Only commands that make groups need it without [`Self::several_groups`].
     pub multi: Multi,
     /// Runs the commands of clients.
@@ -105,6 +108,7 @@ impl Cluster {
                 Arc::clone(&multi.freezer) as _,
                 &captures,
             )),
+            preference: Arc::new(Preference::new(&groups)),
             collector: Collector::new(&groups),
             group_sizes: Arc::new(GroupSizes::new(&groups)),
             enrollment,
@@ -185,6 +189,7 @@ impl Cluster {
             let _ = changes.changed().await;
         }
         tasks::spawn(Arc::clone(gossip).measure());
+        tasks::spawn(Arc::clone(&self.preference).run());
         if groups.settings().autopilot().is_some() {
             tasks::spawn(
                 Pilot::new(

@@ -132,6 +132,16 @@ impl Settings {
         self.0.zone()
     }
 
+    /// The zone that should lead; empty for none.
+    pub(crate) fn preferred_zone(&self) -> String {
+        self.0.preferred_zone()
+    }
+
+    /// Until when an operator's transfer holds against that preference.
+    pub(crate) fn preference_paused_until_ms(&self) -> i64 {
+        self.0.raft_preferred_zone_paused_until_ms()
+    }
+
     /// How many nodes should hold each group.
     pub(crate) fn replicas_per_group(&self) -> usize {
         self.0.raft_replicas() as usize

@@ -76,6 +76,8 @@ pub fn safest(name: &str, values: &[&[u8]]) -> Option<Vec<u8>> {
             let greatest = values.iter().max_by_key(|text| (**text == b"0", text.len(), **text));
             greatest.map(|text| text.to_vec())
         }
+        // Members that prefer different zones would hand the leadership back and forth.
+        "raft-preferred-zone" => Some(Vec::new()),
         "raft-lease-reads" | "rdb-skip-modules" => Some(b"no".to_vec()),
         _ => None,
     }

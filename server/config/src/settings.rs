@@ -211,6 +211,8 @@ settings! {
         raft_split_size: u64 = "raft-split-size",
         /// Whether the autopilot is paused.
         raft_autopilot_paused: bool = "raft-autopilot-paused",
+        /// Until when an operator's transfer holds against `raft-preferred-zone`.
+        raft_preferred_zone_paused_until_ms: i64 = "raft-preferred-zone-paused-until",
         /// How far the backup may be behind, seconds.
         backup_lag_s: u64 = "backup-lag",
         /// The time between its snapshots, seconds.
@@ -436,6 +438,8 @@ settings! {
         raft_announce = "raft-announce",
         /// The zone of this node, empty for none.
         availability_zone = "availability-zone",
+        /// The zone that should lead, empty for none.
+        raft_preferred_zone = "raft-preferred-zone",
         /// Where the backup is, empty for none.
         backup_url = "backup-url",
         /// Its S3 server, empty for the default.
@@ -562,11 +566,13 @@ impl Settings {
     /// `availability-zone`, as one short line.
     #[must_use]
     pub fn zone(&self) -> String {
-        String::from_utf8_lossy(&self.availability_zone())
-            .chars()
-            .filter(|of| !of.is_control())
-            .take(255)
-            .collect()
+        short_line(&self.availability_zone())
+    }
+
+    /// `raft-preferred-zone`, in the same form.
+    #[must_use]
+    pub fn preferred_zone(&self) -> String {
+        short_line(&self.raft_preferred_zone())
     }
 
     /// The save points.
@@ -623,4 +629,8 @@ impl Settings {
 pub fn path(bytes: &[u8]) -> PathBuf {
     use std::os::unix::ffi::OsStrExt;
     PathBuf::from(std::ffi::OsStr::from_bytes(bytes))
+}
+
+fn short_line(text: &[u8]) -> String {
+    String::from_utf8_lossy(text).chars().filter(|letter| !letter.is_control()).take(255).collect()
 }

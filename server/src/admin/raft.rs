@@ -280,8 +280,12 @@ fn transfer_leader(call: &mut Call<'_>) -> Answer {
         Ok(to) => to,
         Err(error) => return error.into(),
     };
+    let cluster = call.node.groups.get().cloned();
     later(async move {
         let id = raft.succession.hand_over(to).await?;
+        if let Some(cluster) = cluster {
+            cluster.preference.note_transfer(id).await;
+        }
         Ok(Reply::Simple(format!("OK {id}").into()))
     })
 }

@@ -130,6 +130,11 @@ fn status(call: &Call<'_>) -> Result<Reply, CommandError> {
         pair("group", number(raft.group().into())),
         pair("groups_down", ids(&|route| !is_up(route))),
         pair("clock_offset_ms", Reply::Integer(status.clock_offset_ms)),
+        pair("preferred_zone", text(&call.node.settings.preferred_zone())),
+        pair(
+            "preferred_zone_state",
+            cluster.map_or(Reply::Nil, |cluster| text(&cluster.preference.state())),
+        ),
     ]))
 }
 

@@ -219,6 +219,7 @@ function showStatus(now) {
       ["Log", `${number(raft.log_entries)} entries, ${size(raft.log_bytes)}`],
       ["Snapshot", size(raft.snapshot_bytes)],
     );
+    if (raft.preferred_zone) facts.push(["Preferred zone", `${raft.preferred_zone}: ${raft.preferred_zone_state}`, raft.preferred_zone_state === "met"]);
     if (raft.error) facts.push(["Error", raft.error, false]);
     if (raft.held_entry) facts.push(["Held at entry", `${raft.held_entry}: ${raft.held_command}`, false]);
   }

@@ -162,6 +162,8 @@ fn raft(node: &Node, raft: &LocalGroup) -> Value {
         "protocol": status.protocol,
         "members": members,
         "differing_settings": differing_settings(node),
+        "preferred_zone": node.settings.preferred_zone(),
+        "preferred_zone_state": node.groups.get().map(|cluster| cluster.preference.state()),
         "autopilot": autopilot_of(node),
         "leader_changes": node.observe.elections.count(),
         "leader_changes_24h": elections.len(),

@@ -220,6 +220,11 @@ fn bind_one(host: &str, port: u16) -> Result<TcpListener, StartError> {
     })
 }
 
+/// The term of group 0; `None` without Raft.
+pub fn term(node: &Node) -> Option<u64> {
+    node.replica.raft().map(|raft| raft.monitor.status().term)
+}
+
 /// Hands leadership over, so that the process can end without an election.
 pub async fn hand_over_before_end(node: &Node) {
     let Some(cluster) = node.groups.get() else { return };

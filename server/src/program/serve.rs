@@ -162,9 +162,14 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     }
     supervise::notify(&node.settings, "STOPPING=1");
     raft::hand_over_before_end(&node).await;
+    let term = raft::term(&node);
     node.request_shutdown();
     lifecycle::drain::close_clients(&node).await;
     backup::finish(&node).await;
+    if raft::term(&node) != term {
+        // A transfer to this node may have crossed the signal.
+        raft::hand_over_before_end(&node).await;
+    }
     // For the answers to other members, and the last changes for replicas.
     tokio::time::sleep(Duration::from_millis(20)).await;
     node.quarantine.refuse();

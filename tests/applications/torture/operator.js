@@ -1,5 +1,5 @@
 'use strict';
-// Runs where no fault of a link reaches it. Usage: operator.js full|half-full|calm|audit.
+// Runs where no fault of a link reaches it. Usage: operator.js full|half-full|calm transfers|preference, or audit.
 //
 // It probes whether each node serves. Except with `calm`, it also fills and frees memory, asks for snapshots and moves
 // the leadership. With `audit` it only prints the lists.
@@ -24,6 +24,8 @@ const ROOM_BYTES = 7000000;
 // A snapshot leaves the last 1,000 entries in the log, and the others go in batches of 256.
 const OUTRUN_ENTRIES = 1300;
 const VISIT = "#!lua flags=allow-oom\nreturn redis.call('INCR', KEYS[1])";
+// A zone stays preferred for long enough that its node can prove itself between two faults.
+const PREFERENCE_MS = 90000;
 const once = { maxRetriesPerRequest: 0 };
 
 let lastId = 0;
@@ -112,14 +114,26 @@ async function repeat(nodes, command, pauseMs) {
   }
 }
 
-function operate(level) {
+/**
+ * Transfers are rarer here, because each pauses the preference until the next CONFIG SET.
+ * @type {(nodes: import('ioredis').Redis[]) => Promise<void>}
+ */
+async function preferZones(nodes) {
+  repeat(nodes, 'RAFT.TRANSFER_LEADER', 4 * PREFERENCE_MS);
+  for (; !isStopped(); await pause(PREFERENCE_MS)) {
+    choose(nodes).config('SET', 'raft-preferred-zone', `z${choose(NODES)}`).catch(() => {});
+  }
+}
+
+function operate(level, steering) {
   const connections = () => NODES.map((node) => connect(node, once));
   NODES.forEach(probe);
   if (level === 'calm') return;
   outrun(connections());
   fill(connections(), level);
   repeat(connections(), 'BGREWRITEAOF', 6000);
-  repeat(connections(), 'RAFT.TRANSFER_LEADER', 20000);
+  if (steering === 'preference') preferZones(connections());
+  else repeat(connections(), 'RAFT.TRANSFER_LEADER', 20000);
 }
 
 async function audit() {
@@ -129,4 +143,4 @@ async function audit() {
   process.exit(0);
 }
 
-(process.argv[2] === 'audit' ? audit : operate)(process.argv[2]);
+(process.argv[2] === 'audit' ? audit : operate)(...process.argv.slice(2));

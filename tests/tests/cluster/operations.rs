@@ -4,6 +4,7 @@ pub(crate) mod agreement;
 mod members;
 mod notices;
 mod peers;
+mod preference;
 mod rolling;
 mod secrets;
 mod settings;

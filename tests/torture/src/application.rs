@@ -56,6 +56,8 @@ pub struct Options {
     pub libraries: Vec<Library>,
     /// Whether thousands of clients come now and then on a calm day.
     pub has_crowds: bool,
+    /// Whether the operator sets `raft-preferred-zone`.
+    pub prefers_zone: bool,
 }
 
 /// How often each thing has happened, by its line in the summary.
@@ -106,7 +108,7 @@ pub fn run(plan: &Plan, options: &Options) -> Report {
     let mut stage = Stage::new(timeline, options.mode);
     let mut counts = Counts::default();
     timeline.catch(|| {
-        stage.start(&options.libraries);
+        stage.start(options);
         counts = match options.mode {
             Mode::Faults => nemesis::run(plan, &mut stage),
             Mode::Calm | Mode::Calibration => calm::run(plan, options, &mut stage),

@@ -56,6 +56,9 @@ struct Options {
     /// Add crowds of 2,000 clients that connect, send INFO and read a large hash
     #[arg(long, requires = "calm")]
     crowds: bool,
+    /// Set raft-preferred-zone, and change it now and then
+    #[arg(long, conflicts_with_all = [COMMANDS, "calibrate"])]
+    preferred_zone: bool,
     /// Nodes of the cluster. Runs take turns with the numbers of a list such as 3,5
     #[arg(long, default_value = "3", value_delimiter = ',', value_parser = value_parser!(u8).range(3..=9))]
     nodes: Vec<u8>,
@@ -105,7 +108,12 @@ impl Options {
             (true, false) => Mode::Calm,
             (true, true) => Mode::Calibration,
         };
-        application::Options { mode, libraries: self.libraries.clone(), has_crowds: self.crowds }
+        application::Options {
+            mode,
+            libraries: self.libraries.clone(),
+            has_crowds: self.crowds,
+            prefers_zone: self.preferred_zone,
+        }
     }
 
     fn plans(&self) -> Vec<Plan> {

@@ -32,7 +32,8 @@ const STEADY_AFTER: Duration = Duration::from_secs(2);
 /// A connection that carries nothing is replaced after this time, because nothing shows when it is lost.
 const SILENT_AGE_MAX: Duration = Duration::from_secs(60);
 
-fn vitals_for(groups: &Groups, id: NodeId) -> Vitals {
+/// What this node tells the node `id` about itself.
+pub(crate) fn vitals_for(groups: &Groups, id: NodeId) -> Vitals {
     let (home, peers) = (groups.home(), groups.peers());
     let Some(running) = home.running() else { return Vitals::default() };
     let others = peers.addresses().ids().into_iter().filter(|other| *other != running.id);

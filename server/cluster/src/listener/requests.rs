@@ -246,6 +246,8 @@ async fn answer_rare(group: &LocalGroup, request: Request) -> Result<Response, R
             group.contacts().note_own(id, own);
             respond::<GetMembers>(group.monitor.reports().ok_or(Refusal::NotLeader)?)
         }
+        // Nobody must count on a node that is being stopped, or choose it as a successor.
+        Request::Standing if running.is_ending() => return Err(Refusal::NotLeader),
         Request::Standing => respond::<GetReplicaHealth>(group.succession.health(running)),
         Request::Runs(ticket) => respond::<GetBatchState>(BatchState {
             is_running: group.leader.executor().is_running(ticket),

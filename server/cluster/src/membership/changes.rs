@@ -141,6 +141,15 @@ impl MemberChanges {
         })
     }
 
+    /// Whether this node is changing the members, or its log has a change that is not complete.
+    pub(crate) fn is_under_way(&self) -> bool {
+        let Some(running) = self.replica.running() else { return false };
+        let seen = running.metrics.borrow_watched();
+        self.changing.try_lock().is_err()
+            || seen.membership_config.log_id() != seen.committed_membership_config.log_id()
+            || seen.membership_config.membership().get_joint_config().len() > 1
+    }
+
     /// Finishes a change of members that an earlier leader left half done. Until then each write
     /// needs a majority of the old voters and one of the new voters.
     pub(crate) async fn finish_change(&self) {

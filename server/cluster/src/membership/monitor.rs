@@ -361,9 +361,8 @@ impl Monitor {
 
     /// Why the autopilot of this leader must change nothing now.
     pub(crate) fn autopilot_obstacle(&self, pilot: Autopilot) -> Option<&'static str> {
-        let is_other_release = |of: &MemberStatus| {
-            !of.is_lost && !of.own.version.is_empty() && of.own.version != VERSION
-        };
+        let is_other_release =
+            |member: &MemberStatus| !member.is_lost && member.has_other_release();
         if pilot.is_paused {
             Some("RAFT.AUTOPILOT RESUME")
         } else if !self.replica.has_quorum() {

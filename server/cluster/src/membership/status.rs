@@ -3,6 +3,7 @@
 use holdfast_raft::peers::contacts::{Lag, Own};
 use holdfast_raft::types::{Member, NodeId};
 
+use crate::VERSION;
 use crate::machine::held::Held;
 
 /// A member, as this node sees it.
@@ -24,6 +25,12 @@ pub struct MemberStatus {
     pub relay: Option<NodeId>,
     /// Whether it has been silent for too long and counts as lost.
     pub is_lost: bool,
+}
+
+impl MemberStatus {
+    pub(crate) fn has_other_release(&self) -> bool {
+        !self.own.version.is_empty() && self.own.version != VERSION
+    }
 }
 
 /// What RAFT.STATUS and INFO show.
@@ -63,6 +70,14 @@ pub struct Status {
     pub held: Option<Held>,
     /// Why Raft has stopped or waits, if it does.
     pub failed: Option<String>,
+}
+
+impl Status {
+    /// A member that has last told of another release than this node's.
+    #[must_use]
+    pub fn member_of_other_release(&self) -> Option<&MemberStatus> {
+        self.members.iter().find(|member| member.has_other_release())
+    }
 }
 
 /// What has happened to the data of a node's replicas since it started.

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_engine::time::UnixMillis;
@@ -56,12 +58,19 @@ pub struct Running {
     pub(crate) proposals: Proposals,
     pub(crate) confirmation: Arc<Confirmation>,
     pub(super) confirmations: SharedRounds<UnixMillis>,
+    pub(super) is_ending: AtomicBool,
 }
 
 impl Running {
     /// Records that the process ends on request.
     pub fn end(&self) {
+        self.is_ending.store(true, Relaxed);
         self.hold.end();
+    }
+
+    /// Whether the process is being stopped.
+    pub(crate) fn is_ending(&self) -> bool {
+        self.is_ending.load(Relaxed)
     }
 
     /// Whether this node has stopped applying the log.

@@ -132,6 +132,7 @@ impl Replica {
         let running = Running {
             id: identity.id,
             cluster: identity.cluster,
+            is_ending: false.into(),
             raft: raft.clone(),
             metrics: raft.metrics(),
             log: log.clone(),

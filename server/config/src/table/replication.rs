@@ -115,6 +115,14 @@ pub(super) const RAFT: &[Directive] = &[
         "Zone of this node. The replicas of a Raft group go to different zones, and INFO and HELLO \
          tell it to clients that prefer a node nearby.",
     ),
+    Directive::text("raft-preferred-zone", "").shared().example("eu-central-1a").about(
+        "Zone that should lead, empty for none. A leader elsewhere hands over to a voter with this \
+         availability-zone, once that has been healthy for 30 s. It has no effect with several Raft groups.",
+    ),
+    Directive::int("raft-preferred-zone-paused-until", "0", 0, LONG)
+        .hidden()
+        .shared()
+        .about("Unix time in milliseconds until which a RAFT.TRANSFER_LEADER holds. Only the members set it."),
     Directive::int("raft-port", "0", 0, PORT)
         .immutable()
         .common()

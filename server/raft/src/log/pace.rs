@@ -11,7 +11,7 @@ const WINDOW: Duration = Duration::from_secs(5);
 /// Fewer syncs than this say nothing about the disk.
 const SYNCS_MIN: u64 = 5;
 /// A leader whose syncs take longer than this on average looks for a member with a faster disk.
-const SLOW: Duration = Duration::from_millis(50);
+pub const SLOW: Duration = Duration::from_millis(50);
 /// The syncs of that member must be faster by this factor.
 const FASTER_BY: u32 = 4;
 

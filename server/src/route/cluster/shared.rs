@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::autopilot::Preference;
 use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::protocol::requests::{Executed, PublishAfter, RunCommand};
 use holdfast_cluster::{LocalGroup, Outcome, Refusal};
@@ -19,6 +20,7 @@ use crate::session::Kill;
 
 /// The setting that stands for the password of the user `default`.
 const REQUIREPASS: &[u8] = b"requirepass";
+const PREFERRED_ZONE: &[u8] = b"raft-preferred-zone";
 /// Brings a new `requirepass` for CONFIG GET, outside the log. See [`peers`](super::peers).
 pub(in crate::route) const PASSWORD: &[u8] = b"member.requirepass";
 
@@ -40,6 +42,22 @@ pub fn stays_here(raft: &LocalGroup, split: &commands::Split) -> bool {
     }
 }
 
+/// Checks that all members know these settings. One that does not would skip the whole change.
+///
+/// # Errors
+/// Names the member to upgrade.
+pub fn check_known(raft: &LocalGroup, split: &commands::Split) -> Result<(), CommandError> {
+    if split.shared.iter().step_by(2).any(|name| name == PREFERRED_ZONE)
+        && let Some(member) = raft.monitor.status().member_of_other_release()
+    {
+        return Err(CommandError::new(format!(
+            "ERR node {} runs another release: finish the upgrade before you set 'raft-preferred-zone'",
+            member.id
+        )));
+    }
+    Ok(())
+}
+
 /// Appends a change of shared settings. `pairs` holds names in lower case and values alternately.
 ///
 /// Invariant: only changes of users decide who can log in. So a new `requirepass` is one, too, and the
@@ -48,6 +66,9 @@ pub fn add_settings(node: &Node, items: &mut Items, pairs: &[&[u8]]) {
     let others = without_password(pairs);
     if !others.is_empty() {
         items.settings(&others);
+    }
+    if pairs.iter().step_by(2).any(|name| *name == PREFERRED_ZONE) {
+        Preference::end_pause(items);
     }
     if let Some(password) = password_in(pairs) {
         add_user(items, &node.acl.default_with_password(password));

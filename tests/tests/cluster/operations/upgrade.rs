@@ -133,6 +133,13 @@ fn members_are_upgraded_one_by_one_under_writes() {
         let others = cluster.nodes.iter().enumerate().filter(|(nth, _)| *nth != upgraded);
         let mut waiters: Vec<_> = others.map(|(_, node)| Waiters::block(node)).collect();
         upgrade(&mut cluster.nodes[upgraded]);
+        if upgraded == 0 {
+            let node = &cluster.nodes[0];
+            let is_told = || node.info("raft_member3").is_some_and(|it| it.contains("version=0"));
+            wait_until("the old release is known", is_told);
+            let refusal = node.client().line("CONFIG SET raft-preferred-zone a");
+            assert!(format!("{refusal:?}").contains("finish the upgrade"), "{refusal:?}");
+        }
         // The new release leads the old one, and then follows it.
         for leader in [upgraded, cluster.nodes.len() - 1] {
             if waiters.is_empty() {

@@ -29,6 +29,7 @@ enum Operation {
     Snapshots,
     Backup,
     Crowd,
+    PreferredZone,
 }
 
 fn operations(options: &Options) -> Vec<Operation> {
@@ -39,6 +40,9 @@ fn operations(options: &Options) -> Vec<Operation> {
     if options.has_crowds {
         all.push(Operation::Crowd);
     }
+    if options.prefers_zone {
+        all.push(Operation::PreferredZone);
+    }
     all
 }
 
@@ -48,6 +52,8 @@ struct Operator<'a, 'b> {
     random: Random,
     /// The term that the planned changes of leader account for.
     planned_term: u64,
+    /// How many hand-overs to the preferred zone are among those.
+    preferred_moves: usize,
     /// How many crowds have come.
     crowds: usize,
     counts: Counts,
@@ -62,6 +68,7 @@ pub(super) fn run(plan: &Plan, options: &Options, stage: &mut Stage<'_>) -> Coun
         stage,
         mode: options.mode,
         random: Random::new(plan.seed),
+        preferred_moves: 0,
         crowds: 0,
         counts: Counts::default(),
     };
@@ -90,12 +97,15 @@ impl Operator<'_, '_> {
             Operation::Snapshots => self.take_snapshots(),
             Operation::Backup => self.back_up(),
             Operation::Crowd => self.send_crowd(),
+            Operation::PreferredZone => self.prefer_zone(),
         }
     }
 
     /// Each change of leader takes one term. Redis has none.
     fn check_term(&mut self, after: Operation) {
         let term = self.deployment().term();
+        let moves = self.stage.moves_to_preferred_zone();
+        self.planned_term += (moves - std::mem::replace(&mut self.preferred_moves, moves)) as u64;
         if term > self.planned_term {
             self.counts.add("VIOLATION: unplanned election", 1);
             let planned = self.planned_term;
@@ -103,7 +113,7 @@ impl Operator<'_, '_> {
                 format!("unplanned election: term {term} instead of {planned} after {after:?}");
             self.stage.timeline().fail(&text);
         }
-        self.planned_term = term;
+        self.planned_term = self.planned_term.max(term);
     }
 
     fn transfer(&mut self) {
@@ -117,6 +127,14 @@ impl Operator<'_, '_> {
         self.stage.end_rush();
         self.wait(TRANSFER_PAUSE);
         self.note("transfer of leadership", successor);
+    }
+
+    /// The preference stays in force during the next operations.
+    fn prefer_zone(&mut self) {
+        let node = (self.leader() + 1 + self.random.index(NODES - 1)) % NODES;
+        self.order(&self.admin(node), &format!("CONFIG SET raft-preferred-zone z{}", node + 1));
+        self.wait_for("the preferred zone leads", |deployment| deployment.leader() == Some(node));
+        self.note("preferred zone", node);
     }
 
     fn restart_all(&mut self) {

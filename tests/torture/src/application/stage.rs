@@ -13,10 +13,10 @@ use super::clients::{Clients, Ends, interpreter};
 use super::deployment::Deployment;
 use super::history::History;
 use super::incidents::{Incidents, NEVER, Span, Trouble};
-use super::libraries::{Library, Queue};
+use super::libraries::Queue;
 use super::tail::Tail;
 use super::verdict::{self, EndState, Verdict};
-use super::{Counts, Mode, NODES};
+use super::{Counts, Mode, NODES, Options};
 use crate::conditions::{Conditions, Life};
 use crate::faults::Needs;
 use crate::locks::store::Store;
@@ -92,8 +92,16 @@ impl<'a> Stage<'a> {
     }
 
     pub(super) fn snapshots_sent(&self) -> usize {
+        self.count_logged("has the snapshot")
+    }
+
+    pub(super) fn moves_to_preferred_zone(&self) -> usize {
+        self.count_logged("because it is in the preferred zone")
+    }
+
+    fn count_logged(&self, text: &str) -> usize {
         let logs = self.deployment.machines.cluster.nodes.iter().map(whole_log);
-        logs.map(|log| log.matches("has the snapshot").count()).sum()
+        logs.map(|log| log.matches(text).count()).sum()
     }
 
     /// Waits until the one node that is away needs a snapshot.
@@ -125,7 +133,8 @@ impl<'a> Stage<'a> {
     }
 
     /// Starts the clients once the cluster has formed, and waits until they work.
-    pub(super) fn start(&mut self, libraries: &[Library]) {
+    pub(super) fn start(&mut self, options: &Options) {
+        let libraries = &options.libraries;
         self.require("forming the cluster", |stage| {
             let nodes = 0..stage.deployment.node_count();
             let unready = nodes.filter(|node| !stage.deployment.is_ready(*node));
@@ -138,7 +147,8 @@ impl<'a> Stage<'a> {
             Mode::Faults => "half-full",
             Mode::Calm | Mode::Calibration => "calm",
         };
-        self.operate(level, Ends::WithTheRun);
+        let steering = if options.prefers_zone { "preference" } else { "transfers" };
+        self.operate(&[level, steering], Ends::WithTheRun);
         self.start_script("ioredis", &["torture/application.js"], Ends::WhenTold);
         self.start_script("redis-py", &["torture/impatient.py"], Ends::WhenTold);
         if self.has_locks() {
@@ -184,10 +194,10 @@ impl<'a> Stage<'a> {
         (0..NODES).for_each(|node| self.incidents.add_crowd(node, span));
     }
 
-    fn operate(&mut self, task: &str, ends: Ends) {
+    fn operate(&mut self, args: &[&str], ends: Ends) {
         let mut command = self.deployment.with_access(Command::new("node"));
-        command.args(["torture/operator.js", task]).env("EVENTS", self.clients.file(EVENTS));
-        self.clients.start(&format!("operator-{task}"), &command, ends);
+        command.arg("torture/operator.js").args(args).env("EVENTS", self.clients.file(EVENTS));
+        self.clients.start(&format!("operator-{}", args[0]), &command, ends);
     }
 
     fn start_lock_client(&mut self, name: &str, urls: &[String]) {
@@ -319,12 +329,13 @@ impl<'a> Stage<'a> {
         let mut counts = verdict.counts;
         counts.add("work: locks held", self.locks.count(LOCK, "hold") as usize);
         counts.add("work: snapshots sent to a node", self.snapshots_sent());
+        counts.add("work: hand-overs to the preferred zone", self.moves_to_preferred_zone());
         counts
     }
 
     fn judge(&mut self) -> Verdict {
         let read_after = self.timeline.elapsed();
-        self.operate("audit", Ends::WhenTold);
+        self.operate(&["audit"], Ends::WhenTold);
         self.require("reading the end state", |stage| stage.clients.unfinished());
         // The probes go on, and the history must know each write that was read.
         self.watch();

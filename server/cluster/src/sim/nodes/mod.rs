@@ -22,6 +22,7 @@ mod one_group;
 mod outages;
 mod overtaking;
 mod pipelines;
+mod preference;
 mod progress;
 mod reads;
 mod rollback;
