@@ -71,6 +71,11 @@ class Proxy:
         return not self.has_checks or (all(states[f"holdfast/{name}"] == "UP" for name in NAMES)
                                        and sorted(states[f"leader/{name}"] for name in NAMES) == ["DOWN", "DOWN", "UP"])
 
+    def leaders(self) -> list[int]:
+        """Returns the places of the nodes that it takes for the leader."""
+        servers = self.servers()
+        return [nth for nth, name in enumerate(NAMES) if servers[f"leader/{name}"]["status"] == "UP"]
+
     def wait_until_ready(self) -> None:
         wait_until("HAProxy has all nodes, and knows the leader", self.is_ready)
 

@@ -9,8 +9,10 @@ from .. import commands
 from ..build import UNKNOWN, find_build
 from ..commands import KEY, RANDOM, SET, Case, Side, side_by_side, strings
 from ..deployments import Cluster
+from ..loads import Set, turn
 from ..suite import Bench, Row, Suite
 from .server import KEYS, bytes_each, string
+from .zones import in_zones
 
 COMMANDS = {"SET": SET, "GET": f"GET {KEY}", "INCR": f"INCR counter:{RANDOM}"}
 # Where the clients connect, and the depths of their pipelines.
@@ -43,6 +45,15 @@ def measure_speed(place: str, case: Case, bench: Bench) -> None:
         commands.report(bench, (first, name), bench.row.name, found[first], found[name])
 
 
+def measure_in_zones(clients: int, bench: Bench) -> None:
+    zones, load = in_zones(bench), Set(16, 100_000, clients=clients)
+    clusters = {name: Cluster(zones.site, [*zones.disk, *command]) for name, command in builds(bench).items()}
+    found = bench.alternate({name: partial(turn, load, cluster, cluster.leader) for name, cluster in clusters.items()})
+    first, *others = found
+    for name in others:
+        bench.compare((first, name), bench.row.title, *([sample.rate for sample in found[side]] for side in (first, name)))
+
+
 def measure_memory(bench: Bench) -> None:
     found = {name: [bytes_each(bench, command, KEYS, string)] for name, command in builds(bench).items()}
     first, *others = found
@@ -54,5 +65,7 @@ SUITE = Suite("builds", "the profiles quick and dist beside release; `builds OLD
     *(Row(f"{place} {name} P{depth}", f"{name} at pipeline {depth}",
           partial(measure_speed, place, Case(command, depth, fill=strings if name == "GET" else None)))
       for place, depths in PLACES.items() for depth in depths for name, command in COMMANDS.items()),
+    Row("zones SET alone", "SETs per second in three zones, one client", partial(measure_in_zones, 1)),
+    Row("zones SET", "SETs per second in three zones, 50 clients", partial(measure_in_zones, 50)),
     Row("memory", "resident bytes for a string of 16 bytes", measure_memory),
 ])
