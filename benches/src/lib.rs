@@ -21,7 +21,7 @@ use holdfast_store::claim::Claims;
 
 /// The time of all commands, in ms.
 pub const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
-/// The value that most benches store: 16 bytes, as in the figures of issue 2.
+/// The value that most benches store: 16 bytes, as in the suite `server`.
 pub const VALUE: &[u8] = b"xxxxxxxxxxxxxxxx";
 
 /// Returns the `n`th key, 16 bytes long as those of redis-benchmark.

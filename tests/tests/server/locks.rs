@@ -200,7 +200,7 @@ fn a_lock_whose_holder_dies_is_handed_on_when_its_time_is_over() {
 #[test]
 fn a_held_lock_takes_few_bytes() {
     const LOCKS: usize = 200_000;
-    /// The limit from issue 5, with room for the inaccuracy of RSS.
+    /// What one lock may cost, with room for the inaccuracy of RSS.
     const BYTES_MAX: u64 = 200;
     let server = server();
     let mut client = server.client();
