@@ -55,6 +55,8 @@ slow_tests='binary(=cluster) & not test(/::(a_lock_whose_release|impossible_merg
 & test(/^groups::(faults|programs|relocation|outsider|recovery|leases)::|::several_groups_evict$|::members_of_eight_groups_|^backup::shares::no_process_/)
 | binary(=tree) & test(=documents::procedures_for_several_groups_work)
 | test(/^sim::nodes::((weather::)?many_seeds|a_seed_replays|backup::every_moment_is_whole)$/)
+| test(/^storage::.*::(reads_see_whole_data_while|a_reused_segment_brings|a_snapshot_is_received_in_steps)/)
+| test(/^cluster::transactions_are_serializable|^memory::memory_goes_back|::redundancy_returns_after_any_harm/)
 | test(/::records_give_equal_data_whatever|^oracle::sets::random_commands_agree$|^log::tests::every_cut_zero_and_flip/)'
 
 # nextest PROFILE TESTS_PER_CORE [FILTER]: runs a profile of .config/nextest.toml, by default without the slow tests.
@@ -115,7 +117,8 @@ integration() {
     compile_once
     part installing install_peers
     part "benchmark harness" python_units -s benches/harness/tests -t benches
-    build || return
+    build_only --bins --tests --example demo || return
+    export HOLDFAST_DEMO_BIN=$target/debug/examples/demo
     part "documentation tests" cargo_test --doc
     if have_nextest; then
         CARGO_BUILD_JOBS=1 prepare_clients >/dev/null 2>&1 </dev/null &

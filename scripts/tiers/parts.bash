@@ -10,6 +10,8 @@ workspace=(--workspace --locked --config "target.'cfg(all())'.runner = ['$PWD/sc
 export HOLDFAST_MEMORY_DIR=/dev/shm
 [[ $(df --output=avail /dev/shm 2>/dev/null | tail -1) -gt 1000000 ]] || HOLDFAST_MEMORY_DIR=${TMPDIR:-/tmp}
 
+export RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/scripts/tiers/compile}
+
 # What cargo and nextest print for each crate and for each test that passes.
 progress_lines='^ +(Downloaded|Compiling|PASS) |^test .* \.\.\. ok$'
 
