@@ -141,6 +141,8 @@ complete --command holdfast-server --long-option raft-spread-keys --require-para
 complete --command holdfast-server --long-option raft-split-size --require-parameter --description 'Bytes of keys and values above which the autopilot splits a Raft group'
 complete --command holdfast-server --long-option raft-autopilot-paused --exclusive --arguments 'yes no' --description 'Set by RAFT.AUTOPILOT PAUSE and RESUME'
 complete --command holdfast-server --long-option availability-zone --require-parameter --description 'Zone of this node'
+complete --command holdfast-server --long-option raft-preferred-zone --require-parameter --description 'Zone that should lead, empty for none'
+complete --command holdfast-server --long-option raft-preferred-zone-paused-until --require-parameter --description 'Unix time in milliseconds until which a RAFT.TRANSFER_LEADER holds'
 complete --command holdfast-server --long-option raft-port --require-parameter --description 'Port for other members, 0 for the client port plus 10,000'
 complete --command holdfast-server --long-option raft-secret --require-parameter --description 'Secret with which members authenticate each other'
 complete --command holdfast-server --long-option raft-secret-alternate --require-parameter --description 'A second secret that other members may have while raft-secret is replaced'

@@ -20,6 +20,8 @@ const RECOGNISE: &[&str] = &[
     "cluster/src/machine/answers.rs",
     // Forms of commands that only a Redis master sends.
     "commands/src/foreign.rs",
+    // Releases of locks, in input that has not been admitted yet.
+    "src/net/connection/releases.rs",
     // Commands whose reply depends only on the session.
     "src/route/cluster.rs",
     // A source's commands about its own cluster, which have no row here.
