@@ -26,7 +26,7 @@ use crate::membership::status::{MemberStatus, Status};
 use crate::protocol::requests::GetReplicaHealth;
 use crate::sync::locked;
 
-/// A voter has caught up if it has applied all that any voter had applied at the look before.
+/// How often the voters are judged, and so also how far they may lag.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// An operator's transfer out of the zone holds for this long.
 const TRANSFER_HOLDS_MS: i64 = 600_000;
@@ -102,7 +102,7 @@ impl Preference {
     /// Returns once this zone is preferred no more.
     async fn follow(&self, zone: &str) {
         let mut history = History::default();
-        let mut next_index_min = 0;
+        let mut before = Voters::default();
         while self.zone() == zone {
             let status = self.groups.home().monitor.status();
             let voters = Voters::of(&self.groups, &status);
@@ -110,13 +110,13 @@ impl Preference {
                 member.voter && self.groups.peers().zone_of(member.id) == zone
             };
             let candidates = status.members.iter().filter(is_candidate);
-            let judged = candidates.map(|member| (member.id, voters.judge(member, next_index_min)));
+            let judged = candidates.map(|member| (member.id, voters.judge(member, &before)));
             let decision = decide(&Facts {
                 candidates: history.note_fitness(status.term, judged),
                 required: history.required(),
                 ..self.facts_of_cluster(&status)
             });
-            next_index_min = voters.next_index();
+            before = voters;
             history.note_decision(decision);
             *locked(&self.decided) = Some((zone.to_owned(), decision));
             match decision {

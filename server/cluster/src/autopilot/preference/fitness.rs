@@ -17,6 +17,7 @@ use crate::membership::status::{MemberStatus, Status};
 const MARGIN: u64 = 2;
 
 /// The voters that answer, with their last probes.
+#[derive(Default)]
 pub(super) struct Voters(Vec<(NodeId, Vitals)>);
 
 impl Voters {
@@ -32,13 +33,20 @@ impl Voters {
     }
 
     /// The index after the last entry that any of them has applied.
-    pub(super) fn next_index(&self) -> u64 {
+    fn next_index(&self) -> u64 {
         self.0.iter().map(|(_, vitals)| vitals.next_index).max().unwrap_or(0)
     }
 
-    /// A member has caught up if it has applied the entries below `next_index_min`.
-    pub(super) fn judge(&self, member: &MemberStatus, next_index_min: u64) -> Result<(), Unfit> {
-        let (_, own) = self.0.iter().find(|(id, _)| *id == member.id).ok_or(Unfit::Silent)?;
+    fn vitals(&self, wanted: NodeId) -> Option<&Vitals> {
+        self.0.iter().find(|(id, _)| *id == wanted).map(|(_, vitals)| vitals)
+    }
+
+    /// A member has caught up if it has applied all that any voter had applied at the look `before`.
+    pub(super) fn judge(&self, member: &MemberStatus, before: &Self) -> Result<(), Unfit> {
+        let own = self.vitals(member.id).ok_or(Unfit::Silent)?;
+        // A restart can be so quick that no probe fails.
+        let has_restarted =
+            before.vitals(member.id).is_some_and(|old| old.mark.run != own.mark.run);
         let is_faster = |(_, other): &(NodeId, Vitals)| other.sync_us < own.sync_us / MARGIN;
         let is_unlinked = |(id, other): &(NodeId, Vitals)| {
             own.unreached.contains(id) || other.unreached.contains(&member.id)
@@ -49,7 +57,7 @@ impl Voters {
             Err(Unfit::ShortOfDisk)
         } else if Duration::from_micros(own.sync_us) > SLOW && self.0.iter().any(is_faster) {
             Err(Unfit::SlowDisk)
-        } else if own.is_in_doubt || own.next_index < next_index_min {
+        } else if own.is_in_doubt || has_restarted || own.next_index < before.next_index() {
             Err(Unfit::Behind)
         } else if self.0.iter().any(is_unlinked) {
             Err(Unfit::PoorLinks)
