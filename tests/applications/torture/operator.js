@@ -1,5 +1,5 @@
 'use strict';
-// Runs where no fault of a link reaches it. Usage: operator.js full|half-full|calm transfers|preference, or audit.
+// Runs where no fault of a link reaches it. Usage: operator.js full|roomy|calm transfers|preference, or audit.
 //
 // It probes whether each node serves. Except with `calm`, it also fills and frees memory, asks for snapshots and moves
 // the leadership. With `audit` it only prints the lists.
@@ -53,7 +53,7 @@ async function leaveRoom(redis, bytes, level) {
   const field = (name) => Number(info.match(new RegExp(`^${name}:(\\d+)`, 'm'))[1]);
   const free = field('maxmemory') - field('used_memory') + field('mem_not_counted_for_evict');
   const count = Math.trunc((free - bytes) / BALLAST_BYTES);
-  const most = field('maxmemory') / BALLAST_BYTES / (level === 'full' ? 1 : 2.5);
+  const most = field('maxmemory') / BALLAST_BYTES / (level === 'full' ? 1 : 8);
   const wanted = Math.max(0, Math.min(ballast + count, Math.floor(most)));
   for (; ballast > wanted; ballast--) await redis.del(`ballast:${ballast}`);
   for (; ballast < wanted; ballast++) await redis.set(`ballast:${ballast + 1}`, Buffer.alloc(BALLAST_BYTES));

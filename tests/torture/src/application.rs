@@ -60,6 +60,13 @@ pub struct Options {
     pub prefers_zone: bool,
 }
 
+impl Options {
+    /// The workers of the libraries do not survive OOM, with Redis neither.
+    fn fills_memory(&self) -> bool {
+        self.mode == Mode::Faults && self.libraries.is_empty()
+    }
+}
+
 /// How often each thing has happened, by its line in the summary.
 #[derive(Debug, Default)]
 struct Counts(BTreeMap<String, usize>);
@@ -105,7 +112,7 @@ pub fn is_possible() -> bool {
 pub fn run(plan: &Plan, options: &Options) -> Report {
     let timeline = &if plan.tells { Timeline::printed() } else { Timeline::quiet() };
     println!("seed {}: the application, {:?}, {options:?}", plan.seed, plan.time);
-    let mut stage = Stage::new(timeline, options.mode);
+    let mut stage = Stage::new(timeline, options);
     let mut counts = Counts::default();
     timeline.catch(|| {
         stage.start(options);

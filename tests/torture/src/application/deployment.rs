@@ -20,7 +20,7 @@ use holdfast_tests::server::find;
 use holdfast_tests::{firewall, program, skip, slow_names};
 
 use super::tail::Tail;
-use super::{Mode, NODES};
+use super::{Mode, NODES, Options};
 use crate::conditions::Conditions;
 use crate::faults::Needs;
 use crate::machines::Machines;
@@ -36,7 +36,9 @@ const PROXY: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const ADMIN_PORT: u16 = 9121;
 /// Small, so that filling it and loading a snapshot cost little.
 const MAXMEMORY: &str = "20mb";
-/// On a calm day, memory is never full.
+/// For runs that must meet no OOM. As in Redis the clients' buffers count, and they reach 8 MB at one node.
+const ROOMY_MAXMEMORY: &str = "64mb";
+/// A crowd's replies need much more.
 const CALM_MAXMEMORY: &str = "1gb";
 /// Between zones, without any fault.
 const ROUND_TRIP_MS: u16 = 4;
@@ -66,9 +68,15 @@ pub(super) struct Deployment {
 
 impl Deployment {
     /// Starts all processes, and does not wait for them.
-    pub(super) fn start(mode: Mode) -> Self {
+    pub(super) fn start(options: &Options) -> Self {
+        let mode = options.mode;
+        let maxmemory = match mode {
+            Mode::Faults if options.fills_memory() => MAXMEMORY,
+            Mode::Faults => ROOMY_MAXMEMORY,
+            Mode::Calm | Mode::Calibration => CALM_MAXMEMORY,
+        };
         let mut proxy = Process::new("haproxy");
-        let launch = |places: &[Place]| install(mode, places, proxy.dir());
+        let launch = |places: &[Place]| install(mode, maxmemory, places, proxy.dir());
         let faults = [Needs::Disks, Needs::Names, Needs::WallClocks, Needs::ClockRates];
         let machines = match mode {
             Mode::Faults => Machines::start(NODES, 1, &faults, launch),
@@ -257,7 +265,7 @@ fn wipe(node: &Node) {
     fs::remove_dir_all(&data).and_then(|()| fs::create_dir(&data)).expect("deleting a node's data");
 }
 
-fn install(mode: Mode, places: &[Place], out: &Path) -> Cluster {
+fn install(mode: Mode, maxmemory: &str, places: &[Place], out: &Path) -> Cluster {
     assert!(places[0].slow_names && !places[0].prefix.is_empty(), "hosts with names of their own");
     let mut hosts: Vec<_> = places.iter().map(|place| slow_names::name_of(place.host)).collect();
     // Redis needs only the certificate of the first.
@@ -267,7 +275,7 @@ fn install(mode: Mode, places: &[Place], out: &Path) -> Cluster {
         ["--new-cluster", &hosts.join(",")],
         ["--out", &out.display().to_string()],
         ["--zones", "z1,z2,z3"],
-        ["--maxmemory", if mode == Mode::Faults { MAXMEMORY } else { CALM_MAXMEMORY }],
+        ["--maxmemory", maxmemory],
         ["--client-names", &addrs.join(",")],
     ];
     let backup = ["--backup-url", &backup_url(out)];

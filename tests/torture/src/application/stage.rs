@@ -53,7 +53,7 @@ pub(super) struct Stage<'a> {
 }
 
 impl<'a> Stage<'a> {
-    pub(super) fn new(timeline: &'a Timeline, mode: Mode) -> Self {
+    pub(super) fn new(timeline: &'a Timeline, options: &Options) -> Self {
         // The clock is read last, so that no event seems later than it was.
         let elapsed = timeline.elapsed();
         let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).expect("a positive time");
@@ -62,8 +62,8 @@ impl<'a> Stage<'a> {
         let clients = Clients::new();
         Self {
             timeline,
-            mode,
-            deployment: Deployment::start(mode),
+            mode: options.mode,
+            deployment: Deployment::start(options),
             locks: Store::start(&clients.file(LOCK), None),
             queues: Vec::new(),
             events: Tail::new(&clients.file(EVENTS)),
@@ -142,9 +142,8 @@ impl<'a> Stage<'a> {
         });
         self.impose(self.deployment.without_faults(), &[], &mut Random::new(0));
         let level = match self.mode {
-            Mode::Faults if libraries.is_empty() => "full",
-            // The workers of the libraries do not survive OOM, with Redis neither.
-            Mode::Faults => "half-full",
+            Mode::Faults if options.fills_memory() => "full",
+            Mode::Faults => "roomy",
             Mode::Calm | Mode::Calibration => "calm",
         };
         let steering = if options.prefers_zone { "preference" } else { "transfers" };
