@@ -10,8 +10,9 @@ mod block;
 mod bytes;
 mod registry;
 mod scope;
+mod undo;
 
-pub use block::CowBlock;
+pub use block::{BlockImage, CowBlock};
 pub use bytes::CowBytes;
 pub use scope::Frozen;
 
@@ -51,11 +52,42 @@ mod tests {
         assert_eq!(Buffer::Snapshot.bytes(), 0);
     }
 
+    fn check_overwriting() {
+        let old: Vec<u8> = (0..LEN).map(|at| at as u8).collect();
+        let mut live = CowBlock::new(Vec::with_capacity(2 * LEN));
+        live.extend_from_slice(&old);
+        let address = live.as_ptr();
+        let image = live.image();
+        live.extend_zeroed(LEN + 100);
+        for range in [LEN - 5..LEN + 100, 60..70, 0..200, 999..1000] {
+            live.overwrite(range.clone(), |bytes| bytes.fill(7));
+            assert!(live[range].iter().all(|byte| *byte == 7));
+            assert_eq!(image.to_vec(), old);
+        }
+        assert_eq!(live.as_ptr(), address);
+        assert!((1..1000).contains(&Buffer::Snapshot.bytes()));
+        let mut part = [0; 150];
+        image.read(63, &mut part);
+        assert_eq!(part, old[63..213]);
+        assert_eq!(live.image().to_vec(), *live, "a second image has the bytes of its own moment");
+
+        live.extend_zeroed(3 * LEN);
+        live.overwrite(2000..2001, |bytes| bytes.fill(7));
+        assert_eq!(image.to_vec(), old);
+        drop(image);
+        assert_eq!(Buffer::Snapshot.bytes(), 0);
+
+        let kept = Frozen::new(|| live.clone());
+        live.overwrite(0..1, |bytes| bytes.fill(8));
+        assert_eq!(kept[0], 7, "a clone is read without a lock, so its bytes stay");
+    }
+
     /// One test has all kinds, because they share the counter.
     #[test]
     fn a_snapshot_shares_a_part_until_it_changes_and_then_pays_for_it() {
         check(|| CowBlock::new(vec![1u8; LEN]));
         check(|| CowBlock::new(vec![1u8; LEN].into_boxed_slice()));
+        check_overwriting();
         assert!(registry::is_empty());
         check(|| CowBytes::concat(&[&[1; LEN - 1], &[], &[1]]));
     }

@@ -1,13 +1,14 @@
-//! The reference counts of the blocks that snapshots share, by address.
+//! The reference counts and overwritten bytes of the blocks that snapshots share, by address.
 //!
 //! They are kept apart from the blocks, so that data needs no memory for them between snapshots.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::scope::is_for_snapshot;
+use super::undo::Undo;
 use crate::block_len;
 use crate::buffers::{Buffer, Charge};
 
@@ -23,6 +24,8 @@ struct SharedBlock {
     handles: usize,
     /// Set once the live value has let go of the block.
     charge: Option<Charge>,
+    /// Set if the snapshot's handle is an image.
+    undo: Option<Box<Undo>>,
 }
 
 fn shard_of(address: usize) -> MutexGuard<'static, Shard> {
@@ -38,12 +41,18 @@ pub(super) fn contains(address: usize) -> bool {
     shard_of(address).contains_key(&address)
 }
 
-pub(super) fn add_handle(address: usize) {
-    let register = || {
-        BLOCK_COUNT.fetch_add(1, AcqRel);
-        SharedBlock { handles: 1, charge: None }
-    };
-    shard_of(address).entry(address).or_insert_with(register).handles += 1;
+/// Registers a second handle, unless the block is shared already. Returns whether it has.
+pub(super) fn add_handle(address: usize, undo: Option<Box<Undo>>) -> bool {
+    let mut shard = shard_of(address);
+    let Entry::Vacant(place) = shard.entry(address) else { return false };
+    BLOCK_COUNT.fetch_add(1, AcqRel);
+    place.insert(SharedBlock { handles: 2, charge: None, undo });
+    true
+}
+
+/// Runs `work` under the block's lock, with its overwritten bytes if it has an image.
+pub(super) fn with_undo<T>(address: usize, work: impl FnOnce(Option<&mut Undo>) -> T) -> T {
+    work(shard_of(address).get_mut(&address).and_then(|block| block.undo.as_deref_mut()))
 }
 
 /// Gives up a handle on a block of `len` bytes, and returns how many are left.

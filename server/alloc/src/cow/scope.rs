@@ -15,6 +15,13 @@ impl<T> Frozen<T> {
     pub fn new(clone: impl FnOnce() -> T) -> Self {
         Self(Some(for_snapshot(clone)))
     }
+
+    /// Hands the clone to `work`, which may drop it part by part, but must drop no part of a live value.
+    pub fn consume(mut self, work: impl FnOnce(T)) {
+        if let Some(clone) = self.0.take() {
+            for_snapshot(|| work(clone));
+        }
+    }
 }
 
 impl<T> Deref for Frozen<T> {
@@ -32,14 +39,13 @@ impl<T> Drop for Frozen<T> {
 }
 
 fn for_snapshot<T>(work: impl FnOnce() -> T) -> T {
-    struct Reset;
+    struct Reset(bool);
     impl Drop for Reset {
         fn drop(&mut self) {
-            IS_FOR_SNAPSHOT.set(false);
+            IS_FOR_SNAPSHOT.set(self.0);
         }
     }
-    IS_FOR_SNAPSHOT.set(true);
-    let _reset = Reset;
+    let _reset = Reset(IS_FOR_SNAPSHOT.replace(true));
     work()
 }
 

@@ -11,7 +11,7 @@ use crate::time::UnixMillis;
 use crate::value::Object;
 use crate::value::hash::Hash;
 use crate::value::list::List;
-use crate::value::listpack::Entry;
+use crate::value::listpack::{Entry, Listpack};
 use crate::value::set::Set;
 use crate::value::sorted_set::SortedSet;
 
@@ -123,18 +123,21 @@ fn push_score(score: f64, writer: &mut ListpackWriter) {
 
 fn encode_list(list: &List, sink: &mut Sink<impl Drain>) {
     sink.len(list.nodes().count() as u64);
-    for node in list.nodes() {
-        match (node.len(), node.first()) {
-            (1, Some(Entry::Bytes(text))) if text.len() >= PLAIN_FROM => {
-                sink.len(NODE_PLAIN);
-                sink.string(text);
-            }
-            _ => {
-                let mut writer = ListpackWriter::with_capacity(node.packed_len() * 2);
-                node.iter().for_each(|entry| writer.push(entry));
-                sink.len(NODE_PACKED);
-                sink.string(&writer.finish());
-            }
+    list.nodes().for_each(|node| encode_node(node, sink));
+}
+
+/// Writes one node of a list.
+pub(super) fn encode_node(node: &Listpack, sink: &mut Sink<impl Drain>) {
+    match (node.len(), node.first()) {
+        (1, Some(Entry::Bytes(text))) if text.len() >= PLAIN_FROM => {
+            sink.len(NODE_PLAIN);
+            sink.string(text);
+        }
+        _ => {
+            let mut writer = ListpackWriter::with_capacity(node.packed_len() * 2);
+            node.iter().for_each(|entry| writer.push(entry));
+            sink.len(NODE_PACKED);
+            sink.string(&writer.finish());
         }
     }
 }

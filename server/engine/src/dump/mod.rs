@@ -12,6 +12,7 @@ mod decode;
 mod encode;
 mod form;
 mod hash;
+pub(crate) mod image;
 pub mod journal;
 pub mod kind;
 pub mod lzf;
@@ -20,6 +21,7 @@ pub mod payload;
 pub mod record;
 mod sink;
 mod source;
+mod spool;
 mod stream;
 mod template;
 

@@ -8,7 +8,7 @@ use std::io::Read;
 
 use super::encode::{encode, kind_of};
 use super::form::{Decoded, Form};
-use super::sink::{Drain, Sink};
+use super::sink::{Drain, Sink, Streaming};
 use super::source::{DumpError, Source};
 use super::stream;
 use crate::record::{Record, Value, feed_of};
@@ -16,6 +16,7 @@ use crate::time::{DbIndex, UnixMillis};
 use crate::value::Object;
 use crate::value::lock::{Lock, codec};
 use crate::value::mortal::Perishable;
+use crate::value::stream::Stream;
 use crate::value::stream::feed::{Feed, Rule};
 
 /// RDB's opcodes, which begin everything that is not a value. Persisted: never renumber.
@@ -93,6 +94,22 @@ pub struct Chunk {
     keys: Sink,
 }
 
+/// What the AUX field of a run says about a key.
+#[derive(Clone, Copy)]
+pub(super) enum Label {
+    Lock,
+    Value { form: Form, version: u64 },
+}
+
+impl Label {
+    pub(super) fn of(record: &Record) -> Self {
+        match lock_of(record) {
+            Some(_) => Self::Lock,
+            None => Self::Value { form: Form::of_record(record), version: record.version() },
+        }
+    }
+}
+
 /// Bytes of a version.
 const VERSION_LEN: usize = 6;
 
@@ -127,30 +144,31 @@ impl Chunk {
 
     /// Adds a key.
     pub fn push(&mut self, record: &Record) {
-        self.count(record);
+        self.count(Label::of(record));
         write_record(record, &mut self.keys);
     }
 
-    /// Notes what the run's AUX field says about a key.
-    fn count(&mut self, record: &Record) {
-        if lock_of(record).is_some() {
+    /// Adds a key to the run's AUX field.
+    pub(super) fn count(&mut self, label: Label) {
+        let Label::Value { form, version } = label else {
             self.locks += 1;
             return;
-        }
-        self.forms.push(Form::of_record(record) as u8);
+        };
+        self.forms.push(form as u8);
         if self.detail == Detail::Replica {
-            self.versions.extend_from_slice(&record.version().to_le_bytes()[..VERSION_LEN]);
+            self.versions.extend_from_slice(&version.to_le_bytes()[..VERSION_LEN]);
         }
     }
 
-    /// Gives `put` the bytes of [`Chunk::write`], with `last` as one more key. That key is never in memory as a whole.
-    pub(crate) fn stream(&mut self, last: Option<&Record>, put: &mut dyn FnMut(&[u8])) {
-        last.inspect(|record| self.count(record));
+    /// Gives `put` the bytes of [`Chunk::write`], and then those of `rest`, which are compressed as the keys are.
+    pub(crate) fn stream(
+        &mut self,
+        put: &mut dyn FnMut(&[u8]),
+        rest: impl FnOnce(&mut Streaming<'_>),
+    ) {
         Sink::plain().stream(put, |out| self.write_aux(out));
         put(&self.keys.bytes);
-        if let Some(record) = last {
-            self.keys.stream(put, |out| write_record(record, out));
-        }
+        self.keys.stream(put, rest);
     }
 
     /// Adds the keys of another run from the same database.
@@ -199,7 +217,7 @@ fn lock_of(record: &Record) -> Option<Lock<'_>> {
 }
 
 /// Writes a key with its value, its expiry and the AUX fields that precede it.
-fn write_record(record: &Record, out: &mut Sink<impl Drain>) {
+pub(super) fn write_record(record: &Record, out: &mut Sink<impl Drain>) {
     if let Some(lock) = lock_of(record) {
         let mut told = record.version().to_le_bytes().to_vec();
         told.extend_from_slice(&(record.key().len() as u32).to_le_bytes());
@@ -207,12 +225,22 @@ fn write_record(record: &Record, out: &mut Sink<impl Drain>) {
         codec::encode(lock, record.expires_at().unwrap_or(UnixMillis(i64::MAX)), &mut told);
         return push_aux(AUX_LOCK, &told, out);
     }
-    if let Value::Object(Object::Stream(stream)) = record.value()
-        && let Some(times) = stream::active_times(stream)
-    {
-        push_aux(AUX_ACTIVE_TIMES, &times, out);
+    if let Value::Object(Object::Stream(stream)) = record.value() {
+        push_active_times(stream, out);
     }
     push_extras(record, NotDue::Included, out);
+    write_head(record, out);
+    encode(record, out);
+}
+
+pub(super) fn push_active_times(stream: &Stream, out: &mut Sink<impl Drain>) {
+    if let Some(times) = stream::active_times(stream) {
+        push_aux(AUX_ACTIVE_TIMES, &times, out);
+    }
+}
+
+/// Writes what stands between the extras of a value and the value itself.
+pub(super) fn write_head(record: &Record, out: &mut Sink<impl Drain>) {
     if let Some((_, rule)) = feed_of(record) {
         push_aux(AUX_FEED, &rule.encode(), out);
     }
@@ -222,7 +250,6 @@ fn write_record(record: &Record, out: &mut Sink<impl Drain>) {
     }
     out.byte(kind_of(record));
     out.string(record.key());
-    encode(record, out);
 }
 
 /// Whether the delayed messages of a stream are written.
@@ -261,7 +288,7 @@ pub(super) fn push_extras(record: &Record, not_due: NotDue, out: &mut Sink<impl 
 }
 
 /// Writes an AUX field with `count` names and their expiries, unless there are none.
-fn push_expiries(
+pub(super) fn push_expiries(
     name: &[u8],
     count: usize,
     out: &mut Sink<impl Drain>,
@@ -281,7 +308,7 @@ fn push_expiries(
     });
 }
 
-fn begin_aux(name: &[u8], out: &mut Sink<impl Drain>) {
+pub(super) fn begin_aux(name: &[u8], out: &mut Sink<impl Drain>) {
     out.byte(opcode::AUX);
     out.string(name);
 }

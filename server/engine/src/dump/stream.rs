@@ -5,6 +5,7 @@
 //! entry, so Holdfast's files have it in an AUX field before the key.
 //! Another one has what no Redis knows: delayed messages, and where groups send dead letters.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::io::Read;
 
@@ -41,12 +42,25 @@ fn read_time<R: Read>(source: &mut Source<R>) -> Result<UnixMillis, DumpError> {
 
 /// Writes a stream.
 pub(super) fn encode(stream: &Stream, sink: &mut Sink<impl Drain>) {
-    let entries = &stream.entries;
-    sink.len(entries.blocks().len() as u64);
-    for (first, block) in entries.blocks() {
+    write_blocks(stream.entries.blocks(), sink);
+    write_counters_and_groups(stream, sink);
+}
+
+/// Writes the first part of a stream.
+pub(super) fn write_blocks(
+    blocks: impl ExactSizeIterator<Item = (StreamId, impl Borrow<Block>)>,
+    sink: &mut Sink<impl Drain>,
+) {
+    sink.len(blocks.len() as u64);
+    for (first, block) in blocks {
         sink.string(&first.to_bytes());
-        sink.string(&block.to_listpack());
+        sink.string(&block.borrow().to_listpack());
     }
+}
+
+/// Writes what follows the blocks.
+pub(super) fn write_counters_and_groups(stream: &Stream, sink: &mut Sink<impl Drain>) {
+    let entries = &stream.entries;
     sink.len(entries.len());
     for id in [entries.last_id, entries.first_id(), entries.max_deleted_id] {
         push_id(id, sink);
@@ -271,22 +285,36 @@ pub(super) fn has_extras(stream: &Stream, delayed: Option<&Delayed>) -> bool {
 /// delayed messages, the entries that have two ids, the groups with dead letters, and, after four
 /// numbers, the messages that producers may send again.
 pub(super) fn write_extras(stream: &Stream, delayed: Option<&Delayed>, told: &mut Streaming<'_>) {
+    let none = Delayed::default();
+    let delayed = delayed.unwrap_or(&none);
+    write_delayed(delayed.iter(), told);
+    write_other_extras(stream, delayed, told);
+}
+
+fn push_text(text: &[u8], told: &mut Streaming<'_>) {
+    told.len(text.len() as u64);
+    told.raw(text);
+}
+
+/// Writes the first list of [`write_extras`].
+pub(super) fn write_delayed<'a>(
+    messages: impl ExactSizeIterator<Item = (u64, StreamId, &'a [u8])>,
+    told: &mut Streaming<'_>,
+) {
+    told.len(messages.len() as u64);
+    for (due_ms, id, packed) in messages {
+        told.raw(&due_ms.to_le_bytes());
+        told.raw(&id.to_bytes());
+        push_text(packed, told);
+    }
+}
+
+/// Writes the rest of [`write_extras`].
+pub(super) fn write_other_extras(stream: &Stream, delayed: &Delayed, told: &mut Streaming<'_>) {
     let letters = || {
         let groups = stream.groups.iter();
         groups.filter_map(|(name, group)| Some((name, group.dead_letters.as_ref()?)))
     };
-    let text = |text: &[u8], told: &mut Streaming<'_>| {
-        told.len(text.len() as u64);
-        told.raw(text);
-    };
-    let none = Delayed::default();
-    let delayed = delayed.unwrap_or(&none);
-    told.len(delayed.len() as u64);
-    for (due_ms, id, packed) in delayed.iter() {
-        told.raw(&due_ms.to_le_bytes());
-        told.raw(&id.to_bytes());
-        text(packed, told);
-    }
     told.len(delayed.renamed().len() as u64);
     for (answered, id) in delayed.renamed() {
         told.raw(&answered.to_bytes());
@@ -294,8 +322,8 @@ pub(super) fn write_extras(stream: &Stream, delayed: Option<&Delayed>, told: &mu
     }
     told.len(letters().count() as u64);
     for (name, letters) in letters() {
-        text(name, told);
-        text(&letters.stream, told);
+        push_text(name, told);
+        push_text(&letters.stream, told);
         told.len(letters.deliveries_max);
     }
     if let Some(producers) = &stream.producers {
@@ -305,8 +333,8 @@ pub(super) fn write_extras(stream: &Stream, delayed: Option<&Delayed>, told: &mu
         }
         told.len(producers.messages_len() as u64);
         for (producer, message, at, entry) in producers.iter() {
-            text(producer, told);
-            text(message, told);
+            push_text(producer, told);
+            push_text(message, told);
             told.raw(&at.0.to_le_bytes());
             told.raw(&entry.to_bytes());
         }

@@ -1,10 +1,10 @@
 //! What a shard has yet to contribute to a snapshot.
 
 use holdfast_alloc::buffers::{Buffer, Charge};
-use holdfast_alloc::cow::Frozen;
 
 use crate::collections::FixedMap;
 use crate::dump::Sink;
+use crate::dump::image::Image;
 use crate::dump::record::{Chunk, Detail};
 use crate::record::{Record, Table, Value};
 use crate::time::DbIndex;
@@ -25,9 +25,9 @@ pub(super) struct Capture {
     charge: Charge,
 }
 
-/// A large record as it was at the cut. It has indexes of its own, and shares its elements with the live value.
+/// A large record as it was at the cut, and the charge for the memory that keeping it takes.
 pub(super) struct Copied {
-    pub(super) record: Frozen<Record>,
+    pub(super) image: Image,
     _charge: Charge,
 }
 
@@ -35,14 +35,14 @@ impl Copied {
     pub(super) fn of(record: &Record) -> Self {
         holdfast_alloc::settle();
         let growing = Buffer::Snapshot.growing();
-        let record = Frozen::new(|| record.copy_under(record.key()));
+        let image = Image::of(record);
         holdfast_alloc::settle();
         // A string does not notice when its key lets go of it, so it is paid for in advance.
         let shared_len = match record.value() {
             Value::Object(string @ Object::String(_)) => string.memory_len(),
             _ => 0,
         };
-        Self { record, _charge: Buffer::Snapshot.charge(shared_len + growing.bytes()) }
+        Self { image, _charge: Buffer::Snapshot.charge(shared_len + growing.bytes()) }
     }
 }
 
@@ -54,7 +54,8 @@ pub(super) struct Orphan {
 
 /// Whether a record is kept as a [`Copied`] under the lock, and written after it is released.
 pub(super) fn is_large(record: &Record) -> bool {
-    const LEN_MAX: usize = 128 << 10;
+    /// One write copies at most this much. It is two nodes of a list, below which an image saves little.
+    const LEN_MAX: usize = 16 << 10;
     has_many_parts(record)
         || matches!(record.value(), Value::Object(object) if object.memory_len() > LEN_MAX)
 }

@@ -3,8 +3,8 @@
 //! At the cut all shards are locked together for some microseconds, so every command is entirely
 //! before or entirely after it. Each shard with keys then gets a [`Capture`]. A walk visits the
 //! shards and takes a few keys per lock. A command that is about to change a key not yet visited
-//! first saves the old record in the shard's capture: a small record as bytes, a large one as a
-//! copy-on-write clone. FLUSHALL hands over whole tables; SWAPDB moves the captures with the databases.
+//! first saves the old record in the shard's capture: a small record as bytes, a large one as an
+//! image that shares its elements. FLUSHALL hands over whole tables; SWAPDB moves the captures with the databases.
 //!
 //! Invariant: each key of the cut is emitted exactly once: by the walk, by its first change, or
 //! with the table of a flushed shard.
@@ -137,11 +137,15 @@ impl KeyRun<'_> {
         // Compressing a long element takes a buffer of its length.
         let _growing = self.chunk.is_compressed().then(|| Buffer::Snapshot.growing());
         let mut result = Ok(());
-        self.chunk.stream(self.large.as_ref().map(|large| &*large.record), &mut |piece| {
+        let put = &mut |piece: &[u8]| {
             if result.is_ok() {
                 result = put(piece);
             }
-        });
+        };
+        match self.large {
+            Some(large) => large.image.stream(self.chunk, put),
+            None => self.chunk.stream(put, |_| {}),
+        }
         result
     }
 }

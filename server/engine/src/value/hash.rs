@@ -17,6 +17,7 @@ mod table;
 pub use expiries::Expiries;
 pub use field_set::FieldSet;
 use shaped::Shaped;
+pub(crate) use table::Pair;
 pub use table::Table;
 
 use holdfast_alloc::defrag::{Defrag, Mover};
@@ -279,6 +280,11 @@ impl Hash {
     #[must_use]
     pub fn is_compact(&self) -> bool {
         !matches!(self.fields(), FieldsRef::Table(_))
+    }
+
+    /// Every stored field with its value, in the order of places; `None` in a small encoding.
+    pub(crate) fn pairs(&self) -> Option<&[Pair]> {
+        if let FieldsRef::Table(table) = self.fields() { Some(table.pairs()) } else { None }
     }
 
     /// Calls `found` with every stored field, expired or not, in the order of places.

@@ -7,6 +7,7 @@
 
 mod cells;
 mod hash_order;
+mod image;
 
 use std::hash::{BuildHasher, Hasher};
 use std::sync::OnceLock;
@@ -19,6 +20,7 @@ pub(crate) use cells::{Cells, Handle};
 use foldhash::SharedSeed;
 use foldhash::quality::{FixedState, FoldHasher};
 use hash_order::HashOrder;
+pub(crate) use image::MembersImage;
 
 /// Distinct members, each with `H` bytes that the collection stores beside it.
 #[derive(Debug, Clone, Default)]
@@ -130,6 +132,11 @@ impl<const H: usize> Members<H> {
     /// that is present from its first call to its last, whatever is added or removed meanwhile.
     pub(crate) fn scan(&self, cursor: u64, count: usize, found: impl FnMut(Handle)) -> u64 {
         self.order.scan(cursor, count, found)
+    }
+
+    /// Keeps these members for a snapshot.
+    pub(crate) fn image(&self, order: Vec<Handle>) -> MembersImage<H> {
+        MembersImage::new(&self.cells, order)
     }
 
     /// Approximate heap bytes.

@@ -22,6 +22,10 @@ pub struct Mortal<T> {
 }
 
 impl<T: Perishable> Mortal<T> {
+    pub(super) fn deadlines(&self) -> &Deadlines {
+        &self.deadlines
+    }
+
     /// Changes the members in a way that may change their encoding.
     pub(super) fn change<R>(&mut self, work: impl FnOnce(&mut T) -> R) -> R {
         let result = work(&mut self.members);

@@ -15,7 +15,7 @@ use super::integer_text;
 use super::intset::IntSet;
 pub use super::listpack::Entry;
 use super::listpack::{LISTPACK_ENTRIES_MAX, Listpack, Packed};
-use super::members::{content_digest, hash_of};
+use super::members::{MembersImage, content_digest, hash_of};
 use super::mortal::{Mortal, Perishable};
 use crate::limits::Limits;
 
@@ -409,6 +409,15 @@ impl Set {
             Self::Table(table) => table.len(),
             Self::Mortal(mortal) => mortal.members.free_effort() + mortal.free_effort(),
             _ => 1,
+        }
+    }
+
+    /// Keeps the members for a snapshot; `None` in a small encoding.
+    pub(crate) fn image(&self) -> Option<MembersImage<4>> {
+        match self {
+            Self::Table(table) => Some(table.image()),
+            Self::Mortal(mortal) => Some(mortal.members.image()?.expiring(mortal.deadlines())),
+            Self::Ints(_) | Self::Pack(_) => None,
         }
     }
 

@@ -16,7 +16,7 @@ use table::Table;
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 use super::listpack::{Entry, Iter, LISTPACK_ENTRIES_MAX, Listpack};
-use super::members::{Members, content_digest, hash_of};
+use super::members::{Members, MembersImage, content_digest, hash_of};
 use super::mortal::{Mortal, Perishable};
 use crate::limits::Limits;
 
@@ -404,6 +404,17 @@ impl SortedSet {
             Self::Boxed(Boxed::Mortal(mortal)) => {
                 mortal.members.free_effort() + mortal.free_effort()
             }
+        }
+    }
+
+    /// Keeps the members for a snapshot, each with its score as f64 LE; `None` in the small encoding.
+    pub(crate) fn image(&self) -> Option<MembersImage<SCORE_LEN>> {
+        match self {
+            Self::Boxed(Boxed::Table(table)) => Some(table.image()),
+            Self::Boxed(Boxed::Mortal(mortal)) => {
+                Some(mortal.members.image()?.expiring(mortal.deadlines()))
+            }
+            Self::Pack(_) => None,
         }
     }
 

@@ -58,6 +58,11 @@ impl Expiries {
         self.by_field.iter().map(|(field, at)| (&**field, *at))
     }
 
+    /// Keeps the result of [`Self::iter`] for a snapshot.
+    pub(crate) fn image(&self) -> Vec<(Arc<[u8]>, UnixMillis)> {
+        self.by_field.iter().map(|(field, at)| (Arc::clone(field), *at)).collect()
+    }
+
     /// The earliest expiry.
     #[must_use]
     pub fn first(&self) -> Option<UnixMillis> {

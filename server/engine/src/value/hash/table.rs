@@ -35,7 +35,7 @@ fn whole(half: u32) -> u64 {
 
 /// A field and its value: length of the field (7 bits per byte, lowest first), field, value.
 #[derive(Clone)]
-struct Pair(CowBytes);
+pub(crate) struct Pair(CowBytes);
 
 impl Pair {
     fn new(field: &[u8], value: &[u8]) -> Self {
@@ -55,7 +55,7 @@ impl Pair {
     }
 
     #[inline]
-    fn split(&self) -> (&[u8], &[u8]) {
+    pub(crate) fn split(&self) -> (&[u8], &[u8]) {
         let bytes: &[u8] = &self.0;
         let (mut len, mut at) = (0usize, 0);
         loop {
@@ -153,6 +153,10 @@ impl Table {
     /// The pairs in order.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.pairs.iter().map(Pair::split)
+    }
+
+    pub(super) fn pairs(&self) -> &[Pair] {
+        &self.pairs
     }
 
     /// Sets a field.

@@ -5,7 +5,9 @@
 //! and dropping a million members frees a thousand pages. Longer members have an allocation each. A
 //! freed cell holds the index of the next free cell of its page. An empty page is freed.
 
-use holdfast_alloc::cow::{CowBlock, CowBytes};
+use std::ops::Range;
+
+use holdfast_alloc::cow::{BlockImage, CowBlock, CowBytes};
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 /// Names a cell; never zero.
@@ -98,7 +100,7 @@ impl Class {
         let page = &mut self.pages[number];
         let cell = if page.free == NO_CELL {
             let cell = page.bytes.len() / size;
-            page.bytes.resize((cell + 1) * size, 0);
+            page.bytes.extend_zeroed((cell + 1) * size);
             cell
         } else {
             let cell = usize::from(page.free);
@@ -142,7 +144,8 @@ impl Class {
             return;
         }
         let at = cell * size;
-        page.bytes[at..at + 2].copy_from_slice(&page.free.to_le_bytes());
+        let next = page.free.to_le_bytes();
+        page.bytes.overwrite(at..at + 2, move |link| link.copy_from_slice(&next));
         page.free = cell as u16;
     }
 
@@ -151,8 +154,17 @@ impl Class {
         &self.pages[index >> PAGE_BITS].bytes[index % PAGE_CELLS * size..][..size]
     }
 
-    fn cell_mut(&mut self, index: usize, size: usize) -> &mut [u8] {
-        &mut self.pages[index >> PAGE_BITS].bytes[index % PAGE_CELLS * size..][..size]
+    /// Lets `write` change a part of a cell.
+    #[inline]
+    fn overwrite(
+        &mut self,
+        index: usize,
+        size: usize,
+        part: Range<usize>,
+        write: impl Fn(&mut [u8]),
+    ) {
+        let at = index % PAGE_CELLS * size;
+        self.pages[index >> PAGE_BITS].bytes.overwrite(at + part.start..at + part.end, write);
     }
 }
 
@@ -167,10 +179,11 @@ impl<const H: usize> Cells<H> {
             }
             let size = class * STEP;
             if let Some(index) = self.classes[class].take(size) {
-                let cell = self.classes[class].cell_mut(index, size);
-                cell[0] = member.len() as u8;
-                cell[1..=H].copy_from_slice(&owned);
-                cell[1 + H..1 + H + member.len()].copy_from_slice(member);
+                self.classes[class].overwrite(index, size, 0..size, move |cell| {
+                    cell[0] = member.len() as u8;
+                    cell[1..=H].copy_from_slice(&owned);
+                    cell[1 + H..1 + H + member.len()].copy_from_slice(member);
+                });
                 return Handle::new(class, index);
             }
         }
@@ -246,12 +259,12 @@ impl<const H: usize> Cells<H> {
     #[inline]
     pub(super) fn set_owned(&mut self, handle: Handle, owned: [u8; H]) {
         let class = handle.class();
-        let bytes = if class == 0 {
-            &mut self.long[handle.index()].as_mut().expect(IN_USE)[..H]
+        let write = move |bytes: &mut [u8]| bytes.copy_from_slice(&owned);
+        if class == 0 {
+            write(&mut self.long[handle.index()].as_mut().expect(IN_USE)[..H]);
         } else {
-            &mut self.classes[class].cell_mut(handle.index(), class * STEP)[1..=H]
-        };
-        bytes.copy_from_slice(&owned);
+            self.classes[class].overwrite(handle.index(), class * STEP, 1..1 + H, write);
+        }
     }
 
     /// Approximate heap bytes.
@@ -268,6 +281,32 @@ impl<const H: usize> Cells<H> {
             + self.classes.capacity() * size_of::<Class>()
             + self.long.capacity() * size_of::<CowBytes>()
             + self.long_len
+    }
+}
+
+/// The cells as they were at one moment.
+pub(super) struct CellsImage<const H: usize> {
+    /// The pages of each class.
+    classes: Vec<Vec<BlockImage>>,
+    long: Vec<Option<CowBytes>>,
+}
+
+impl<const H: usize> CellsImage<H> {
+    pub(super) fn of(cells: &Cells<H>) -> Self {
+        let pages = |class: &Class| class.pages.iter().map(|page| page.bytes.image()).collect();
+        Self { classes: cells.classes.iter().map(pages).collect(), long: cells.long.clone() }
+    }
+
+    /// Calls `found` with a member and the `H` bytes beside it.
+    pub(super) fn read(&self, handle: Handle, found: impl FnOnce(&[u8], &[u8])) {
+        let (class, index) = (handle.class(), handle.index());
+        if class == 0 {
+            let (owned, member) = self.long[index].as_ref().expect(IN_USE).split_at(H);
+            return found(member, owned);
+        }
+        let cell = &mut [0; CLASSES * STEP][..class * STEP];
+        self.classes[class][index >> PAGE_BITS].read(index % PAGE_CELLS * cell.len(), cell);
+        found(&cell[1 + H..][..usize::from(cell[0])], &cell[1..=H]);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use holdfast_alloc::defrag::{Defrag, Mover};
 
-use super::super::members::{Handle, Members};
+use super::super::members::{Handle, Members, MembersImage};
 use crate::value::search::SearchStep;
 
 /// The members of a set in order of insertion; a removal moves the last one to the free place.
@@ -96,6 +96,10 @@ impl Table {
         // From the last one on, because a removal moves the last member to the free place.
         indices.sort_unstable_by(|one, other| other.cmp(one));
         indices.into_iter().for_each(|index| self.remove_at(index));
+    }
+
+    pub(super) fn image(&self) -> MembersImage<4> {
+        self.members.image(self.order.clone())
     }
 
     pub(super) fn memory_len(&self) -> usize {

@@ -2,7 +2,7 @@
 
 use holdfast_alloc::defrag::{Defrag, Mover};
 
-use super::super::members::{Handle, Members};
+use super::super::members::{Handle, Members, MembersImage};
 use super::bound::{Bound, SCORE_LEN};
 use super::tree::Tree;
 use crate::value::search::SearchStep;
@@ -138,6 +138,12 @@ impl Table {
         for handle in numbers.iter().map(|number| Handle::of_number(*number)) {
             self.remove_handle(self.score_of(handle), handle);
         }
+    }
+
+    pub(super) fn image(&self) -> MembersImage<SCORE_LEN> {
+        let mut order = Vec::with_capacity(self.len());
+        order.extend(self.tree.ascend(0).map(|(_, handle)| handle));
+        self.members.image(order)
     }
 
     pub(super) fn memory_len(&self) -> usize {

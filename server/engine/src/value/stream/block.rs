@@ -8,7 +8,7 @@
 //! ends, and goes to dump files unchanged. A removed entry is only marked. The block is freed when
 //! its last entry is removed.
 
-use holdfast_alloc::cow::CowBlock;
+use holdfast_alloc::cow::{BlockImage, CowBlock};
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 use super::element;
@@ -27,9 +27,9 @@ const END: u8 = 0xff;
 
 /// A block of entries. Its first id is its key in the stream.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Block {
+pub struct Block<B = CowBlock<Vec<u8>>> {
     /// Names and entries.
-    bytes: CowBlock<Vec<u8>>,
+    bytes: B,
     /// Bytes of the names, including their number and the 0 at their end.
     names_len: usize,
     live: u32,
@@ -205,7 +205,7 @@ impl Block {
     pub fn delete(&mut self, item: ItemPlace) {
         debug_assert_eq!(self.bytes[item.0] & DELETED, 0, "removed twice");
         // Flags are a small integer, which is encoded as one byte, so they can be changed in place.
-        self.bytes[item.0] |= DELETED;
+        self.bytes.overwrite(item.0..item.0 + 1, |flags| flags[0] |= DELETED);
         self.live -= 1;
         self.deleted += 1;
     }
@@ -286,6 +286,12 @@ impl Block {
             at = step(at)?;
         }
         Some(at)
+    }
+
+    /// Keeps the block for a snapshot.
+    pub(crate) fn image(&self) -> Block<BlockImage> {
+        let Self { names_len, live, deleted, .. } = *self;
+        Block { bytes: self.bytes.image(), names_len, live, deleted }
     }
 
     /// The block as a listpack of Redis.
@@ -369,6 +375,14 @@ impl Block {
         deleted.integer()?;
         block.close();
         Some(block)
+    }
+}
+
+impl Block<BlockImage> {
+    /// A copy of the block as it was.
+    pub(crate) fn restore(self) -> Block {
+        let Self { bytes, names_len, live, deleted } = self;
+        Block { bytes: CowBlock::new(bytes.to_vec()), names_len, live, deleted }
     }
 }
 

@@ -38,6 +38,11 @@ impl Delayed {
         self.messages.iter().map(|((due_ms, id), packed)| (*due_ms, *id, &packed[..]))
     }
 
+    /// Keeps the result of [`Self::iter`] for a snapshot.
+    pub(crate) fn image(&self) -> Vec<(u64, StreamId, CowBytes)> {
+        self.messages.iter().map(|((due_ms, id), packed)| (*due_ms, *id, packed.clone())).collect()
+    }
+
     /// The answered ids of entries with another id, and that id.
     #[must_use]
     pub fn renamed(&self) -> &BTreeMap<StreamId, StreamId> {
