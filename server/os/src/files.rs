@@ -9,7 +9,6 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::pacing::Pacer;
-use crate::reclaim;
 
 /// Makes the creation, renaming and removal of files in a directory durable.
 ///
@@ -71,7 +70,7 @@ pub fn replace<T>(path: &Path, write: impl FnOnce(&mut File) -> io::Result<T>) -
     let written = create(&temporary).and_then(|mut file| {
         let done = write(&mut file)?;
         file.sync_all()?;
-        reclaim::unlink(path, || fs::rename(&temporary, path))?;
+        fs::rename(&temporary, path)?;
         sync_dir(&dir_of(path))?;
         Ok(done)
     });

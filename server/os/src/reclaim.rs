@@ -1,8 +1,11 @@
 //! Frees large files in steps, on a thread of its own. Freeing 64 MiB at once can hold up every sync on the disk
 //! for 50 ms and more.
 //!
-//! Invariant: a file shrinks only once nobody can read it: its removal is durable, and it has no other name or
-//! reader. Operators copy and link `dump.rdb` while the server replaces it.
+//! Invariant: only Raft's files come here, never one that users may copy, such as `dump.rdb` or the journal.
+//! `sendfile` and `splice` still use a file's pages after it is closed, which nothing here can detect.
+//!
+//! Invariant: a file shrinks only once its removal is durable, and it has no other name or reader. A snapshot may
+//! still be on its way to another member.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -22,7 +25,7 @@ const SPARE_LEN_MIN: u64 = 1 << 30;
 /// Whoever found a file's name just before its removal has opened it after this time.
 const OPEN_DELAY_MAX: Duration = Duration::from_millis(20);
 
-/// A large file that is held open, so that removing or replacing it frees nothing yet.
+/// A large file that is held open, so that removing it frees nothing yet.
 #[derive(Debug)]
 struct Obsolete {
     file: File,
@@ -34,18 +37,13 @@ struct Obsolete {
 /// # Errors
 /// Those of [`fs::remove_file`].
 pub fn remove_file(path: &Path) -> io::Result<()> {
-    unlink(path, || fs::remove_file(path))
-}
-
-/// Runs `remove`, which removes or replaces `path`, and frees the old file's space in the background.
-pub(crate) fn unlink(path: &Path, remove: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     static QUEUE: LazyLock<Sender<Obsolete>> = LazyLock::new(|| {
         let (queue, files) = mpsc::channel();
         let _ = std::thread::Builder::new().name("reclaim".into()).spawn(move || run(&files));
         queue
     });
     let obsolete = Obsolete::open(path);
-    remove()?;
+    fs::remove_file(path)?;
     if let Some(obsolete) = obsolete {
         // Without the thread, the file is closed here.
         let _ = QUEUE.send(obsolete);

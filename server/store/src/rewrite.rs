@@ -15,14 +15,14 @@ use super::limits::append_limits;
 use super::persist::{Held, Persist};
 use super::rdb::Written;
 use super::save::SnapshotPath;
-use super::{claim, files, reclaim};
+use super::{claim, files};
 
 /// How long to wait for the writer to switch to the next log when the disk is slow.
 const SWITCH_PATIENCE: Duration = Duration::from_secs(60);
 
 fn remove(location: &Location, name: String) {
     let path = location.dir.join(name);
-    if let Err(error) = reclaim::remove_file(&path)
+    if let Err(error) = std::fs::remove_file(&path)
         && error.kind() != io::ErrorKind::NotFound
     {
         tracing::warn!("{} could not be removed: {error}", path.display());
