@@ -119,7 +119,10 @@ impl Vm {
     /// # Errors
     /// `ERR Error compiling script (new function): …`, or an error in the `#!` line.
     pub fn compile(&self, sha: &Sha, body: &[u8]) -> Result<(), CommandError> {
-        self.chunk(sha, body).map(drop)
+        let compiled = self.chunk(sha, body);
+        // A follower compiles scripts, but may never run one.
+        self.settle_heap();
+        compiled.map(drop)
     }
 
     /// Forgets every compiled script (SCRIPT FLUSH).
@@ -223,13 +226,19 @@ impl Vm {
         let interval = self.limits.instructions_per_interrupt;
         let _growing = Buffer::RunningScripts.growing();
         let ended = self.shared.caller.enter(caller, || self.bridge.run(chunk, &entry, interval));
+        self.settle_heap();
+        Ok(ended)
+    }
+
+    /// Collects excess garbage, and keeps the rest of the heap from counting toward `maxmemory`.
+    #[inline]
+    fn settle_heap(&self) {
         let mut used = self.lua.used_memory();
         if used > 2 * self.live_bytes.get() + GARBAGE_BYTES_MAX {
             used = self.collect_all();
             self.live_bytes.set(used);
         }
         self.charge.borrow_mut().set_roughly(Buffer::Lua, used);
-        Ok(ended)
     }
 
     /// Returns the size of the heap. One collection only halves Lua's table of strings and its buffer.
