@@ -1,6 +1,6 @@
 //! A hash table whose slots are sorted by hash.
 //!
-//! Linear probing. The home of a hash is slot `hash × slots ÷ 2³²`, and neighbours are kept sorted
+//! Linear probing. The home of a hash is slot `hash × homes ÷ 2³²`, and neighbours are kept sorted
 //! by hash. So a search ends at the first larger hash, the table grows by one pass over its slots
 //! without hashing or reading any member, and the cursor of a scan is a hash.
 
@@ -17,7 +17,8 @@ const SLOTS_MIN: usize = 16;
 /// Handles by hash.
 #[derive(Debug, Clone, Default)]
 pub(super) struct HashOrder {
-    /// `homes` slots, then the overflow of the last ones.
+    /// `homes` slots, then the overflow of the last ones. One slot for that is there from the start, and further
+    /// ones are added singly, so that the table's memory hardly depends on the random seed.
     ///
     /// Invariant: the used slots are sorted by hash; none is before its home; and there is no free
     /// slot between a home and the slots that belong to it.
@@ -48,6 +49,12 @@ impl HashOrder {
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.len
+    }
+
+    /// The number of slots that the table was built with.
+    #[inline]
+    fn size(&self) -> usize {
+        self.homes + 1
     }
 
     #[inline]
@@ -87,8 +94,8 @@ impl HashOrder {
     /// Adds a handle that is not in the table.
     pub(super) fn insert(&mut self, wanted: u32, handle: Handle) {
         // Up to a load of 13/16 a search reads about three slots, in one or two cache lines.
-        if self.len * 16 >= self.homes * 13 {
-            self.rebuild(self.homes + self.homes / 2);
+        if self.len * 16 >= self.size() * 13 || self.homes == 0 {
+            self.rebuild(self.size() + self.size() / 2);
         }
         self.len += 1;
         let slot = u64::from(wanted) << 32 | u64::from(handle.0);
@@ -102,7 +109,7 @@ impl HashOrder {
                 self.slots.copy_within(at..at + run, at + 1);
                 self.slots[at] = slot;
             }
-            None => self.slots.insert(at, slot),
+            None => self.overflow(at, slot),
         }
     }
 
@@ -124,16 +131,22 @@ impl HashOrder {
         self.slots.copy_within(at + 1..end, at);
         self.slots[end - 1] = 0;
         self.len -= 1;
-        if self.homes > SLOTS_MIN && self.len * 8 < self.homes {
+        if self.len * 8 < self.size() && self.size() > SLOTS_MIN {
             self.rebuild(self.len * 2);
         }
     }
 
     #[cold]
-    fn rebuild(&mut self, homes: usize) {
+    fn overflow(&mut self, at: usize, slot: Slot) {
+        self.slots.reserve_exact(1);
+        self.slots.insert(at, slot);
+    }
+
+    #[cold]
+    fn rebuild(&mut self, size: usize) {
         let old = std::mem::take(&mut self.slots);
-        self.homes = homes.max(SLOTS_MIN);
-        self.slots = vec![0; self.homes];
+        self.homes = size.max(SLOTS_MIN) - 1;
+        self.slots = vec![0; self.size()];
         let mut free = 0;
         // A free slot is copied to a free place. That is faster than a branch which cannot be
         // predicted, and all clients of the worker wait for this loop.
@@ -141,7 +154,7 @@ impl HashOrder {
             let at = free.max(self.home(hash(slot)));
             match self.slots.get_mut(at) {
                 Some(place) => *place = slot,
-                None if slot != 0 => self.slots.push(slot),
+                None if slot != 0 => self.overflow(at, slot),
                 None => {}
             }
             free = at + usize::from(slot != 0);
@@ -178,5 +191,24 @@ impl HashOrder {
 impl Defrag for HashOrder {
     fn defrag(&mut self, mover: &mut Mover) {
         self.slots.defrag(mover);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn collisions_in_the_last_home_do_not_double_the_table() {
+        let mut order = HashOrder::default();
+        for (number, slots) in (1..).zip([16, 16, 17, 18]) {
+            order.insert(u32::MAX - number, Handle(number));
+            assert_eq!(order.memory_len(), slots * size_of::<Slot>());
+        }
+        order.rebuild(100);
+        assert_eq!(order.memory_len(), 102 * size_of::<Slot>());
+        assert!(
+            (1..=4).all(|number| order.find(u32::MAX - number, |_| true) == Some(Handle(number)))
+        );
     }
 }
