@@ -2,8 +2,8 @@
 
 use std::io::Read;
 
-use holdfast_engine::dump::record::{AUX_KEYS, Beside, Detail, complete, opcode};
-use holdfast_engine::dump::{Fit, Sink, Source, decode};
+use holdfast_engine::dump::record::{AUX_KEYS, Beside, Detail, opcode};
+use holdfast_engine::dump::{Extras, Fit, Sink, Source};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Snapshot, SnapshotError};
@@ -17,14 +17,14 @@ fn load(engine: &Engine, now: UnixMillis, chunks: &[(DbIndex, Vec<u8>)]) -> usiz
     let mut keys = 0;
     for (db, bytes) in chunks {
         let mut source = Source::new(&bytes[..]);
-        let (mut beside, mut aside, mut expiry) = (Beside::default(), Vec::new(), None);
+        let (mut beside, mut extras, mut expiry) = (Beside::default(), Extras::default(), None);
         while !source.inner().is_empty() {
             match source.byte().unwrap() {
                 opcode::AUX => {
-                    let (name, value) = (source.string().unwrap(), source.string().unwrap());
+                    let name = source.string().unwrap();
                     match &name[..] {
-                        AUX_KEYS => beside = Beside::read(&value).unwrap(),
-                        _ => aside.push((name, value)),
+                        AUX_KEYS => beside = Beside::read(&source.string().unwrap()).unwrap(),
+                        _ => extras.read(name, &mut source).unwrap(),
                     }
                 }
                 opcode::EXPIRE_MS => {
@@ -34,10 +34,7 @@ fn load(engine: &Engine, now: UnixMillis, chunks: &[(DbIndex, Vec<u8>)]) -> usiz
                     let key = source.string().unwrap();
                     let form = beside.next_form().unwrap();
                     let version = beside.next_version().unwrap_or(0);
-                    let mut value = decode(kind, &mut source, Fit::As(form)).unwrap();
-                    for (name, told) in aside.drain(..) {
-                        complete(&mut value, (&name, &told)).unwrap();
-                    }
+                    let value = extras.decode(kind, &mut source, Fit::As(form)).unwrap();
                     let record = value.into_record(&key, expiry.take());
                     assert!(engine.keyspace().load(*db, record, version, now), "twice: {key:?}");
                     keys += 1;

@@ -100,7 +100,7 @@ fn list<R: Read>(kind: u8, source: &mut Source<R>, fit: Fit<'_>) -> Result<List,
         Fit::As(_) => NodeLimit::of(-2),
     };
     let mut made = List::default();
-    let mut nodes = Vec::new();
+    let mut nodes = Vec::<Listpack>::new();
     let mut add = |elements: &[Entry<'_>]| -> Result<(), DumpError> {
         if form.is_some() {
             let mut node = Listpack::new();
@@ -110,6 +110,10 @@ fn list<R: Read>(kind: u8, source: &mut Source<R>, fit: Fit<'_>) -> Result<List,
                     return Err(DumpError::Damaged("a node of a list is too large"));
                 }
                 node.push_back(&text);
+            }
+            // As in a list that was pushed, only the last node keeps room to grow.
+            if let Some(full) = nodes.last_mut() {
+                full.shrink_to_fit();
             }
             nodes.push(node);
             return Ok(());
@@ -150,7 +154,7 @@ fn list<R: Read>(kind: u8, source: &mut Source<R>, fit: Fit<'_>) -> Result<List,
     if made.is_empty() { Err(DumpError::Empty) } else { Ok(made) }
 }
 
-const TWICE: DumpError = DumpError::Damaged("a member occurs twice");
+pub(super) const TWICE: DumpError = DumpError::Damaged("a member occurs twice");
 
 fn set<R: Read>(kind: u8, source: &mut Source<R>, fit: Fit<'_>) -> Result<Set, DumpError> {
     let room = &mut itoa::Buffer::new();

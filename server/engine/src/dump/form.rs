@@ -1,7 +1,7 @@
 //! The encoding of a value beside its RDB type, and the record of a decoded value.
 
 use crate::limits::Limits;
-use crate::record::{Record, StringValue, Value};
+use crate::record::{INLINE_VALUE_LEN_MAX, Record, StringValue, Value};
 use crate::time::UnixMillis;
 use crate::value::Object;
 use crate::value::list::ListForm;
@@ -102,19 +102,20 @@ impl Decoded {
     /// The record of this value under a key, with the key's own expiry.
     #[must_use]
     pub fn into_record(self, key: &[u8], own_expiry: Option<UnixMillis>) -> Record {
-        let text = match &self {
-            Self::String(text) => StringValue::Bytes(text),
-            Self::Text(text) => StringValue::Text(text),
-            Self::Raw(text) => StringValue::Raw(text),
-            Self::Object(_) => StringValue::Integer(0),
-        };
         match self {
             Self::Object(Object::Hash(mut hash)) => {
                 let expires_at = hash.settle_expiry(own_expiry);
                 Record::object(key, Object::Hash(hash), expires_at)
             }
             Self::Object(object) => Record::object(key, object, own_expiry),
-            _ => Record::string(key, text, own_expiry),
+            Self::String(text) | Self::Text(text) | Self::Raw(text)
+                if text.len() > INLINE_VALUE_LEN_MAX =>
+            {
+                Record::object(key, Object::String(text.into()), own_expiry)
+            }
+            Self::String(text) => Record::string(key, StringValue::Bytes(&text), own_expiry),
+            Self::Text(text) => Record::string(key, StringValue::Text(&text), own_expiry),
+            Self::Raw(text) => Record::string(key, StringValue::Raw(&text), own_expiry),
         }
     }
 }

@@ -1,11 +1,9 @@
 //! One record on its way from one Raft group to another: an i64 LE that says how its expiry travels,
 //! then the record as in a snapshot.
 
-use super::decode::decode;
+use super::extras::Extras;
 use super::form::Fit;
-use super::record::{
-    AUX_KEYS, AUX_LOCK, Beside, Chunk, Detail, complete_stored, opcode, read_lock,
-};
+use super::record::{AUX_KEYS, AUX_LOCK, Beside, Chunk, Detail, opcode, read_lock};
 use super::sink::Sink;
 use super::source::{DumpError, Source};
 use crate::record::Record;
@@ -58,20 +56,21 @@ pub(crate) fn unpack(bytes: &[u8], now: UnixMillis) -> Result<Option<Record>, Du
         then => now.0.saturating_sub(i64::from_le_bytes(then)),
     };
     let shifted = |at: UnixMillis| UnixMillis(at.0.saturating_add(ahead_ms));
-    let (mut form, mut expires_at, mut aside) = (None, None, Vec::new());
+    let (mut form, mut expires_at) = (None, None);
+    let mut extras = Extras::default();
     let kind = loop {
         match source.byte()? {
             opcode::EXPIRE_MS => expires_at = Some(UnixMillis(i64::from_le_bytes(source.array()?))),
             opcode::AUX => {
-                let (name, value) = (source.string()?, source.string()?);
+                let name = source.string()?;
                 match &name[..] {
-                    AUX_KEYS => form = Beside::read(&value)?.next_form(),
+                    AUX_KEYS => form = Beside::read(&source.string()?)?.next_form(),
                     AUX_LOCK => {
-                        let (mut lock, _) = read_lock(&value)?;
+                        let (mut lock, _) = read_lock(&source.string()?)?;
                         lock.set_expiry(lock.expires_at().map(shifted));
                         return Ok(Some(lock));
                     }
-                    _ => aside.push((name, value)),
+                    _ => extras.read(name, &mut source)?,
                 }
             }
             kind => break kind,
@@ -79,9 +78,6 @@ pub(crate) fn unpack(bytes: &[u8], now: UnixMillis) -> Result<Option<Record>, Du
     };
     let key = source.string()?;
     let form = form.ok_or(DumpError::Damaged("a record has no form"))?;
-    let mut value = decode(kind, &mut source, Fit::As(form))?;
-    for (name, told) in aside {
-        complete_stored(&mut value, (&name, &told))?;
-    }
+    let value = extras.decode(kind, &mut source, Fit::As(form))?;
     Ok(Some(value.into_record(&key, expires_at.map(shifted))))
 }

@@ -5,9 +5,10 @@
 
 use super::decode::{PATH_HASH, decode, known};
 use super::encode::{encode, encode_hash_with_expiries, kind_of};
+use super::extras::complete;
 use super::form::{Decoded, Fit};
 use super::kind;
-use super::record::{NotDue, complete, opcode, push_extras};
+use super::record::{NotDue, opcode, push_extras};
 use super::sink::Sink;
 use super::source::{DumpError, Source, Writer};
 use super::template;
@@ -193,7 +194,7 @@ pub fn restore((body, writer): (&[u8], Writer), limits: &Limits) -> Result<Decod
     let mut value = decode(kind, &mut source, Fit::By(limits))?;
     if source.inner().first() == Some(&opcode::AUX) {
         source.byte()?;
-        complete(&mut value, (&source.string()?, &source.string()?))?;
+        complete(&mut value, &source.string()?, &mut source.spool()?)?;
     }
     if source.inner().is_empty() {
         Ok(value)

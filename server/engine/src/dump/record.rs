@@ -7,7 +7,7 @@
 use std::io::Read;
 
 use super::encode::{encode, kind_of};
-use super::form::{Decoded, Form};
+use super::form::Form;
 use super::sink::{Drain, Sink, Streaming};
 use super::source::{DumpError, Source};
 use super::stream;
@@ -17,7 +17,6 @@ use crate::value::Object;
 use crate::value::lock::{Lock, codec};
 use crate::value::mortal::Perishable;
 use crate::value::stream::Stream;
-use crate::value::stream::feed::{Feed, Rule};
 
 /// RDB's opcodes, which begin everything that is not a value. Persisted: never renumber.
 pub mod opcode {
@@ -65,7 +64,7 @@ pub const AUX_ACTIVE_TIMES: &[u8] = b"holdfast-active-times";
 /// The AUX field before a stream with delayed messages or with groups that have dead letters.
 pub const AUX_STREAM: &[u8] = b"holdfast-stream";
 
-/// The AUX field before a change feed: its encoded [`Rule`]. For Redis, which skips it, the feed is a stream.
+/// The AUX field before a change feed: its encoded rule. For Redis, which skips it, the feed is a stream.
 pub const AUX_FEED: &[u8] = b"holdfast-feed";
 
 /// The AUX field of a lock: its version as u64, the length of its key as u32, the key, and the lock
@@ -367,94 +366,6 @@ impl Beside {
     pub fn is_done(&self) -> bool {
         self.forms.len() == 0
     }
-}
-
-/// [`complete`] for a value of a snapshot, which may also have an [`AUX_FEED`]. No payload of a client may.
-///
-/// # Errors
-/// If the field is damaged or does not belong to this value.
-pub fn complete_stored(value: &mut Decoded, (name, told): (&[u8], &[u8])) -> Result<(), DumpError> {
-    if name != AUX_FEED {
-        return complete(value, (name, told));
-    }
-    let (Decoded::Object(Object::Stream(stream)), Some(rule)) = (value, Rule::decode(told)) else {
-        return Err(DumpError::Damaged(
-            "the field holdfast-feed is not valid, or of a later release",
-        ));
-    };
-    stream.feed = Some(Feed::new(rule));
-    Ok(())
-}
-
-/// Completes a value with an AUX field before it: [`AUX_FIELD_EXPIRIES`], [`AUX_ACTIVE_TIMES`] or
-/// [`AUX_STREAM`].
-///
-/// # Errors
-/// If the field is damaged or does not belong to this value.
-pub fn complete(value: &mut Decoded, (name, told): (&[u8], &[u8])) -> Result<(), DumpError> {
-    if name == AUX_FIELD_EXPIRIES {
-        return set_field_expiries(value, told);
-    }
-    if name == AUX_MEMBER_EXPIRIES {
-        return match value {
-            Decoded::Object(Object::Set(set)) => set_member_expiries(set, told),
-            Decoded::Object(Object::SortedSet(set)) => set_member_expiries(set, told),
-            _ => Err(BAD_MEMBERS),
-        };
-    }
-    if name == AUX_STREAM {
-        return match value {
-            Decoded::Object(Object::Stream(stream)) => stream::set_extras(stream, told),
-            _ => Err(stream::BAD_EXTRAS),
-        };
-    }
-    let belongs = match value {
-        Decoded::Object(Object::Stream(stream)) => stream::set_active_times(stream, told),
-        _ => false,
-    };
-    let damaged = DumpError::Damaged("the field holdfast-active-times is not valid");
-    if belongs { Ok(()) } else { Err(damaged) }
-}
-
-/// Sets the expiries of a hash's fields from an [`AUX_FIELD_EXPIRIES`] field.
-///
-/// # Errors
-/// If the field is damaged or does not belong to this value.
-fn set_field_expiries(value: &mut Decoded, told: &[u8]) -> Result<(), DumpError> {
-    const BAD: DumpError = DumpError::Damaged("the field holdfast-field-expiries is not valid");
-    let Decoded::Object(Object::Hash(hash)) = value else { return Err(BAD) };
-    let mut source = Source::new(told);
-    for _ in 0..source.length()? {
-        let len = source.length()?;
-        let field = source.bytes(len)?;
-        let at = i64::from_le_bytes(source.array()?);
-        if hash.get(&field, UnixMillis(i64::MIN)).is_none() {
-            return Err(BAD);
-        }
-        hash.set_field_expiry(&field, Some(UnixMillis(at)));
-    }
-    if source.inner().is_empty() { Ok(()) } else { Err(BAD) }
-}
-
-const BAD_MEMBERS: DumpError =
-    DumpError::Damaged("the field holdfast-member-expiries is not valid");
-
-/// Sets the expiries of members from an [`AUX_MEMBER_EXPIRIES`] field.
-///
-/// # Errors
-/// If the field is damaged or does not belong to this value.
-fn set_member_expiries(set: &mut impl Perishable, told: &[u8]) -> Result<(), DumpError> {
-    let mut source = Source::new(told);
-    for _ in 0..source.length()? {
-        let len = source.length()?;
-        let member = source.bytes(len)?;
-        let at = i64::from_le_bytes(source.array()?);
-        if !set.has(&member) {
-            return Err(BAD_MEMBERS);
-        }
-        set.set_expiry(&member, Some(UnixMillis(at)));
-    }
-    if source.inner().is_empty() { Ok(()) } else { Err(BAD_MEMBERS) }
 }
 
 /// Decodes the lock of an [`AUX_LOCK`] field, and its version.

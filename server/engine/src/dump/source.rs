@@ -1,10 +1,11 @@
 //! Reads RDB's primitives. No length is trusted: memory is allocated only as bytes arrive.
 
 use std::collections::BTreeMap;
-use std::io::Read;
+use std::io::{BufRead, Read};
 use std::sync::Arc;
 
 use super::lzf;
+use super::spool::Spool;
 
 /// Why RDB data could not be read.
 #[derive(Debug)]
@@ -64,6 +65,7 @@ impl From<std::io::Error> for DumpError {
 }
 
 /// A length in RDB's encoding, or the encoding of the string that follows.
+#[derive(Clone, Copy)]
 enum Length {
     Of(u64),
     Encoded(u8),
@@ -170,11 +172,16 @@ impl<R: Read> Source<R> {
         /// Memory grows in steps, so that a wrong length costs little more than the data that
         /// exists.
         const STEP: usize = 1 << 20;
+        /// A length is believed once this fraction has arrived, because growing holds the bytes twice.
+        const PROOF_DIVISOR: usize = 16;
         let len = usize::try_from(len).map_err(|_| DumpError::Truncated)?;
         let mut bytes = vec![0; len.min(STEP)];
         self.inner.read_exact(&mut bytes)?;
         while bytes.len() < len {
             let have = bytes.len();
+            if have >= len / PROOF_DIVISOR {
+                bytes.reserve_exact(len - have);
+            }
             let more = have.max(STEP).min(len - have);
             bytes.resize(have + more, 0);
             self.inner.read_exact(&mut bytes[have..])?;
@@ -210,8 +217,30 @@ impl<R: Read> Source<R> {
     /// # Errors
     /// If it is truncated or damaged.
     pub fn string(&mut self) -> Result<Vec<u8>, DumpError> {
-        let text = |number: i64| itoa::Buffer::new().format(number).as_bytes().to_vec();
+        let length = self.length_or_encoding()?;
+        self.string_of(length)
+    }
+
+    /// Reads a string that may be as large as the value that will be decoded from it.
+    pub(super) fn spool(&mut self) -> Result<Spool, DumpError> {
+        /// The allocator keeps blocks of this size among the small ones, so that elements can reuse their memory.
+        const PIECE_LEN: u64 = 4 << 10;
+        let mut spool = Spool::default();
         match self.length_or_encoding()? {
+            Length::Of(len) => {
+                for at in (0..len).step_by(PIECE_LEN as usize) {
+                    spool.push(self.bytes(PIECE_LEN.min(len - at))?);
+                }
+            }
+            encoded @ Length::Encoded(_) => spool.push(self.string_of(encoded)?),
+        }
+        Ok(spool)
+    }
+
+    #[inline]
+    fn string_of(&mut self, length: Length) -> Result<Vec<u8>, DumpError> {
+        let text = |number: i64| itoa::Buffer::new().format(number).as_bytes().to_vec();
+        match length {
             Length::Of(len) => self.bytes(len),
             Length::Encoded(ENCODED_INT8) => Ok(text(i8::from_le_bytes(self.array()?).into())),
             Length::Encoded(ENCODED_INT16) => Ok(text(i16::from_le_bytes(self.array()?).into())),
@@ -247,6 +276,13 @@ impl<R: Read> Source<R> {
             253 => number(f64::NAN),
             len => score_of_text(&self.bytes(len.into())?),
         }
+    }
+}
+
+impl<R: BufRead> Source<R> {
+    /// Whether everything has been read.
+    pub(super) fn is_at_end(&mut self) -> bool {
+        self.inner.fill_buf().is_ok_and(<[u8]>::is_empty)
     }
 }
 

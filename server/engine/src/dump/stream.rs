@@ -7,7 +7,7 @@
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
-use std::io::Read;
+use std::io::{BufRead, Read};
 
 use super::compact;
 use super::kind;
@@ -345,9 +345,9 @@ pub(super) fn write_other_extras(stream: &Stream, delayed: &Delayed, told: &mut 
 ///
 /// # Errors
 /// If it is damaged or does not belong to this stream.
-pub(super) fn set_extras(stream: &mut Stream, told: &[u8]) -> Result<(), DumpError> {
+pub(super) fn set_extras(stream: &mut Stream, told: &mut dyn BufRead) -> Result<(), DumpError> {
     let mut source = Source::new(told);
-    let text = |source: &mut Source<&[u8]>| {
+    let text = |source: &mut Source<&mut dyn BufRead>| {
         let len = source.length()?;
         source.bytes(len)
     };
@@ -371,7 +371,7 @@ pub(super) fn set_extras(stream: &mut Stream, told: &[u8]) -> Result<(), DumpErr
         let group = stream.groups.get_mut(&name[..]).ok_or(BAD_EXTRAS)?;
         group.dead_letters = Some(Box::new(letters));
     }
-    if !source.inner().is_empty() {
+    if !source.is_at_end() {
         let mut small = || u32::try_from(source.length()?).map_err(|_| BAD_EXTRAS);
         let (duration_s, messages_max) = (small()?, small()?);
         let (added, duplicates) = (source.length()?, source.length()?);
@@ -385,5 +385,5 @@ pub(super) fn set_extras(stream: &mut Stream, told: &[u8]) -> Result<(), DumpErr
         (producers.added, producers.duplicates) = (added, duplicates);
         stream.producers = Some(Box::new(producers));
     }
-    if source.inner().is_empty() { Ok(()) } else { Err(BAD_EXTRAS) }
+    if source.is_at_end() { Ok(()) } else { Err(BAD_EXTRAS) }
 }

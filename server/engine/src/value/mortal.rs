@@ -22,6 +22,10 @@ pub struct Mortal<T> {
 }
 
 impl<T: Perishable> Mortal<T> {
+    pub(super) fn new(members: T, deadlines: Deadlines) -> Box<Self> {
+        Box::new(Self { has_handles: members.is_large(), members, deadlines })
+    }
+
     pub(super) fn deadlines(&self) -> &Deadlines {
         &self.deadlines
     }
@@ -209,9 +213,7 @@ pub trait Perishable: Sized + Default + Clone {
     /// Sets or clears the expiry of a member, which must exist.
     fn set_expiry(&mut self, member: &[u8], at: Option<UnixMillis>) {
         if at.is_some() && self.mortal().is_none() {
-            let members = std::mem::take(self);
-            let (deadlines, has_handles) = (Deadlines::default(), members.is_large());
-            *self = Self::from_mortal(Box::new(Mortal { members, deadlines, has_handles }));
+            *self = Self::from_mortal(Mortal::new(std::mem::take(self), Deadlines::default()));
         }
         if let Some(mortal) = self.mortal_mut() {
             mortal.set(member, at);

@@ -5,12 +5,14 @@
 //! Scores are never NaN, and 0 equals -0.
 
 mod bound;
+mod loader;
 mod pack;
 mod table;
 mod tree;
 
 pub use bound::Bound;
 use bound::SCORE_LEN;
+pub(crate) use loader::Loader;
 use table::Table;
 
 use holdfast_alloc::defrag::{Defrag, Mover};
@@ -405,6 +407,13 @@ impl SortedSet {
                 mortal.members.free_effort() + mortal.free_effort()
             }
         }
+    }
+
+    /// The set that `loader` has collected; `None` if it is incomplete.
+    pub(crate) fn loaded(loader: Loader) -> Option<Self> {
+        let (table, deadlines) = loader.finish()?;
+        let members = Self::Boxed(Boxed::Table(Box::new(table)));
+        Some(Self::from_mortal(Mortal::new(members, deadlines)))
     }
 
     /// Keeps the members for a snapshot, each with its score as f64 LE; `None` in the small encoding.

@@ -4,11 +4,10 @@ use std::io::Read;
 
 use holdfast_engine::context::{Context, PROTOCOL};
 use holdfast_engine::dump::record::{
-    AUX_ACTIVE_TIMES, AUX_FEED, AUX_FIELD_EXPIRIES, AUX_KEYS, AUX_LOCK, AUX_MEMBER_EXPIRIES,
-    AUX_STREAM, Beside, complete_stored, opcode, read_lock, skip_module_data,
+    AUX_KEYS, AUX_LOCK, Beside, opcode, read_lock, skip_module_data,
 };
 use holdfast_engine::dump::{
-    Decoded, DumpError, Fit, RDB_VERSION_VALKEY, Source, Writer, decode, kind, known, read_template,
+    Decoded, DumpError, Extras, Fit, RDB_VERSION_VALKEY, Source, Writer, kind, known, read_template,
 };
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
@@ -193,6 +192,7 @@ fn read_any<'a>(
         source: Source::new(Input::new(input)),
         loaded: Loaded::default(),
         beside: Beside::default(),
+        extras: Extras::default(),
         db: DbIndex(0),
         key: None,
         marks: Vec::new(),
@@ -236,6 +236,7 @@ struct Reader<'a, R> {
     source: Source<Input<R>>,
     loaded: Loaded,
     beside: Beside,
+    extras: Extras,
     db: DbIndex,
     /// The key being read.
     key: Option<Vec<u8>>,
@@ -248,7 +249,6 @@ impl<R: Read> Reader<'_, R> {
         const KEYS_PER_TELL: u64 = 1024;
         let version = self.header()?;
         let mut expires_at = None;
-        let mut aside = Vec::new();
         loop {
             match self.source.byte()? {
                 opcode::END => break,
@@ -269,18 +269,7 @@ impl<R: Read> Reader<'_, R> {
                 }
                 opcode::IDLE => drop(self.source.length()?),
                 opcode::FREQ => drop(self.source.byte()?),
-                opcode::AUX => {
-                    let (name, value) = (self.source.string()?, self.source.string()?);
-                    match &name[..] {
-                        AUX_KEYS => self.beside = Beside::read(&value)?,
-                        AUX_FIELD_EXPIRIES | AUX_MEMBER_EXPIRIES | AUX_ACTIVE_TIMES
-                        | AUX_STREAM | AUX_FEED => {
-                            aside.push((name, value));
-                        }
-                        AUX_LOCK => self.read_lock(&value)?,
-                        _ => self.aux(name, value)?,
-                    }
-                }
+                opcode::AUX => self.aux()?,
                 opcode::FUNCTION2 => {
                     let code = self.source.string()?;
                     self.read_library(&code)?;
@@ -313,7 +302,7 @@ impl<R: Read> Reader<'_, R> {
                     self.skip_key_of_module()?;
                 }
                 kind => {
-                    self.read_key(kind, expires_at.take(), std::mem::take(&mut aside))?;
+                    self.read_key(kind, expires_at.take())?;
                     if self.loaded.keys.is_multiple_of(KEYS_PER_TELL) {
                         progress(self.source.inner().offset(), &self.loaded);
                     }
@@ -428,8 +417,15 @@ impl<R: Read> Reader<'_, R> {
         Ok(())
     }
 
-    fn aux(&mut self, name: Vec<u8>, value: Vec<u8>) -> Result<(), Failure> {
+    fn aux(&mut self) -> Result<(), Failure> {
+        let name = self.source.string()?;
+        if Extras::includes(&name) {
+            return Ok(self.extras.read(name, &mut self.source)?);
+        }
+        let value = self.source.string()?;
         match &name[..] {
+            AUX_KEYS => self.beside = Beside::read(&value)?,
+            AUX_LOCK => self.read_lock(&value)?,
             AUX_PLACEMENT => {
                 self.loaded.same_placement = value == self.keyspace.placement().to_le_bytes();
             }
@@ -460,12 +456,7 @@ impl<R: Read> Reader<'_, R> {
         Ok(())
     }
 
-    fn read_key(
-        &mut self,
-        kind: u8,
-        expires_at: Option<UnixMillis>,
-        aside: Vec<(Vec<u8>, Vec<u8>)>,
-    ) -> Result<(), Failure> {
+    fn read_key(&mut self, kind: u8, expires_at: Option<UnixMillis>) -> Result<(), Failure> {
         /// Maximum number of corrections listed, because a file may need any number.
         const LISTED_MAX: usize = 1000;
         known(kind, self.source.writer())?;
@@ -475,7 +466,7 @@ impl<R: Read> Reader<'_, R> {
             None => Fit::By(self.keyspace.limits()),
         };
         let version = self.beside.next_version().unwrap_or(0);
-        let mut value = match decode(kind, &mut self.source, fit) {
+        let mut value = match self.extras.decode(kind, &mut self.source, fit) {
             Ok(value) => value,
             Err(DumpError::Empty) => {
                 let what = format!("the key '{}', an empty collection", key.escape_ascii());
@@ -488,9 +479,6 @@ impl<R: Read> Reader<'_, R> {
             if self.loaded.corrected.len() < LISTED_MAX {
                 self.loaded.corrected.push(format!("the key '{}': {what}", key.escape_ascii()));
             }
-        }
-        for (name, told) in aside {
-            complete_stored(&mut value, (&name, &told))?;
         }
         if self.options.is_of_source
             && let Decoded::Object(Object::Stream(stream)) = &mut value
