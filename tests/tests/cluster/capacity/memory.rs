@@ -213,3 +213,19 @@ fn the_write_that_would_make_a_script_too_large_fails() {
     }
     assert_eq!(cluster.alive().len(), 3);
 }
+
+#[test]
+fn scripts_that_a_follower_only_compiles_do_not_count_as_data() {
+    let mut cluster = Cluster::new(2, &[]);
+    let leader = cluster.leader();
+    let follower = &mut cluster.nodes[1 - leader].client();
+    let before = counted(follower);
+    // Many functions compile to much more than their text, which does count.
+    let line =
+        format!("EVAL redis.call('set','k',#);type({{{}}}) 1 k", "function()end,".repeat(50));
+    assert_eq!(refused(&mut cluster.client(), 2000, &line, 1000), 0);
+    cluster.catch_up();
+    assert_eq!(number(follower, "number_of_cached_scripts"), 500);
+    let growth = counted(follower).saturating_sub(before);
+    assert!(growth < 8 * MIB, "{growth} bytes count");
+}

@@ -127,25 +127,37 @@ fn a_member_waits_for_the_snapshot_of_another_until_its_log_is_too_long() {
     wait_until("it waits no longer", || first.number("raft_snapshot_index") > 0);
 }
 
+/// After `sendfile`, a socket still refers to the pages of a closed file. A handle with `O_PATH` is as invisible to
+/// the server, and shows any shrinking, whatever the file system does to those pages.
+#[cfg(target_os = "linux")]
 #[test]
-fn a_copy_of_an_rdb_file_stays_whole_while_the_server_replaces_the_file() {
-    let node = Node::new(&["--raft", "no", "--rdbcompression", "no"]);
-    let path = node.dir().join("dump.rdb");
-    let save = || assert!(node.client().line("SAVE").is_ok());
+fn a_file_that_users_may_copy_stays_whole_after_the_server_has_replaced_it() {
+    use std::os::unix::fs::MetadataExt;
+
+    use rustix::fs::{Mode, OFlags};
+
+    let node = Node::new(&["--raft", "no", "--appendonly", "yes", "--rdbcompression", "no"]);
     fill(&node, 3, 1 << 20);
-    save();
-    let reader = fs::File::open(&path).unwrap();
-    save();
-    fs::hard_link(&path, node.dir().join("link")).unwrap();
-    save();
-    wait_until("the server has closed the old files", || {
-        let files = fs::read_dir(format!("/proc/{}/fd", node.pid())).unwrap().flatten();
-        files
-            .flat_map(|file| fs::read_link(file.path()))
-            .all(|file| !file.ends_with("dump.rdb (deleted)"))
-    });
-    assert!(reader.metadata().unwrap().len() > 3 << 20);
-    assert!(lens(&node, "", "link")[0] > 3 << 20);
+    assert!(node.client().line("SAVE").is_ok());
+    // The first rewrite replaces a log, and the second a snapshot.
+    for (command, dir) in
+        [("SAVE", ""), ("BGREWRITEAOF", "appendonlydir"), ("BGREWRITEAOF", "appendonlydir")]
+    {
+        let files = fs::read_dir(node.dir().join(dir)).unwrap().flatten();
+        let path = files.max_by_key(|file| file.metadata().unwrap().len()).unwrap().path();
+        let old = fs::File::from(
+            rustix::fs::open(&path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).unwrap(),
+        );
+        assert!(!node.client().line(command).is_any_error());
+        wait_until("the server has removed and closed the old file", || {
+            let open = fs::read_dir(format!("/proc/{}/fd", node.pid())).unwrap().flatten();
+            let mut names = open.flat_map(|file| fs::read_link(file.path()));
+            old.metadata().unwrap().nlink() == 0
+                && node.client().info("persistence", "aof_rewrite_in_progress") == "0"
+                && names.all(|name| !name.to_string_lossy().ends_with("(deleted)"))
+        });
+        assert!(old.metadata().unwrap().len() > 3 << 20, "{path:?} has shrunk");
+    }
 }
 
 #[test]

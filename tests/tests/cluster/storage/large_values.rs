@@ -1,4 +1,4 @@
-//! A queue's backlog is one key. Saving it must take no second copy, and must not keep memory from its clients.
+//! A queue's backlog is one key. Saving or loading it must take no second copy, and must not keep memory from its clients.
 #![allow(clippy::unwrap_used)]
 
 use holdfast_tests::cluster::{Cluster, Node};
@@ -22,14 +22,21 @@ const ADDITIONS: [(&str, usize); 9] = [
     ("'setrange', 'large', 32 * 2^20, n", VALUE_LEN / 2),
 ];
 
-fn fill(node: &Node, (arguments, len): (&str, usize)) {
+const ONE_SERVER: &[&str] =
+    &["--raft", "no", "--rdbcompression", "no", "--enable-debug-command", "yes"];
+
+fn fill(node: &Node, addition: (&str, usize)) {
+    fill_to(node, addition, VALUE_LEN);
+}
+
+fn fill_to(node: &Node, (arguments, len): (&str, usize), total_len: usize) {
     let script = format!(
         "local filler = string.rep('x', math.min({len}, 1e6)) \
          for n = 0 + ARGV[1], ARGV[2] - 1 do local e = n .. filler redis.call({arguments}) end"
     );
     let per_script = (250_000 / len).max(1);
     let mut client = node.client();
-    for first in (0..VALUE_LEN / len).step_by(per_script) {
+    for first in (0..total_len / len).step_by(per_script) {
         let bounds = [first, first + per_script].map(|bound| bound.to_string());
         assert!(client.cmd(&["EVAL", &script, "1", "large", &bounds[0], &bounds[1]]).is_nil());
     }
@@ -37,6 +44,13 @@ fn fill(node: &Node, (arguments, len): (&str, usize)) {
 
 fn used(node: &Node) -> usize {
     node.client().info("memory", "used_memory").parse().unwrap()
+}
+
+fn restart(node: &mut Node) {
+    wait_until("the file is in place", || node.dir().join("dump.rdb").exists());
+    node.kill();
+    node.start();
+    wait_until("it has loaded", || node.client().info("persistence", "loading") == "0");
 }
 
 /// Stalls `command` within its file, and deletes the value meanwhile.
@@ -66,17 +80,11 @@ fn a_value_of_any_type_is_saved_whole_without_a_second_copy() {
     let Some(place) = place() else { return };
     for addition in ADDITIONS {
         eprintln!("{addition:?}");
-        let mut node = Node::at(
-            &place,
-            &["--raft", "no", "--rdbcompression", "no", "--enable-debug-command", "yes"],
-        );
+        let mut node = Node::at(&place, ONE_SERVER);
         fill(&node, addition);
         let digest = node.client().line("DEBUG DIGEST").text();
         assert_saved_in_place(&node, "BGSAVE", "", "dump.rdb");
-        wait_until("the file is in place", || node.dir().join("dump.rdb").exists());
-        node.kill();
-        node.start();
-        wait_until("it has loaded", || node.client().info("persistence", "loading") == "0");
+        restart(&mut node);
         assert_eq!(node.client().line("DEBUG DIGEST").text(), digest);
     }
 }
@@ -121,4 +129,75 @@ fn a_queue_that_nearly_fills_memory_goes_on_during_a_snapshot() {
         assert_eq!(client.line("LPOP large 20").elements().len(), 20);
         assert_eq!(refused(client, 20, "RPUSH large $", 4000), 0);
     }
+}
+
+#[test]
+fn scattered_writes_during_a_snapshot_copy_only_what_they_change() {
+    const LEN: usize = 4 << 20;
+    let Some(place) = place() else { return };
+    let sorted = ("'zadd', 'large', n * 7919 % 10007, e", 200);
+    for (addition, changes) in [
+        (sorted, &["ZPOPMIN large", "ZADD large # #$"][..]),
+        (sorted, &["ZINCRBY large 1 #$"]),
+        (("'sadd', 'large', e", 200), &["SPOP large", "SADD large -#$"]),
+        (("'xadd', 'large', n + 1, 'job', e", 200), &["XDEL large #"]),
+        (("'zadd', n % 61, n, e", 200), &["ZPOPMIN %"]),
+    ] {
+        let mut node = Node::at(&place, ONE_SERVER);
+        fill_to(&node, addition, LEN);
+        let client = &mut node.client();
+        let digest = client.line("DEBUG DIGEST").text();
+        slow_disk::stall_files(node.dir(), "dump.rdb");
+        assert!(!client.line("BGSAVE").is_any_error());
+        wait_until("a part is written", || lens(&node, "", "dump.rdb").iter().any(|len| *len > 0));
+        let before = used(&node);
+        for number in (1..LEN / 200).step_by(30) {
+            for change in changes {
+                let line = change
+                    .replace('#', &number.to_string())
+                    .replace('%', &(number % 61).to_string());
+                assert!(!client.line(&line.replace('$', &"x".repeat(200))).is_any_error());
+            }
+        }
+        let growth = used(&node).saturating_sub(before);
+        assert!(growth < LEN / 3, "{changes:?} take {growth} bytes");
+        assert_ne!(client.line("DEBUG DIGEST").text(), digest);
+        slow_disk::set_delay(node.dir(), 0);
+        restart(&mut node);
+        assert_eq!(node.client().line("DEBUG DIGEST").text(), digest, "{changes:?}");
+    }
+}
+
+fn resident_peak(node: &Node) -> Option<usize> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
+    Some(line.trim().trim_end_matches(" kB").parse::<usize>().ok()? << 10)
+}
+
+#[test]
+fn a_value_is_loaded_without_a_second_copy() {
+    let mut doubled = Vec::new();
+    for addition in [
+        ADDITIONS[7],
+        ADDITIONS[8],
+        ("'sadd', 'large', e) redis.call('spexpire', 'large', 9000000, 'members', 1, e", 4000),
+        ("'zadd', 'large', n, e) redis.call('zpexpire', 'large', 9000000, 'members', 1, e", 4000),
+    ] {
+        let mut node = Node::new(ONE_SERVER);
+        let Some(empty) = resident_peak(&node) else {
+            return holdfast_tests::skip::unsupported(
+                "the peak of a process's memory cannot be read",
+            );
+        };
+        fill(&node, addition);
+        let digest = node.client().line("DEBUG DIGEST").text();
+        assert!(node.client().line("SAVE").is_ok());
+        restart(&mut node);
+        let growth = resident_peak(&node).unwrap() - empty;
+        if growth > VALUE_LEN * 8 / 5 {
+            doubled.push((addition, growth));
+        }
+        assert_eq!(node.client().line("DEBUG DIGEST").text(), digest);
+    }
+    assert_eq!(doubled, []);
 }
