@@ -97,10 +97,20 @@ fn fill(bench: &mut Bench, keys: usize) {
         }
         bench.run(&args);
     }
+    for n in 1..=300 {
+        bench.line(&format!("XADD bigqueue {n} job {n:0100}"));
+    }
     // What RDB cannot express is in AUX fields of its own.
     for line in [
         "SPEXPIRE bigset 70000 MEMBERS 2 m1 m2",
         "ZPEXPIRE bigzset 70000 MEMBERS 1 m1",
+        "HPEXPIRE bighash 70000 FIELDS 2 m1 m2",
+        "PEXPIRE biglist 70000",
+        "XADD bigqueue DELAY 70000 * f later",
+        "XADD bigqueue IDMP producer 1 * f again",
+        "XGROUP CREATE bigqueue workers 0 DEADLETTER dead MAXDELIVERIES 3",
+        "XGROUP CREATECONSUMER bigqueue workers idle",
+        "XREADGROUP GROUP workers one COUNT 100 STREAMS bigqueue >",
         "XADD queue 1-0 f v",
         "XADD queue DELAY 70000 * f later",
         "XADD queue IDMP producer 1 * f again",
@@ -182,6 +192,9 @@ fn changes_during_a_snapshot_do_not_show() {
         bench.line("ZREM bigzset m1");
         bench.line("SREM bigset m1");
         bench.line("XADD queue * another entry");
+        bench.line(&format!("XDEL bigqueue {}", step * 7 % 300));
+        bench.line(&format!("XACK bigqueue workers {step}"));
+        bench.line("XADD bigqueue * another entry");
         bench.line("XACK queue workers 1-0");
     });
 }

@@ -208,3 +208,49 @@ fn large_sorted_set<R: Read>(
     }
     SortedSet::loaded(loader).ok_or(BAD_MEMBERS)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dump::Sink;
+
+    /// Loads members of one letter each. Those in `expiring` expire at the letter's code.
+    fn load(kind: u8, expiring: &[u8], members: &[u8]) -> Option<Vec<Option<i64>>> {
+        let mut field = vec![expiring.len() as u8];
+        for member in expiring {
+            field.extend([1, *member]);
+            field.extend(i64::from(*member).to_le_bytes());
+        }
+        let mut file = Sink::compressing();
+        file.string(&field);
+        file.len(members.len() as u64);
+        for member in members {
+            file.string(&[*member]);
+            if kind == kind::ZSET_2 {
+                file.raw(&1.5f64.to_le_bytes());
+            }
+        }
+        let source = &mut Source::new(&file.bytes[..]);
+        let mut extras = Extras::default();
+        extras.read(AUX_MEMBER_EXPIRIES.to_vec(), source).unwrap();
+        let value = extras.decode(kind, source, Fit::As(Form::LargeSet)).ok()?;
+        let expiry_of = |member: &[u8]| match &value {
+            Decoded::Object(Object::Set(set)) => set.expiry_of(member),
+            Decoded::Object(Object::SortedSet(set)) => set.expiry_of(member),
+            other => panic!("{other:?}"),
+        };
+        Some(members.chunks(1).map(|member| expiry_of(member).map(|at| at.0)).collect())
+    }
+
+    #[test]
+    fn expiries_come_in_any_order_but_must_name_members() {
+        for kind in [kind::SET, kind::ZSET_2] {
+            for expiring in [b"ac", b"ca"] {
+                assert_eq!(load(kind, expiring, b"abc"), Some(vec![Some(97), None, Some(99)]));
+            }
+            for members in [&b"bc"[..], b"aba", b"abb", b""] {
+                assert_eq!(load(kind, b"a", members), None);
+            }
+        }
+    }
+}

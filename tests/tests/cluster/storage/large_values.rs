@@ -131,6 +131,25 @@ fn a_queue_that_nearly_fills_memory_goes_on_during_a_snapshot() {
     }
 }
 
+fn begin_stalled_save(node: &Node) {
+    slow_disk::stall_files(node.dir(), "dump.rdb");
+    assert!(!node.client().line("BGSAVE").is_any_error());
+    wait_until("a part is written", || lens(node, "", "dump.rdb").iter().any(|len| *len > 0));
+}
+
+#[test]
+fn a_snapshot_does_not_copy_the_indexes_of_short_elements() {
+    const COUNT: usize = 50_000;
+    let Some(place) = place() else { return };
+    for arguments in ["'sadd', 'large', e", "'zadd', 'large', n, e", "'hset', 'large', n, e"] {
+        let node = Node::at(&place, ONE_SERVER);
+        fill_to(&node, (arguments, 25), COUNT * 25);
+        begin_stalled_save(&node);
+        let kept: usize = node.client().info("memory", "mem_snapshot_copies").parse().unwrap();
+        assert!((4 * COUNT..12 * COUNT).contains(&kept), "{arguments}: {kept} bytes");
+    }
+}
+
 #[test]
 fn scattered_writes_during_a_snapshot_copy_only_what_they_change() {
     const LEN: usize = 4 << 20;
@@ -147,9 +166,7 @@ fn scattered_writes_during_a_snapshot_copy_only_what_they_change() {
         fill_to(&node, addition, LEN);
         let client = &mut node.client();
         let digest = client.line("DEBUG DIGEST").text();
-        slow_disk::stall_files(node.dir(), "dump.rdb");
-        assert!(!client.line("BGSAVE").is_any_error());
-        wait_until("a part is written", || lens(&node, "", "dump.rdb").iter().any(|len| *len > 0));
+        begin_stalled_save(&node);
         let before = used(&node);
         for number in (1..LEN / 200).step_by(30) {
             for change in changes {
