@@ -2,8 +2,8 @@
 
 use std::io::Read;
 
-use holdfast_engine::dump::record::{AUX_KEYS, Beside, Detail, complete, opcode};
-use holdfast_engine::dump::{Fit, Sink, Source, decode};
+use holdfast_engine::dump::record::{AUX_KEYS, Beside, Detail, opcode};
+use holdfast_engine::dump::{Extras, Fit, Sink, Source};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Snapshot, SnapshotError};
@@ -17,14 +17,14 @@ fn load(engine: &Engine, now: UnixMillis, chunks: &[(DbIndex, Vec<u8>)]) -> usiz
     let mut keys = 0;
     for (db, bytes) in chunks {
         let mut source = Source::new(&bytes[..]);
-        let (mut beside, mut aside, mut expiry) = (Beside::default(), Vec::new(), None);
+        let (mut beside, mut extras, mut expiry) = (Beside::default(), Extras::default(), None);
         while !source.inner().is_empty() {
             match source.byte().unwrap() {
                 opcode::AUX => {
-                    let (name, value) = (source.string().unwrap(), source.string().unwrap());
+                    let name = source.string().unwrap();
                     match &name[..] {
-                        AUX_KEYS => beside = Beside::read(&value).unwrap(),
-                        _ => aside.push((name, value)),
+                        AUX_KEYS => beside = Beside::read(&source.string().unwrap()).unwrap(),
+                        _ => extras.read(name, &mut source).unwrap(),
                     }
                 }
                 opcode::EXPIRE_MS => {
@@ -34,10 +34,7 @@ fn load(engine: &Engine, now: UnixMillis, chunks: &[(DbIndex, Vec<u8>)]) -> usiz
                     let key = source.string().unwrap();
                     let form = beside.next_form().unwrap();
                     let version = beside.next_version().unwrap_or(0);
-                    let mut value = decode(kind, &mut source, Fit::As(form)).unwrap();
-                    for (name, told) in aside.drain(..) {
-                        complete(&mut value, (&name, &told)).unwrap();
-                    }
+                    let value = extras.decode(kind, &mut source, Fit::As(form)).unwrap();
                     let record = value.into_record(&key, expiry.take());
                     assert!(engine.keyspace().load(*db, record, version, now), "twice: {key:?}");
                     keys += 1;
@@ -100,10 +97,20 @@ fn fill(bench: &mut Bench, keys: usize) {
         }
         bench.run(&args);
     }
+    for n in 1..=300 {
+        bench.line(&format!("XADD bigqueue {n} job {n:0100}"));
+    }
     // What RDB cannot express is in AUX fields of its own.
     for line in [
         "SPEXPIRE bigset 70000 MEMBERS 2 m1 m2",
         "ZPEXPIRE bigzset 70000 MEMBERS 1 m1",
+        "HPEXPIRE bighash 70000 FIELDS 2 m1 m2",
+        "PEXPIRE biglist 70000",
+        "XADD bigqueue DELAY 70000 * f later",
+        "XADD bigqueue IDMP producer 1 * f again",
+        "XGROUP CREATE bigqueue workers 0 DEADLETTER dead MAXDELIVERIES 3",
+        "XGROUP CREATECONSUMER bigqueue workers idle",
+        "XREADGROUP GROUP workers one COUNT 100 STREAMS bigqueue >",
         "XADD queue 1-0 f v",
         "XADD queue DELAY 70000 * f later",
         "XADD queue IDMP producer 1 * f again",
@@ -185,6 +192,9 @@ fn changes_during_a_snapshot_do_not_show() {
         bench.line("ZREM bigzset m1");
         bench.line("SREM bigset m1");
         bench.line("XADD queue * another entry");
+        bench.line(&format!("XDEL bigqueue {}", step * 7 % 300));
+        bench.line(&format!("XACK bigqueue workers {step}"));
+        bench.line("XADD bigqueue * another entry");
         bench.line("XACK queue workers 1-0");
     });
 }

@@ -7,8 +7,8 @@
 use std::io::Read;
 
 use super::encode::{encode, kind_of};
-use super::form::{Decoded, Form};
-use super::sink::{Drain, Sink};
+use super::form::Form;
+use super::sink::{Drain, Sink, Streaming};
 use super::source::{DumpError, Source};
 use super::stream;
 use crate::record::{Record, Value, feed_of};
@@ -16,7 +16,7 @@ use crate::time::{DbIndex, UnixMillis};
 use crate::value::Object;
 use crate::value::lock::{Lock, codec};
 use crate::value::mortal::Perishable;
-use crate::value::stream::feed::{Feed, Rule};
+use crate::value::stream::Stream;
 
 /// RDB's opcodes, which begin everything that is not a value. Persisted: never renumber.
 pub mod opcode {
@@ -64,7 +64,7 @@ pub const AUX_ACTIVE_TIMES: &[u8] = b"holdfast-active-times";
 /// The AUX field before a stream with delayed messages or with groups that have dead letters.
 pub const AUX_STREAM: &[u8] = b"holdfast-stream";
 
-/// The AUX field before a change feed: its encoded [`Rule`]. For Redis, which skips it, the feed is a stream.
+/// The AUX field before a change feed: its encoded rule. For Redis, which skips it, the feed is a stream.
 pub const AUX_FEED: &[u8] = b"holdfast-feed";
 
 /// The AUX field of a lock: its version as u64, the length of its key as u32, the key, and the lock
@@ -91,6 +91,22 @@ pub struct Chunk {
     /// Number of locks among the keys. The AUX field has neither their forms nor their versions.
     locks: usize,
     keys: Sink,
+}
+
+/// What the AUX field of a run says about a key.
+#[derive(Clone, Copy)]
+pub(super) enum Label {
+    Lock,
+    Value { form: Form, version: u64 },
+}
+
+impl Label {
+    pub(super) fn of(record: &Record) -> Self {
+        match lock_of(record) {
+            Some(_) => Self::Lock,
+            None => Self::Value { form: Form::of_record(record), version: record.version() },
+        }
+    }
 }
 
 /// Bytes of a version.
@@ -127,30 +143,31 @@ impl Chunk {
 
     /// Adds a key.
     pub fn push(&mut self, record: &Record) {
-        self.count(record);
+        self.count(Label::of(record));
         write_record(record, &mut self.keys);
     }
 
-    /// Notes what the run's AUX field says about a key.
-    fn count(&mut self, record: &Record) {
-        if lock_of(record).is_some() {
+    /// Adds a key to the run's AUX field.
+    pub(super) fn count(&mut self, label: Label) {
+        let Label::Value { form, version } = label else {
             self.locks += 1;
             return;
-        }
-        self.forms.push(Form::of_record(record) as u8);
+        };
+        self.forms.push(form as u8);
         if self.detail == Detail::Replica {
-            self.versions.extend_from_slice(&record.version().to_le_bytes()[..VERSION_LEN]);
+            self.versions.extend_from_slice(&version.to_le_bytes()[..VERSION_LEN]);
         }
     }
 
-    /// Gives `put` the bytes of [`Chunk::write`], with `last` as one more key. That key is never in memory as a whole.
-    pub(crate) fn stream(&mut self, last: Option<&Record>, put: &mut dyn FnMut(&[u8])) {
-        last.inspect(|record| self.count(record));
+    /// Gives `put` the bytes of [`Chunk::write`], and then those of `rest`, which are compressed as the keys are.
+    pub(crate) fn stream(
+        &mut self,
+        put: &mut dyn FnMut(&[u8]),
+        rest: impl FnOnce(&mut Streaming<'_>),
+    ) {
         Sink::plain().stream(put, |out| self.write_aux(out));
         put(&self.keys.bytes);
-        if let Some(record) = last {
-            self.keys.stream(put, |out| write_record(record, out));
-        }
+        self.keys.stream(put, rest);
     }
 
     /// Adds the keys of another run from the same database.
@@ -199,7 +216,7 @@ fn lock_of(record: &Record) -> Option<Lock<'_>> {
 }
 
 /// Writes a key with its value, its expiry and the AUX fields that precede it.
-fn write_record(record: &Record, out: &mut Sink<impl Drain>) {
+pub(super) fn write_record(record: &Record, out: &mut Sink<impl Drain>) {
     if let Some(lock) = lock_of(record) {
         let mut told = record.version().to_le_bytes().to_vec();
         told.extend_from_slice(&(record.key().len() as u32).to_le_bytes());
@@ -207,12 +224,22 @@ fn write_record(record: &Record, out: &mut Sink<impl Drain>) {
         codec::encode(lock, record.expires_at().unwrap_or(UnixMillis(i64::MAX)), &mut told);
         return push_aux(AUX_LOCK, &told, out);
     }
-    if let Value::Object(Object::Stream(stream)) = record.value()
-        && let Some(times) = stream::active_times(stream)
-    {
-        push_aux(AUX_ACTIVE_TIMES, &times, out);
+    if let Value::Object(Object::Stream(stream)) = record.value() {
+        push_active_times(stream, out);
     }
     push_extras(record, NotDue::Included, out);
+    write_head(record, out);
+    encode(record, out);
+}
+
+pub(super) fn push_active_times(stream: &Stream, out: &mut Sink<impl Drain>) {
+    if let Some(times) = stream::active_times(stream) {
+        push_aux(AUX_ACTIVE_TIMES, &times, out);
+    }
+}
+
+/// Writes what stands between the extras of a value and the value itself.
+pub(super) fn write_head(record: &Record, out: &mut Sink<impl Drain>) {
     if let Some((_, rule)) = feed_of(record) {
         push_aux(AUX_FEED, &rule.encode(), out);
     }
@@ -222,7 +249,6 @@ fn write_record(record: &Record, out: &mut Sink<impl Drain>) {
     }
     out.byte(kind_of(record));
     out.string(record.key());
-    encode(record, out);
 }
 
 /// Whether the delayed messages of a stream are written.
@@ -261,7 +287,7 @@ pub(super) fn push_extras(record: &Record, not_due: NotDue, out: &mut Sink<impl 
 }
 
 /// Writes an AUX field with `count` names and their expiries, unless there are none.
-fn push_expiries(
+pub(super) fn push_expiries(
     name: &[u8],
     count: usize,
     out: &mut Sink<impl Drain>,
@@ -281,7 +307,7 @@ fn push_expiries(
     });
 }
 
-fn begin_aux(name: &[u8], out: &mut Sink<impl Drain>) {
+pub(super) fn begin_aux(name: &[u8], out: &mut Sink<impl Drain>) {
     out.byte(opcode::AUX);
     out.string(name);
 }
@@ -340,94 +366,6 @@ impl Beside {
     pub fn is_done(&self) -> bool {
         self.forms.len() == 0
     }
-}
-
-/// [`complete`] for a value of a snapshot, which may also have an [`AUX_FEED`]. No payload of a client may.
-///
-/// # Errors
-/// If the field is damaged or does not belong to this value.
-pub fn complete_stored(value: &mut Decoded, (name, told): (&[u8], &[u8])) -> Result<(), DumpError> {
-    if name != AUX_FEED {
-        return complete(value, (name, told));
-    }
-    let (Decoded::Object(Object::Stream(stream)), Some(rule)) = (value, Rule::decode(told)) else {
-        return Err(DumpError::Damaged(
-            "the field holdfast-feed is not valid, or of a later release",
-        ));
-    };
-    stream.feed = Some(Feed::new(rule));
-    Ok(())
-}
-
-/// Completes a value with an AUX field before it: [`AUX_FIELD_EXPIRIES`], [`AUX_ACTIVE_TIMES`] or
-/// [`AUX_STREAM`].
-///
-/// # Errors
-/// If the field is damaged or does not belong to this value.
-pub fn complete(value: &mut Decoded, (name, told): (&[u8], &[u8])) -> Result<(), DumpError> {
-    if name == AUX_FIELD_EXPIRIES {
-        return set_field_expiries(value, told);
-    }
-    if name == AUX_MEMBER_EXPIRIES {
-        return match value {
-            Decoded::Object(Object::Set(set)) => set_member_expiries(set, told),
-            Decoded::Object(Object::SortedSet(set)) => set_member_expiries(set, told),
-            _ => Err(BAD_MEMBERS),
-        };
-    }
-    if name == AUX_STREAM {
-        return match value {
-            Decoded::Object(Object::Stream(stream)) => stream::set_extras(stream, told),
-            _ => Err(stream::BAD_EXTRAS),
-        };
-    }
-    let belongs = match value {
-        Decoded::Object(Object::Stream(stream)) => stream::set_active_times(stream, told),
-        _ => false,
-    };
-    let damaged = DumpError::Damaged("the field holdfast-active-times is not valid");
-    if belongs { Ok(()) } else { Err(damaged) }
-}
-
-/// Sets the expiries of a hash's fields from an [`AUX_FIELD_EXPIRIES`] field.
-///
-/// # Errors
-/// If the field is damaged or does not belong to this value.
-fn set_field_expiries(value: &mut Decoded, told: &[u8]) -> Result<(), DumpError> {
-    const BAD: DumpError = DumpError::Damaged("the field holdfast-field-expiries is not valid");
-    let Decoded::Object(Object::Hash(hash)) = value else { return Err(BAD) };
-    let mut source = Source::new(told);
-    for _ in 0..source.length()? {
-        let len = source.length()?;
-        let field = source.bytes(len)?;
-        let at = i64::from_le_bytes(source.array()?);
-        if hash.get(&field, UnixMillis(i64::MIN)).is_none() {
-            return Err(BAD);
-        }
-        hash.set_field_expiry(&field, Some(UnixMillis(at)));
-    }
-    if source.inner().is_empty() { Ok(()) } else { Err(BAD) }
-}
-
-const BAD_MEMBERS: DumpError =
-    DumpError::Damaged("the field holdfast-member-expiries is not valid");
-
-/// Sets the expiries of members from an [`AUX_MEMBER_EXPIRIES`] field.
-///
-/// # Errors
-/// If the field is damaged or does not belong to this value.
-fn set_member_expiries(set: &mut impl Perishable, told: &[u8]) -> Result<(), DumpError> {
-    let mut source = Source::new(told);
-    for _ in 0..source.length()? {
-        let len = source.length()?;
-        let member = source.bytes(len)?;
-        let at = i64::from_le_bytes(source.array()?);
-        if !set.has(&member) {
-            return Err(BAD_MEMBERS);
-        }
-        set.set_expiry(&member, Some(UnixMillis(at)));
-    }
-    if source.inner().is_empty() { Ok(()) } else { Err(BAD_MEMBERS) }
 }
 
 /// Decodes the lock of an [`AUX_LOCK`] field, and its version.

@@ -5,18 +5,20 @@
 //! Scores are never NaN, and 0 equals -0.
 
 mod bound;
+mod loader;
 mod pack;
 mod table;
 mod tree;
 
 pub use bound::Bound;
 use bound::SCORE_LEN;
+pub(crate) use loader::Loader;
 use table::Table;
 
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 use super::listpack::{Entry, Iter, LISTPACK_ENTRIES_MAX, Listpack};
-use super::members::{Members, content_digest, hash_of};
+use super::members::{Members, MembersImage, content_digest, hash_of};
 use super::mortal::{Mortal, Perishable};
 use crate::limits::Limits;
 
@@ -404,6 +406,24 @@ impl SortedSet {
             Self::Boxed(Boxed::Mortal(mortal)) => {
                 mortal.members.free_effort() + mortal.free_effort()
             }
+        }
+    }
+
+    /// The set that `loader` has collected; `None` if it is incomplete.
+    pub(crate) fn loaded(loader: Loader) -> Option<Self> {
+        let (table, deadlines) = loader.finish()?;
+        let members = Self::Boxed(Boxed::Table(Box::new(table)));
+        Some(Self::from_mortal(Mortal::new(members, deadlines)))
+    }
+
+    /// Keeps the members for a snapshot, each with its score as f64 LE; `None` in the small encoding.
+    pub(crate) fn image(&self) -> Option<MembersImage<SCORE_LEN>> {
+        match self {
+            Self::Boxed(Boxed::Table(table)) => Some(table.image()),
+            Self::Boxed(Boxed::Mortal(mortal)) => {
+                Some(mortal.members.image()?.expiring(mortal.deadlines()))
+            }
+            Self::Pack(_) => None,
         }
     }
 
