@@ -14,6 +14,7 @@ mod catalogue;
 mod databases;
 pub mod file;
 mod log;
+mod login;
 mod password;
 mod rules;
 mod selector;
@@ -24,6 +25,7 @@ mod users;
 
 pub use catalogue::Catalogue;
 pub use log::{Context, Entry, Event, Log, Reason};
+pub use login::Login;
 pub use rules::{RuleError, has_spaces, merge_selectors};
 pub use selector::Selector;
 pub use user::{Denied, User};

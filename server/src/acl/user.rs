@@ -161,9 +161,12 @@ impl User {
     /// Whether it may log in with this password.
     #[must_use]
     pub fn admits(&self, password: &[u8]) -> bool {
-        let hash = password::hash(password);
+        self.admits_hash(&password::hash(password))
+    }
+
+    pub(super) fn admits_hash(&self, hash: &password::Hash) -> bool {
         // Compare all of them, so that the duration does not reveal which one matched.
-        let known = self.passwords.iter().filter(|known| password::is_same(known, &hash)).count();
+        let known = self.passwords.iter().filter(|known| password::is_same(known, hash)).count();
         self.enabled && (self.any_password || known > 0)
     }
 

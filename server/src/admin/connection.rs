@@ -8,6 +8,7 @@ use holdfast_engine::{CommandError, Reply};
 use holdfast_resp::Protocol;
 
 use super::sentinel::is_on_own_port;
+use crate::acl::Login;
 use crate::node::Node;
 use crate::route::{Answer, At, Call, ServerCommand, rights};
 use crate::session::{ReplyMode, Session};
@@ -17,9 +18,10 @@ const WRONG_PASSWORD: CommandError =
 
 /// Logs a session in, if the user and the password are right.
 fn authenticate(call: &mut Call<'_>, user: &[u8], password: &[u8]) -> Result<(), CommandError> {
-    match call.node.acl.get(user).filter(|user| user.admits(password)) {
+    let login = Login::by_password(password);
+    match call.node.acl.get(user).filter(|user| login.is_valid_for(user)) {
         Some(user) => {
-            call.session.log_in(user, &call.node.acl);
+            call.session.log_in(user, login, &call.node.acl);
             Ok(())
         }
         None => {

@@ -20,6 +20,7 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::Member;
 
+use crate::lifecycle::logins;
 use crate::node::Node;
 use crate::route::cluster::host_and_port;
 use crate::route::waiting::Later;
@@ -159,8 +160,16 @@ fn join(call: &mut Call<'_>) -> Answer {
         return CommandError::known("ERR not an address: give host:port of any member").into();
     };
     let node = Arc::clone(call.node);
+    let client = Arc::clone(&call.session.client);
     later(async move {
-        forming::join(&node, &raft, &addr).await.map(|id| Reply::Simple(format!("OK {id}").into()))
+        // The operator gets the reply even if the cluster refuses this login.
+        client.set_changes_users(true);
+        let joined = forming::join(&node, &raft, &addr).await;
+        if joined.is_ok() {
+            logins::wait_for_review(&node).await;
+        }
+        client.set_changes_users(false);
+        joined.map(|id| Reply::Simple(format!("OK {id}").into()))
     })
 }
 

@@ -13,7 +13,7 @@ use crate::node::{Node, steady_us};
 
 /// `local` is an address at which this node was reached. Returns the id of the cluster, or the error for a client.
 pub(crate) async fn found(
-    node: &Node,
+    node: &Arc<Node>,
     raft: &Arc<LocalGroup>,
     local: &str,
     groups: usize,

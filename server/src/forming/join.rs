@@ -18,7 +18,7 @@ const ASK_ALL_EVERY: Duration = Duration::from_secs(1);
 
 /// Returns the id of this node, or the error for a client.
 pub(crate) async fn join(
-    node: &Node,
+    node: &Arc<Node>,
     raft: &Arc<LocalGroup>,
     addr: &str,
 ) -> Result<u64, OperationError> {

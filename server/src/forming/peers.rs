@@ -57,14 +57,14 @@ pub fn check(settings: &Settings) -> Result<(), String> {
 }
 
 struct Peers<'a> {
-    node: &'a Node,
+    node: &'a Arc<Node>,
     predecessor: Lookup,
     /// The nodes that have answered the last survey.
     contacts: Mutex<Vec<Contact>>,
 }
 
 impl<'a> Peers<'a> {
-    fn of(node: &'a Node) -> Self {
+    fn of(node: &'a Arc<Node>) -> Self {
         Self { node, predecessor: Lookup::default(), contacts: Mutex::default() }
     }
 
@@ -195,7 +195,7 @@ async fn compare_certificates(node: Arc<Node>) {
 ///
 /// # Errors
 /// If the files cannot be moved.
-pub fn set_aside_if_due(node: &Node) -> Result<(), String> {
+pub fn set_aside_if_due(node: &Arc<Node>) -> Result<(), String> {
     if restart::files() == Files::Kept || node.settings.raft_peers().is_empty() {
         return Ok(());
     }

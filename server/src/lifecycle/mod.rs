@@ -9,6 +9,7 @@ pub mod groups;
 mod import;
 pub mod limits;
 pub mod locks;
+pub(crate) mod logins;
 pub mod placement;
 pub mod profile;
 pub mod raft;

@@ -14,7 +14,7 @@ use holdfast_config::table::rows;
 use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, CommandResult};
 
-use super::limits;
+use super::{limits, logins};
 use crate::node::Node;
 use crate::route::cluster::shared;
 
@@ -64,7 +64,7 @@ pub fn set(node: &Node, args: Args<'_>, origin: Origin) -> CommandResult {
 /// # Errors
 /// Those of `start_raft`, and if a founder's settings cannot be proposed.
 pub async fn enter<T>(
-    node: &Node,
+    node: &Arc<Node>,
     how: Entering,
     start_raft: impl Future<Output = Result<T, OperationError>>,
 ) -> Result<T, OperationError> {
@@ -74,6 +74,9 @@ pub async fn enter<T>(
     };
     let dropped = node.config.use_defaults(|row| row.is_reset_on_members);
     limits::hand_over(node, &node.settings);
+    if how == Entering::Joins {
+        logins::distrust(node);
+    }
     let started = start_raft.await;
     if !is_member(node) {
         for (name, value) in early.iter() {

@@ -12,10 +12,11 @@ use holdfast_store::claim::Claims;
 use tokio::time::timeout;
 
 use super::restart::{Files, restart};
-use super::{feeds, groups, import, limits, raft, saves};
+use super::{feeds, groups, import, limits, logins, raft, saves};
 use crate::acl::Catalogue;
 use crate::node::{Node, random_u64};
 use crate::route::{memory, table};
+use crate::task;
 
 /// How often a member that catches up looks whether its Raft has stopped.
 const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -78,10 +79,14 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
 }
 
 /// A member answers `LOADING`, as Redis does, until it has the cluster's data and settings. Clients can log in earlier.
-async fn catch_up(node: &Node) {
+async fn catch_up(node: &Arc<Node>) {
     let returning = node.replica.raft().and_then(Restart::of);
     let work = async {
-        OptionFuture::from(returning.as_ref().map(Restart::learn_users)).await;
+        if let Some(member) = &returning
+            && !member.learn_users().await
+        {
+            task::spawn(logins::review(Arc::clone(node)));
+        }
         node.replica.has_users.store(true, Release);
         OptionFuture::from(returning.as_ref().map(Restart::catch_up)).await;
     };

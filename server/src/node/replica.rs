@@ -27,6 +27,8 @@ pub struct Replica {
     pub has_restored_profile: AtomicBool,
     /// Whether this member has learned the cluster's users since its start, or has found nobody to ask.
     pub has_users: AtomicBool,
+    /// Whether this node has begun to join, and has not yet checked its clients against the cluster's users.
+    pub distrusts_logins: AtomicBool,
     /// The keys that clients have read here, until the leader is told.
     pub used: parking_lot::Mutex<Vec<(DbIndex, Vec<u8>)>>,
     /// The log's time, if it is replicated through Raft.
@@ -47,6 +49,7 @@ impl Replica {
             early_settings,
             has_restored_profile,
             has_users: AtomicBool::default(),
+            distrusts_logins: AtomicBool::default(),
             used,
             log_time,
             raft: OnceLock::new(),

@@ -12,6 +12,7 @@ use holdfast_engine::Reply;
 use holdfast_resp::{Protocol, encode_into};
 
 use super::counts::Counts;
+use crate::acl::{Login, Users};
 use crate::pubsub::{PushMessage, PushSink};
 
 /// How a client is to be disconnected.
@@ -122,8 +123,8 @@ pub struct Client {
     /// What CLIENT LIST shows of its session.
     pub shown: Shown,
     names: Mutex<Names>,
-    /// The name of its user; none for `default`.
-    user: Mutex<Option<Arc<[u8]>>>,
+    /// The name of its user, none for `default`, and how it has logged in.
+    user: Mutex<(Option<Arc<[u8]>>, Login)>,
     outbox: Mutex<Outbox>,
     outbox_used: AtomicBool,
     /// Whether its messages must wait for the reply of the command that is being run for it.
@@ -257,12 +258,21 @@ impl Client {
     /// The name of its user.
     #[must_use]
     pub fn user(&self) -> Arc<[u8]> {
-        locked(&self.user).clone().unwrap_or_else(|| Arc::from(&b"default"[..]))
+        locked(&self.user).0.clone().unwrap_or_else(|| Arc::from(&b"default"[..]))
     }
 
-    /// Sets the name of its user.
-    pub fn set_user(&self, name: &Arc<[u8]>) {
-        *locked(&self.user) = (**name != *b"default").then(|| Arc::clone(name));
+    /// Sets the name of its user, and how it has logged in.
+    pub fn set_user(&self, name: &Arc<[u8]>, login: Login) {
+        *locked(&self.user) = ((**name != *b"default").then(|| Arc::clone(name)), login);
+    }
+
+    /// Whether its login would succeed with these users.
+    #[must_use]
+    pub fn has_valid_login(&self, users: &Users) -> bool {
+        let (name, login) = locked(&self.user).clone();
+        users
+            .get(name.as_deref().unwrap_or(b"default"))
+            .is_some_and(|user| login.is_valid_for(&user))
     }
 
     /// Sets the protocol in which messages are encoded for it.

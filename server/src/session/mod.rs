@@ -20,7 +20,7 @@ use holdfast_engine::transaction::Watch;
 use holdfast_resp::Protocol;
 pub use registry::Registry;
 
-use crate::acl::{User, Users};
+use crate::acl::{Login, User, Users};
 use crate::pubsub::{Confirmations, PushSink, Registry as PubSub, Subscriptions};
 
 /// Whether replies are sent (CLIENT REPLY).
@@ -182,6 +182,7 @@ impl Session {
     #[must_use]
     pub fn of_source(pubsub: &Arc<PubSub>, client: Arc<Client>, users: &Users) -> Self {
         let mut session = Self::new(pubsub, client, users);
+        session.client.set_user(session.user.name(), Login::None);
         session.sender = Sender::Source;
         session.authenticated = true;
         session.unrestricted = true;
@@ -191,17 +192,20 @@ impl Session {
     /// Switches to the user `default`, as at the start of each connection.
     pub fn log_out(&mut self, users: &Users) {
         self.authenticated = !users.asks_password();
-        self.become_user(users.default_user(), users);
+        let login = if self.authenticated { Login::Open } else { Login::None };
+        self.become_user(users.default_user(), login, users);
     }
 
     /// Switches to a user that has authenticated.
-    pub fn log_in(&mut self, user: Arc<User>, users: &Users) {
+    pub fn log_in(&mut self, user: Arc<User>, login: Login, users: &Users) {
         self.authenticated = true;
-        self.become_user(user, users);
+        self.become_user(user, login, users);
     }
 
-    fn become_user(&mut self, user: Arc<User>, users: &Users) {
-        self.client.set_user(user.name());
+    fn become_user(&mut self, user: Arc<User>, login: Login, users: &Users) {
+        self.client.set_user(user.name(), login);
+        // A review of all logins may have passed since this one was checked.
+        self.closing |= !self.client.has_valid_login(users);
         self.user = user;
         self.renew_user(users);
     }

@@ -53,21 +53,42 @@ impl Restart {
         home.running().map(|_| Self { home: Arc::clone(home), began: Instant::now() })
     }
 
-    /// Puts the leader's users in force, ahead of this node's log.
-    pub fn learn_users(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.unless_alone(async {
-            let home = &self.home;
-            loop {
-                match home.client.call(&GetUsers {}, IfLost::Retry).await {
-                    Ok(users) => return home.applied().users.replace(&users, home.env()),
-                    Err(RpcError::Failed(_)) => break,
-                    Err(_) if home.leads() => break,
-                    Err(_) => sleep(RETRY).await,
-                }
+    /// Puts the leader's users in force, ahead of this node's log. Returns false if it has given up.
+    pub fn learn_users(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async {
+            let mut has_users = false;
+            self.unless_alone(async {
+                has_users = self.ask_for_users().await
+                    || timeout(LEADER_TIMEOUT, self.apply_committed()).await.is_ok();
+            })
+            .await;
+            has_users
+        })
+    }
+
+    /// As [`Restart::learn_users`], but it never gives up.
+    pub fn wait_for_users(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if !self.ask_for_users().await {
+                self.apply_committed().await;
             }
-            // This node leads, or its leader is of an earlier release. So only the log can tell.
-            let _ = timeout(LEADER_TIMEOUT, self.apply_committed()).await;
-        }))
+        })
+    }
+
+    /// Returns false if only the log can tell, because this node leads, or its leader is of an earlier release.
+    async fn ask_for_users(&self) -> bool {
+        let home = &self.home;
+        loop {
+            match home.client.call(&GetUsers {}, IfLost::Retry).await {
+                Ok(users) => {
+                    home.applied().users.replace(&users, home.env());
+                    return true;
+                }
+                Err(RpcError::Failed(_)) => return false,
+                Err(_) if home.leads() => return false,
+                Err(_) => sleep(RETRY).await,
+            }
+        }
     }
 
     /// Waits until this node has loaded its data, and has applied what was committed by then.

@@ -23,7 +23,7 @@ mod waits;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_cluster::Cluster;
+use holdfast_cluster::{Cluster, Refusal};
 use holdfast_engine::{CommandError, Reply};
 
 use self::facts::{CROSS_SLOT, Examined, Examiner};
@@ -33,10 +33,11 @@ use self::plan::{Action, ErrorPlan, Plan, Prerequisite, State, Way, plan, plan_e
 use self::queue::Next;
 use super::lane::{Lane, Parts, Submitted};
 use super::state::{Connection, End, OwnedCommand};
+use crate::lifecycle::logins;
 use crate::node::Node;
 use crate::route::cluster::{self, Kind};
 use crate::route::{self, CommandEntry, Flow, Waiting, admit};
-use crate::session::Session;
+use crate::session::{Kill, Session};
 
 /// What a command waits for.
 pub(super) enum Wait {
@@ -44,6 +45,8 @@ pub(super) enum Wait {
     For(Waiting),
     /// Something that only a cluster needs.
     Cluster(Prerequisite),
+    /// A node that joins must check the login before a command of this kind reaches the cluster.
+    LoginReview(Kind),
 }
 
 /// Runs a connection's commands in a cluster.
@@ -124,6 +127,11 @@ impl ReplicatedExecutor {
         let examiner =
             Examiner { node, cluster: &self.cluster, session: parts.session, queue, state: &state };
         let command = examiner.examine(entry, args);
+        if logins::need_review(node)
+            && (command.kind != Kind::Local || cluster::shared::proposes(node, entry, args))
+        {
+            return Submitted::Wait(Wait::LoginReview(command.kind));
+        }
         let Plan { action, batch } = plan(&state, command.kind, &command.facts);
         if let Some(way) = batch {
             queue.set_batch_way(way);
@@ -341,6 +349,9 @@ impl Lane for ReplicatedExecutor {
                 connection.wait_for_followers(cluster, wanted, timeout).await
             }
             Wait::For(waiting) => connection.wait(waiting, command).await,
+            Wait::LoginReview(kind) => {
+                Box::pin(wait_for_login_review(connection, kind, command)).await
+            }
             Wait::Cluster(Prerequisite::Unpause) => connection.wait(Waiting::Pause, command).await,
             Wait::Cluster(Prerequisite::Versions) => connection.watch(cluster, command).await,
             Wait::Cluster(Prerequisite::Barrier) => connection.after_barrier(raft, command).await,
@@ -393,6 +404,26 @@ impl Lane for ReplicatedExecutor {
             }
         }
     }
+}
+
+/// Sets a command aside to run once the cluster has accepted its client, or refuses it if no leader answers.
+async fn wait_for_login_review(
+    connection: &mut Connection,
+    kind: Kind,
+    command: OwnedCommand,
+) -> Result<(), End> {
+    let node = Arc::clone(&connection.node);
+    let is_reviewed = connection.finishing(logins::wait_for_review(&node)).await?;
+    let session = &mut connection.session;
+    if session.client.killed() != Kill::No {
+        session.closing = true;
+    } else if is_reviewed {
+        connection.aside.push_front(command);
+    } else {
+        let reply = refuse_and_keep_transaction_state(session, kind, Refusal::NoQuorum.into());
+        connection.reply_in_order(&reply);
+    }
+    Ok(())
 }
 
 /// Refuses a command so that the commands after it keep their meaning: a refused WATCH makes the

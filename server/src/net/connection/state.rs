@@ -10,7 +10,7 @@ use holdfast_resp::{ArgRoom, Batch, Limits, Output, Protocol, ProtocolError, Req
 use tokio::time::Instant;
 
 use super::signs::Departure;
-use crate::acl::User;
+use crate::acl::{Login, User};
 use crate::lifecycle::lacks_users;
 use crate::net::Stream;
 use crate::net::paths::Path;
@@ -161,7 +161,7 @@ impl Connection {
     #[must_use]
     pub fn logged_in(mut self, user: Arc<User>) -> Self {
         self.is_console = true;
-        self.session.log_in(user, &self.node.acl);
+        self.session.log_in(user, Login::None, &self.node.acl);
         self.session.protocol = Protocol::Resp3;
         self.session.client.set_protocol(Protocol::Resp3);
         self
@@ -174,7 +174,7 @@ pub(super) fn log_in_by_certificate(node: &Node, stream: &Stream, session: &mut 
         && let Some(name) = stream.certificate_name()
         && let Some(user) = node.acl.get(name.as_bytes()).filter(|user| user.is_enabled())
     {
-        session.log_in(user, &node.acl);
+        session.log_in(user, Login::Certificate, &node.acl);
     }
 }
 

@@ -181,6 +181,21 @@ pub fn end_clients(node: &Node, user: &[u8]) {
     }
 }
 
+/// Disconnects the clients that could not log in again in the same way.
+pub fn end_refused_logins(node: &Node) {
+    let mut refused = node.clients.all();
+    refused.retain(|client| !client.has_valid_login(&node.acl));
+    for client in &refused {
+        client.kill(how(client));
+    }
+    if !refused.is_empty() {
+        tracing::warn!(
+            "{} clients are disconnected, because the cluster refuses the logins that this node had accepted",
+            refused.len()
+        );
+    }
+}
+
 /// A client that changed the users itself gets its reply before it is disconnected.
 fn how(client: &crate::session::Client) -> Kill {
     if client.changes_users() { Kill::AfterReply } else { Kill::Now }

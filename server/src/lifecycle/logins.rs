@@ -1,0 +1,53 @@
+//! Ends the logins that only a node's own files have allowed, once it has the users of its cluster.
+//!
+//! Those files may have a password that was revoked long ago. Logins that the cluster accepts too are kept.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use std::time::Duration;
+
+use holdfast_cluster::Restart;
+use tokio::time::{sleep, timeout};
+
+use crate::node::Node;
+use crate::route::cluster::shared::end_refused_logins;
+use crate::task;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Called before a node joins. Its clients cannot use the cluster until their logins are reviewed.
+pub(super) fn distrust(node: &Arc<Node>) {
+    if !node.replica.distrusts_logins.swap(true, AcqRel) {
+        task::spawn(review(Arc::clone(node)));
+    }
+}
+
+/// Waits for the cluster's users, however long that takes, and checks every login against them.
+pub(super) async fn review(node: Arc<Node>) {
+    let member = loop {
+        match node.replica.raft().and_then(Restart::of) {
+            Some(member) => break member,
+            None => sleep(POLL_INTERVAL).await,
+        }
+    };
+    member.wait_for_users().await;
+    end_refused_logins(&node);
+    node.replica.distrusts_logins.store(false, Release);
+}
+
+/// Whether this node can reach a cluster whose users it does not know yet.
+#[inline]
+pub(crate) fn need_review(node: &Node) -> bool {
+    node.replica.distrusts_logins.load(Acquire)
+        && node.replica.raft().is_some_and(|raft| raft.running().is_some())
+}
+
+/// Waits as long as a command would wait for a leader. Returns whether the review is done.
+pub(crate) async fn wait_for_review(node: &Node) -> bool {
+    let reviewed = async {
+        while need_review(node) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    timeout(Duration::from_millis(node.settings.raft_wait_timeout_ms()), reviewed).await.is_ok()
+}
