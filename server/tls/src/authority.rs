@@ -83,6 +83,12 @@ impl Authority {
         Ok(Self { issuer: Issuer::new(params(&name, &[], expires)?, key), expires })
     }
 
+    /// The whole days until it expires.
+    #[must_use]
+    pub fn days_left(&self) -> u64 {
+        self.expires.duration_since(SystemTime::now()).unwrap_or_default().as_secs() / DAY.as_secs()
+    }
+
     /// A certificate for both directions between members, which clients accept under each of `hosts`.
     /// It expires with the authority, so that watching it is enough.
     ///

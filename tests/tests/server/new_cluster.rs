@@ -6,8 +6,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 use holdfast_tests::process::Process;
+use holdfast_tests::program;
 use holdfast_tests::server::Kind;
 
 fn run(desk: &Process, line: &str) -> Result<String, String> {
@@ -36,7 +38,9 @@ fn secrets_are_fresh_private_and_not_printed() {
     let printed = run(&desk, "--new-cluster a b c --out one").unwrap();
     run(&desk, "--out two --new-cluster a,b,c").unwrap();
     let files = contents(desk.dir());
-    for path in files.keys().filter(|path| path.extension().is_none_or(|end| end != "pem")) {
+    for path in
+        files.keys().filter(|path| path.extension().is_none_or(|end| end != "pem" && end != "cfg"))
+    {
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{path:?}");
     }
     for name in ["password", "admin-token", "metrics-token", "backup.key", "ca.key", "a/server.key"]
@@ -134,4 +138,49 @@ fn a_renewal_replaces_only_the_certificates_and_their_keys() {
     }
     let key = desk.dir().join("a/server.key").metadata().unwrap();
     assert_eq!(key.permissions().mode() & 0o077, 0);
+}
+
+#[test]
+fn the_file_for_haproxy_has_every_machine_and_keeps_edits() {
+    let desk = Process::new("a desk");
+    let file = |dir: &str| desk.dir().join(dir).join("haproxy.cfg");
+    let text = |dir: &str| fs::read_to_string(file(dir)).unwrap();
+    run(&desk, "--new-cluster a b c --out grown").unwrap();
+    let packaged = include_str!("../../../server/packaging/haproxy/haproxy.cfg");
+    assert_eq!(text("grown"), packaged.replace(".example.com", ""));
+
+    let edit =
+        |text: String| text.replace("port 9121", "port 9122") + "backend web\n    server w w:80\n";
+    fs::write(file("grown"), edit(text("grown")).replace('\n', "\r\n")).unwrap();
+    run(&desk, "--add-machine fd00::1 --out grown").unwrap();
+    run(&desk, "--add-machine db.example --out grown").unwrap();
+    run(&desk, "--new-cluster a b c fd00::1 db.example --out whole").unwrap();
+    assert_eq!(text("grown"), edit(text("whole")));
+    assert_eq!(text("whole").matches(" [fd00::1]:6379 ").count(), 4);
+
+    // The directory of an earlier release has no such file.
+    fs::remove_file(file("grown")).unwrap();
+    for dir in ["grown", "whole"] {
+        run(&desk, &format!("--add-machine f --out {dir}")).unwrap();
+    }
+    assert_eq!(text("grown"), text("whole"));
+}
+
+#[test]
+fn certificates_of_an_authority_that_ends_soon_come_with_a_warning() {
+    let desk = Process::new("a desk");
+    run(&desk, "--new-cluster a b c --out .").unwrap();
+    let warning = |args: &[&str]| {
+        let output = program::run(&[args, &["--out", desk.dir().to_str().unwrap()]].concat());
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    assert_eq!(warning(&["--renew-certificates"]), "");
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut authority = rcgen::CertificateParams::default();
+    authority.not_after = (SystemTime::now() + Duration::from_secs(10 * 86_400 + 3600)).into();
+    fs::write(desk.dir().join("ca.pem"), authority.self_signed(&key).unwrap().pem()).unwrap();
+    fs::write(desk.dir().join("ca.key"), key.serialize_pem()).unwrap();
+    assert!(warning(&["--renew-certificates"]).contains("expires in 10 days"));
+    assert!(warning(&["--add-machine", "d"]).contains("expires in 10 days"));
 }

@@ -12,6 +12,8 @@ use super::kept::{CA_CERT, CA_KEY, CLIENT_NAMES, configurations, read, shell_wor
 
 pub(super) const SERVER_CERT: &str = "server.pem";
 pub(super) const SERVER_KEY: &str = "server.key";
+/// A new authority must reach every client, and an operator may renew only once a year.
+const WARNING_DAYS: u64 = 400;
 
 /// The authority of a cluster, and the names that all its certificates have.
 pub(super) struct Issuer {
@@ -32,12 +34,28 @@ impl Issuer {
         })
     }
 
-    pub(super) fn issue(&self, out: &Path, host: &str) -> Result<Credentials, String> {
-        let authority = Authority::open(&self.authority).map_err(|why| {
+    fn open(&self, out: &Path) -> Result<Authority, String> {
+        Authority::open(&self.authority).map_err(|why| {
             format!("{CA_CERT} and {CA_KEY} in {} cannot be used: {why}", out.display())
-        })?;
+        })
+    }
+
+    /// This is no refusal, because a name or a machine may be needed before the authority can be replaced.
+    pub(super) fn warn_if_expiring(&self, out: &Path) -> Result<(), String> {
+        let days = self.open(out)?.days_left();
+        if days < WARNING_DAYS {
+            let _ = writeln!(
+                std::io::stderr(),
+                "WARNING the authority in {CA_CERT} expires in {days} days, and the new certificates with it. Members \
+                 and clients then cannot connect. Replace the authority, as docs/tls-and-users.md describes"
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn issue(&self, out: &Path, host: &str) -> Result<Credentials, String> {
         let own = [host, "localhost", "127.0.0.1", "::1"].map(str::to_owned);
-        authority.issue(host, &[&own[..], &self.client_names].concat())
+        self.open(out)?.issue(host, &[&own[..], &self.client_names].concat())
     }
 }
 
@@ -45,6 +63,7 @@ impl Issuer {
 pub(super) fn renew(Renewal { out, client_names }: &Renewal) -> Result<String, String> {
     let hosts: Vec<String> = configurations(out)?.into_keys().collect();
     let mut issuer = Issuer::read(out)?;
+    issuer.warn_if_expiring(out)?;
     issuer.client_names.retain(|name| !client_names.contains(name));
     issuer.client_names.extend_from_slice(client_names);
     let mut texts = vec![(out.join(CLIENT_NAMES), issuer.client_names.join("\n") + "\n")];
@@ -63,7 +82,7 @@ pub(super) fn renew(Renewal { out, client_names }: &Renewal) -> Result<String, S
         })?;
     }
     Ok(format!(
-        r#"Wrote a new certificate and key into each folder. They expire with {CA_CERT}.
+        r#"Wrote a new certificate and key into each folder. They expire with {CA_CERT}, in {days} days.
 Names beside the machine's own: {names}.
 Copy only these two files, as root there. The servers load them within five seconds:
 
@@ -76,6 +95,7 @@ Copy only these two files, as root there. The servers load them within five seco
         } else {
             issuer.client_names.join(", ")
         },
+        days = issuer.open(out)?.days_left(),
         hosts = hosts.join(" "),
         out = shell_word(out),
     ))

@@ -4,6 +4,7 @@
 mod certificates;
 mod kept;
 mod output;
+mod proxy;
 mod template;
 
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use kept::{
     BACKUP_KEY, CA_CERT, CA_KEY, CLIENT_NAMES, CONFIGURATION, configurations, read, shell_word,
 };
 use output::Output;
+use proxy::PROXY;
 use template::{CLIENT_PORT, Secrets, Template, address};
 
 /// What a machine's folder is made of.
@@ -97,6 +99,7 @@ fn create(folders: &Folders, plan: &ClusterPlan) -> Result<String, String> {
     output.add_file("password", &secrets.password);
     output.add_file("admin-token", &secrets.admin_token);
     output.add_file("metrics-token", &secrets.metrics_token);
+    output.add_file(PROXY, &proxy::for_peers(&kit.peers));
     kit.write(folders, output)?;
     let out = shell_word(&folders.out);
     Ok(format!(
@@ -105,6 +108,7 @@ fn create(folders: &Folders, plan: &ClusterPlan) -> Result<String, String> {
          {install}\n\
          3. The cluster forms once all of them run. Write to it:\n\n    \
          REDISCLI_AUTH=$(cat {out}/password) redis-cli -h {first} --tls --cacert {out}/{CA_CERT} SET greeting hello\n\n\
+         4. Give clients one address: copy {out}/{PROXY} to /etc/haproxy on another machine, and reload HAProxy.\n\n\
          docs/production.md goes on from here.",
         maxmemory = plan.maxmemory,
         install = install_steps(folders, &kit.template),
@@ -140,12 +144,22 @@ fn add(folders: &Folders) -> Result<String, String> {
         issuer: Issuer::read(out)?,
         backup_key: read(&model.with_file_name(BACKUP_KEY))?,
     };
+    kit.issuer.warn_if_expiring(out)?;
     kit.write(folders, Output::default())?;
+    let added: Vec<_> = machines.iter().map(address).collect();
+    let proxy_step = match proxy::update(out, &kit.peers, &added) {
+        Ok(()) => format!(
+            "Copy {}/{PROXY}, which now has them, to your proxies, and reload HAProxy",
+            shell_word(out)
+        ),
+        Err(why) => format!("Add them to your proxies yourself, because {why}"),
+    };
     Ok(format!(
         "Wrote a folder for each new machine, with the settings and secrets of {}.\n\
          If you have changed those on the machines, do the same in the new folders, or their servers wait outside.\n\n\
          {}\n\
-         3. A new machine joins by itself. Append this line to the {CONFIGURATION} of the others, on the machines and in their folders:\n\n    \
+         3. {proxy_step}.\n\
+         4. A new machine joins by itself. Append this line to the {CONFIGURATION} of the others, on the machines and in their folders:\n\n    \
          raft-peers {}",
         model.display(),
         install_steps(folders, &kit.template),

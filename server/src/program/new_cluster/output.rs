@@ -56,8 +56,8 @@ fn create(path: &Path, entry: &Entry, created: &mut Vec<PathBuf>) -> io::Result<
             created.push(path.to_owned());
         }
         Entry::File(text) => {
-            let is_certificate = path.extension().is_some_and(|end| end == "pem");
-            let mode = if is_certificate { 0o644 } else { 0o600 };
+            let is_public = path.extension().is_some_and(|end| end == "pem" || end == "cfg");
+            let mode = if is_public { 0o644 } else { 0o600 };
             let mut file =
                 fs::File::options().write(true).create_new(true).mode(mode).open(path)?;
             created.push(path.to_owned());
