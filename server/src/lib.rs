@@ -13,6 +13,7 @@ pub mod commands;
 pub mod context;
 pub mod forming;
 pub mod lifecycle;
+mod migration;
 pub mod net;
 pub mod node;
 pub mod observe;

@@ -1,4 +1,4 @@
-//! This server as a client of another: for MIGRATE, REPLICAOF, `--check-migration` and joining.
+//! This server as a client of another: for MIGRATE, REPLICAOF, migrations and joining.
 //!
 //! `redis-protocol` encodes the commands and decodes the values of RESP2. It has no limits, and would
 //! follow nested arrays until the stack ends, so this module counts bytes and descends into arrays.
@@ -176,6 +176,12 @@ impl<S: Read> Client<S> {
                 return Err(malformed());
             }
             match self.fill() {
+                Ok(0) if self.input.is_empty() => {
+                    return Err(io::Error::new(
+                        ErrorKind::UnexpectedEof,
+                        "it has closed the connection",
+                    ));
+                }
                 Ok(0) => return Err(malformed()),
                 Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
                 _ => {}

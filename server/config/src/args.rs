@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use super::config::Config;
 use super::error::{ConfigError, Origin};
 use super::load::Draft;
+use super::migration::{self, Migration};
 use super::plan::{self, Plan};
 use super::words;
 
@@ -31,6 +32,8 @@ pub enum Request {
     RepairJournal(PathBuf),
     /// Look at the Redis server at this address, say what would not work here, and exit.
     CheckMigration(String),
+    /// Move the data of one running server to another, and exit.
+    Migrate(Migration),
     /// Write the folders of machines, and exit.
     WriteFolders(Box<Plan>),
 }
@@ -80,6 +83,12 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
         Some(b"-v" | b"--version") => return Ok(Request::Version),
         Some(b"-h" | b"--help") => return Ok(Request::Print(super::help::usage())),
         _ => {}
+    }
+    if let Some(migration) = migration::read(options) {
+        if options.iter().any(|option| option == b"--help") {
+            return Ok(Request::Print(super::help::usage()));
+        }
+        return migration.map(Request::Migrate).map_err(ConfigError::Usage);
     }
     let named = directives(options).unwrap_or_default();
     if named.iter().filter_map(|words| words.first()).any(|name| plan::is_asked_by(name)) {

@@ -41,13 +41,13 @@ pub const FLAGS: &[Flag] = &[
         "new-cluster",
         "HOST...",
         "Write a folder for each machine of a production cluster. Each has a configuration, a certificate \
-         and secrets. It needs --out, and takes --zones, --client-names, --maxmemory (1gb), --backup-url, \
+         and secrets. HAProxy gets a file too. It needs --out, and takes --zones, --client-names, --maxmemory (1gb), --backup-url, \
          --backup-endpoint and --backup-region.",
     ),
     Flag::new(
         "add-machine",
         "HOST...",
-        "Write the folders of further machines. It needs --out, and takes --zones.",
+        "Write the folders of further machines. It adds them to HAProxy's file, needs --out, and takes --zones.",
     ),
     Flag::new(
         "renew-certificates",
@@ -57,7 +57,7 @@ pub const FLAGS: &[Flag] = &[
     Flag::new(
         "out",
         "DIR",
-        "Name the directory of the machines' folders. Only a renewal overwrites files in it.",
+        "Name the directory of the machines' folders. Only a renewal overwrites files in them.",
     ),
     Flag::new("zones", "ZONE...", "Give each machine its zone, in the same order."),
     Flag::new(
@@ -73,7 +73,31 @@ pub const FLAGS: &[Flag] = &[
     Flag::new(
         "check-migration",
         "HOST[:PORT]",
-        "Report what of a running Redis would not work here. REDISCLI_AUTH holds its password.",
+        "Report what of a running Redis would not work here. It logs in as --migrate does, or with \
+         REDISCLI_AUTH.",
+    ),
+    Flag::new(
+        "migrate",
+        "SOURCE TARGET",
+        "Copy a running Redis to Holdfast, which stays its replica. Both are HOST[:PORT]. SOURCE_AUTH and \
+         TARGET_AUTH hold the passwords. SOURCE_OPTIONS and TARGET_OPTIONS hold redis-cli's options for a \
+         user and TLS, such as '--tls --cacert ca.pem'.",
+    ),
+    Flag::new(
+        "migrate-back",
+        "SOURCE TARGET",
+        "Copy Holdfast to a running Redis, as --migrate does the other way.",
+    ),
+    Flag::new(
+        "cut-over",
+        "",
+        "Finish a migration. The source is paused, and the target promoted once it has every write.",
+    ),
+    Flag::new("replace", "", "Let a migration erase the data of its target."),
+    Flag::new(
+        "pause",
+        "SECONDS",
+        "Hold the source's writes back for this long after a cut-over. The default is a day.",
     ),
     Flag::new(
         "repair-journal",

@@ -4,33 +4,34 @@
 
 _holdfast_server_options() {
     echo --new-cluster --add-machine --renew-certificates --out --zones --client-names --check \
-        --check-migration --repair-journal --restore --until --branch --verify-backup \
-        --list-backups --retire-branch --force-new-cluster --version --help --bind --port \
-        --admin-port --admin-bind --admin-tls-only --admin-token --metrics-token --tcp-backlog \
-        --tcp-keepalive --timeout --unixsocket --unixsocketperm --protected-mode --worker-threads \
-        --worker-threads-min --daemonize --supervised --pidfile --loglevel --logfile --log-format \
-        --syslog-enabled --syslog-ident --syslog-facility --compat-version --databases \
-        --disable-thp --shutdown-on-sigint --shutdown-on-sigterm --shutdown-timeout \
-        --enable-protected-configs --enable-debug-command --requirepass --maxclients \
-        --client-query-buffer-limit --client-output-buffer-limit --proto-max-bulk-len \
-        --notify-keyspace-events --tracking-table-max-keys --aclfile --acl-pubsub-default \
-        --acllog-max-len --maxmemory --maxmemory-policy --evictable-keys --evictable-keys-policy \
-        --maxmemory-samples --maxmemory-eviction-tenacity --lfu-log-factor --lfu-decay-time \
-        --active-expire-effort --hz --busy-reply-threshold --busy-reply-scope \
-        --lua-instruction-limit --lua-memory-limit --lock-quarantine --lock-quarantine-scope \
-        --lock-token-floor --hash-max-listpack-entries --hash-max-listpack-value \
-        --list-max-listpack-size --set-max-intset-entries --set-max-listpack-entries \
-        --set-max-listpack-value --zset-max-listpack-entries --zset-max-listpack-value \
-        --hll-sparse-max-bytes --stream-node-max-bytes --stream-node-max-entries \
-        --slowlog-log-slower-than --slowlog-max-len --latency-monitor-threshold --latency-tracking \
-        --latency-tracking-info-percentiles --cluster-slot-stats-enabled \
-        --commandlog-large-request-max-len --commandlog-large-reply-max-len \
-        --commandlog-request-larger-than --commandlog-reply-larger-than --save --dir --dbfilename \
-        --rdbcompression --rdbchecksum --stop-writes-on-bgsave-error --appendonly --appendfsync \
-        --appendfilename --appenddirname --auto-aof-rewrite-percentage --auto-aof-rewrite-min-size \
-        --aof-load-truncated --backup-url --backup-endpoint --backup-region --backup-key-file \
-        --backup-lag --backup-interval --backup-retention --replicaof --rdb-skip-modules \
-        --masteruser --masterauth --replica-read-only --replica-announced --replica-priority \
+        --check-migration --migrate --migrate-back --cut-over --replace --pause --repair-journal \
+        --restore --until --branch --verify-backup --list-backups --retire-branch \
+        --force-new-cluster --version --help --bind --port --admin-port --admin-bind \
+        --admin-tls-only --admin-token --metrics-token --tcp-backlog --tcp-keepalive --timeout \
+        --unixsocket --unixsocketperm --protected-mode --worker-threads --worker-threads-min \
+        --daemonize --supervised --pidfile --loglevel --logfile --log-format --syslog-enabled \
+        --syslog-ident --syslog-facility --compat-version --databases --disable-thp \
+        --shutdown-on-sigint --shutdown-on-sigterm --shutdown-timeout --enable-protected-configs \
+        --enable-debug-command --requirepass --maxclients --client-query-buffer-limit \
+        --client-output-buffer-limit --proto-max-bulk-len --notify-keyspace-events \
+        --tracking-table-max-keys --aclfile --acl-pubsub-default --acllog-max-len --maxmemory \
+        --maxmemory-policy --evictable-keys --evictable-keys-policy --maxmemory-samples \
+        --maxmemory-eviction-tenacity --lfu-log-factor --lfu-decay-time --active-expire-effort \
+        --hz --busy-reply-threshold --busy-reply-scope --lua-instruction-limit --lua-memory-limit \
+        --lock-quarantine --lock-quarantine-scope --lock-token-floor --hash-max-listpack-entries \
+        --hash-max-listpack-value --list-max-listpack-size --set-max-intset-entries \
+        --set-max-listpack-entries --set-max-listpack-value --zset-max-listpack-entries \
+        --zset-max-listpack-value --hll-sparse-max-bytes --stream-node-max-bytes \
+        --stream-node-max-entries --slowlog-log-slower-than --slowlog-max-len \
+        --latency-monitor-threshold --latency-tracking --latency-tracking-info-percentiles \
+        --cluster-slot-stats-enabled --commandlog-large-request-max-len \
+        --commandlog-large-reply-max-len --commandlog-request-larger-than \
+        --commandlog-reply-larger-than --save --dir --dbfilename --rdbcompression --rdbchecksum \
+        --stop-writes-on-bgsave-error --appendonly --appendfsync --appendfilename --appenddirname \
+        --auto-aof-rewrite-percentage --auto-aof-rewrite-min-size --aof-load-truncated \
+        --backup-url --backup-endpoint --backup-region --backup-key-file --backup-lag \
+        --backup-interval --backup-retention --replicaof --rdb-skip-modules --masteruser \
+        --masterauth --replica-read-only --replica-announced --replica-priority \
         --repl-ping-replica-period --repl-timeout --repl-backlog-size --repl-backlog-ttl \
         --min-replicas-to-write --raft --raft-peers --raft-expect --raft-join --raft-groups \
         --raft-replace-after --raft-spread-keys --raft-split-size --raft-autopilot-paused \

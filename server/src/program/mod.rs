@@ -16,6 +16,7 @@ use holdfast_config::{Config, Request, help};
 
 use crate::backup;
 use crate::lifecycle::{self, recovery};
+use crate::migration::migrate;
 use crate::net::workers::Runtimes;
 use crate::observe::{daemon, logging};
 use serve::serve;
@@ -33,6 +34,9 @@ pub fn main() -> ExitCode {
         Ok(Request::Serve(config)) => *config,
         Ok(Request::RepairJournal(dir)) => return repair_journal(dir),
         Ok(Request::CheckMigration(address)) => return check_migration(&address),
+        Ok(Request::Migrate(plan)) => {
+            return told(migrate(&plan).map_err(|error| error.to_string()));
+        }
         Ok(Request::Check(config, text)) => return check(&config, &text),
         Ok(Request::Restore(config, file)) => return told(recovery::restore(*config, &file)),
         Ok(Request::Backup(config, url, task)) => return told(backup::run(*config, &url, &task)),

@@ -97,15 +97,13 @@ pub(super) fn repair_journal(dir: std::path::PathBuf) -> ExitCode {
 /// `--check-migration HOST[:PORT]`. Ends with an error if something would not work here.
 pub(super) fn check_migration(address: &str) -> ExitCode {
     use std::io::Write;
-    // The variable that redis-cli reads.
-    let password = std::env::var("REDISCLI_AUTH").ok().filter(|text| !text.is_empty());
-    match crate::replicaof::survey::survey(address, password.as_deref()) {
+    match crate::migration::survey::survey(address) {
         Ok(found) => {
             let _ = write!(std::io::stdout(), "{found}");
             if found.problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "{address} cannot be checked: {error}");
+            let _ = writeln!(std::io::stderr(), "The source cannot be checked: {error}");
             ExitCode::FAILURE
         }
     }

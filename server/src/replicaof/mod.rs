@@ -4,8 +4,8 @@
 //! and then applies the source's changes (`stream`), all over one connection (`wire`). Changes run
 //! as commands of a session, as those of clients do; in a cluster the leader has the link and
 //! proposes them (`apply`, `cluster`). What INFO shows, and the rule that only one link may change
-//! data, are in [`crate::node::source`]. `survey` looks at a server before all that, and
-//! `promotion` decides whether this server may take the source's place.
+//! data, are in [`crate::node::source`]. `promotion` decides whether this server may take
+//! the source's place.
 
 mod apply;
 pub mod bounds;
@@ -17,7 +17,6 @@ pub mod promotion;
 mod push;
 mod snapshot;
 mod stream;
-pub mod survey;
 mod wire;
 
 use std::sync::Arc;

@@ -13,6 +13,7 @@ mod peers;
 mod restated;
 #[cfg(test)]
 mod tests;
+mod tool;
 mod trust;
 
 use std::io;
@@ -28,6 +29,7 @@ pub use outgoing::Outgoing;
 pub use peers::any_name;
 use tokio::net::TcpStream;
 pub use tokio_rustls;
+pub use tool::ToolOptions;
 pub use trust::{Distrust, Trust};
 
 /// The first byte of every TLS connection: a record of the type `handshake`.

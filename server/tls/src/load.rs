@@ -151,7 +151,11 @@ fn unusable(path: &Path, why: &dyn Display) -> String {
 }
 
 /// Reads a certificate and its key.
-fn read_pair(cert: &Path, key: &Path, provider: &CryptoProvider) -> Result<Pair, String> {
+pub(crate) fn read_pair(
+    cert: &Path,
+    key: &Path,
+    provider: &CryptoProvider,
+) -> Result<Pair, String> {
     let chain = certificates(cert)?;
     let first = chain.first().ok_or_else(|| unusable(cert, &"there is no certificate in it"))?;
     if let Some(why) = unsupported_key(first, &OWN_RSA_BITS) {
@@ -201,7 +205,7 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn authorities(options: &Options) -> Result<RootCertStore, String> {
+pub(crate) fn authorities(options: &Options) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     if !options.ca_file.as_os_str().is_empty() {
         for certificate in certificates(&options.ca_file)? {
@@ -271,7 +275,7 @@ fn versions(text: &str) -> Result<Vec<&'static SupportedProtocolVersion>, String
 }
 
 /// The suites of rustls, those of TLS 1.3 limited to the names in `text` and in their order.
-fn provider(text: &str) -> Result<CryptoProvider, String> {
+pub(crate) fn provider(text: &str) -> Result<CryptoProvider, String> {
     let mut provider = ring::default_provider();
     if text.is_empty() {
         return Ok(provider);

@@ -4,7 +4,8 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use tokio_rustls::rustls::{ClientConnection, StreamOwned};
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::{Loaded, any_name};
 
@@ -22,10 +23,18 @@ impl Outgoing {
     ///
     /// # Errors
     /// When there are none, or the other server's certificate is not valid.
-    pub fn encrypted(loaded: Option<Arc<Loaded>>, mut stream: TcpStream) -> io::Result<Self> {
+    pub fn encrypted(loaded: Option<Arc<Loaded>>, stream: TcpStream) -> io::Result<Self> {
         let config = loaded.and_then(|loaded| loaded.client.clone());
         let config = config.ok_or_else(|| io::Error::other("there is no certificate"))?;
-        let connection = ClientConnection::new(config, any_name());
+        Self::shake_hands(config, any_name(), stream)
+    }
+
+    pub(crate) fn shake_hands(
+        config: Arc<ClientConfig>,
+        name: ServerName<'static>,
+        mut stream: TcpStream,
+    ) -> io::Result<Self> {
+        let connection = ClientConnection::new(config, name);
         let mut connection = connection.map_err(io::Error::other)?;
         while connection.is_handshaking() {
             connection.complete_io(&mut stream)?;

@@ -1,5 +1,5 @@
 //! Moving data from and to Redis.
 
-mod going_back;
+mod cut_over;
 mod later_servers;
 mod replicaof;

@@ -20,6 +20,8 @@ const RECOGNISE: &[&str] = &[
     "cluster/src/machine/answers.rs",
     // Forms of commands that only a Redis master sends.
     "commands/src/foreign.rs",
+    // The command whose arguments no error may show.
+    "src/migration/remote.rs",
     // Commands whose reply depends only on the session.
     "src/route/cluster.rs",
     // A source's commands about its own cluster, which have no row here.
@@ -42,11 +44,14 @@ const BUILD: &[&str] = &[
     "engine/src/retell.rs",
     "src/forming/locate.rs",
     "src/lifecycle/import.rs",
+    "src/migration/checks.rs",
+    "src/migration/copy.rs",
+    "src/migration/cut_over.rs",
+    "src/migration/survey.rs",
     "src/net/connection/cluster/queue.rs",
     "src/replicaof/cluster.rs",
     "src/replicaof/handshake.rs",
     "src/replicaof/push.rs",
-    "src/replicaof/survey.rs",
 ];
 
 /// Options, rules, spans and variables that are spelled like a command.

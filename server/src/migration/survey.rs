@@ -4,8 +4,6 @@
 //! It only reads: INFO, CONFIG GET, MODULE LIST, FUNCTION LIST, ACL USERS, PUBSUB NUMSUB, and for a
 //! moment MONITOR if scripts are in use.
 
-use std::io;
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use holdfast_config::directive::Class;
@@ -18,25 +16,22 @@ use holdfast_engine::keyspace::Libraries;
 use holdfast_engine::limits::Limits;
 use holdfast_engine::script::{Collision, add_library};
 
-use crate::outbound::{self, Client, Reply};
+use super::endpoint::{Endpoint, Side, variable};
+use super::error::MigrationError;
+use super::remote::Remote;
+use crate::outbound::Reply;
 use crate::route::table;
 
-/// Time for connecting, and for each answer.
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long scripts are watched. MONITOR slows the server down meanwhile.
 const WATCHED_FOR: Duration = Duration::from_secs(2);
-/// The port if the address has none.
-const PORT_DEFAULT: u16 = 6379;
-/// Maximum length of an answer, in bytes.
-const ANSWER_LEN_MAX: usize = 64 << 20;
 
 /// What was found.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Survey {
+pub(crate) struct Survey {
     /// What would fail here.
-    pub problems: Vec<String>,
+    pub(crate) problems: Vec<String>,
     /// What would work differently.
-    pub differences: Vec<String>,
+    differences: Vec<String>,
     uses_scripts: bool,
 }
 
@@ -58,48 +53,13 @@ impl std::fmt::Display for Survey {
     }
 }
 
-/// Splits `host`, `host:port` or `[address]:port`.
-fn split(address: &str) -> Option<(&str, u16)> {
-    match address.rsplit_once(':') {
-        Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
-            Some((host.trim_matches(['[', ']']), port.parse().ok()?))
-        }
-        _ => Some((address.trim_matches(['[', ']']), PORT_DEFAULT)),
-    }
-}
-
-/// A connection to the server.
-struct Server(Client<TcpStream>);
-
-impl Server {
-    fn connect(address: &str) -> io::Result<Self> {
-        let (host, port) = split(address).ok_or_else(|| io::Error::other("the port is invalid"))?;
-        Ok(Self(Client::new(outbound::connect(host, port, TIMEOUT)?)))
-    }
-
-    fn ask(&mut self, args: &[&str]) -> io::Result<Reply> {
-        self.0.send(args)?;
-        self.0.reply(ANSWER_LEN_MAX)
-    }
-}
-
-/// Looks at the server at `address`. `password` is that of its user `default`, if it has one.
-///
-/// # Errors
-/// If it cannot be reached, or refuses to answer.
-pub fn survey(address: &str, password: Option<&str>) -> io::Result<Survey> {
-    let mut server = Server::connect(address)?;
-    if let Some(password) = password
-        && let Reply::Error(error) = server.ask(&["AUTH", password])?
-    {
-        return Err(io::Error::other(error));
-    }
+/// Looks at the server at `address`.
+pub(crate) fn survey(address: &str) -> Result<Survey, MigrationError> {
+    let mut endpoint = Endpoint::read(Side::Source, address)?;
+    endpoint.password = endpoint.password.or_else(|| variable("REDISCLI_AUTH"));
+    let mut server = Remote::open(endpoint)?;
     let mut found = Survey::default();
-    let info = server.ask(&["INFO", "all"])?;
-    if let Reply::Error(error) = info {
-        return Err(io::Error::other(error));
-    }
-    judge_info(info.text(), &mut found);
+    judge_info(server.query(&["INFO", "all"])?.text(), &mut found);
     for module in server.ask(&["MODULE", "LIST"])?.items() {
         let name = module.items().get(1).map_or("", Reply::text);
         match name {
@@ -151,15 +111,13 @@ fn judge_libraries(listed: &[Reply], found: &mut Survey) {
 }
 
 /// Looks for a script that uses a key which it has not declared.
-fn watch_scripts(mut server: Server, found: &mut Survey) -> io::Result<()> {
+fn watch_scripts(mut server: Remote, found: &mut Survey) -> Result<(), MigrationError> {
     if let Reply::Error(error) = server.ask(&["MONITOR"])? {
         found.differences.push(format!("unknown: its scripts cannot be watched ({error})"));
         return Ok(());
     }
-    server.0.stream().set_read_timeout(Some(WATCHED_FOR))?;
     let end = Instant::now() + WATCHED_FOR;
-    let lines = std::iter::from_fn(|| server.0.reply(ANSWER_LEN_MAX).ok())
-        .map(|line| line.text().to_owned());
+    let lines = std::iter::from_fn(|| server.next_line(WATCHED_FOR));
     if let Some(key) = undeclared_key(lines.take_while(|_| Instant::now() < end)) {
         found.differences.push(format!(
             "a script uses the key '{}' without declaring it: it works on one server and in a \
@@ -256,15 +214,6 @@ mod tests {
         .map(str::to_owned);
         assert_eq!(undeclared_key(lines[..2].iter().cloned()), None);
         assert_eq!(undeclared_key(lines.into_iter()), Some(b"b".to_vec()));
-    }
-
-    #[test]
-    fn addresses() {
-        assert_eq!(split("a"), Some(("a", 6379)));
-        assert_eq!(split("a:1"), Some(("a", 1)));
-        assert_eq!(split("::1"), Some(("::1", 6379)));
-        assert_eq!(split("[::1]:7"), Some(("::1", 7)));
-        assert_eq!(split("a:b"), None);
     }
 
     #[test]

@@ -1,0 +1,195 @@
+//! Pauses the writes of the source, waits for the last one to arrive, and promotes the target.
+//!
+//! Invariant: the target is promoted only if it has every write that the source has acknowledged. After a failure the
+//! pause ends, unless the target may have been promoted: the two must never both take writes.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use futures_util::future::select_all;
+use holdfast_config::migration::PAUSE_MIN;
+use tokio::runtime::{Builder, Runtime};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use super::checks::require_master;
+use super::endpoint::{Endpoint, parse_address};
+use super::error::MigrationError::{self, Refused, Stopped, Unanswered};
+use super::progress::report;
+use super::remote::Remote;
+
+/// This leaves half of the first pause as a margin.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(PAUSE_MIN.as_secs() / 2);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Returns what the operator must do next.
+pub(super) fn run(
+    source: &Remote,
+    target: &mut Remote,
+    pause: Duration,
+) -> Result<String, MigrationError> {
+    let mut nodes = SourceNodes::open(source)?;
+    let mut signals =
+        Signals::catch().map_err(|error| Stopped(format!("signals cannot be caught: {error}")))?;
+    let names = nodes.names();
+    report(&format!("Pausing writes at {names}"));
+    let began = Instant::now();
+    if let Err(error) = drain(&mut nodes, target, &mut signals, pause) {
+        return Err(nodes.abort(&error));
+    }
+    let seconds = pause.as_secs();
+    match target.order(&["REPLICAOF", "NO", "ONE"]) {
+        Ok(()) => Ok(format!(
+            "{target} accepts writes; they waited {} ms\n\
+             Move your clients now, and stop {names}. The pause there ends in {seconds} s, or at a restart, and \
+             later writes would be lost",
+            began.elapsed().as_millis()
+        )),
+        Err(error @ Refused(_)) if target.info().is_ok_and(|info| info.master().is_some()) => {
+            Err(nodes.abort(&error))
+        }
+        Err(error) => Err(Unanswered(format!(
+            "{error}. It is UNKNOWN whether {target} was promoted, so writes stay paused at {names} for {seconds} s. \
+             If ROLE at {target} still names {source}, run the command again. Otherwise check that it has the data, \
+             and move your clients"
+        ))),
+    }
+}
+
+/// Returns once the target has all writes, and the source takes none for `pause`.
+fn drain(
+    nodes: &mut SourceNodes,
+    target: &mut Remote,
+    signals: &mut Signals,
+    pause: Duration,
+) -> Result<(), MigrationError> {
+    let began = Instant::now();
+    // The first pause is short, so that the source recovers even if this process is killed.
+    nodes.pause(PAUSE_MIN)?;
+    let mut catch_up = |nodes: &mut SourceNodes| loop {
+        let is_complete = nodes.have_sent_all_to(target)?;
+        if signals.arrive_within(POLL_INTERVAL) {
+            return Err(Stopped("The command was interrupted".into()));
+        }
+        if began.elapsed() > CATCH_UP_TIMEOUT {
+            let seconds = CATCH_UP_TIMEOUT.as_secs();
+            return Err(Stopped(format!(
+                "{target} has not caught up within {seconds} s: see its log"
+            )));
+        }
+        if is_complete {
+            return Ok(());
+        }
+    };
+    catch_up(nodes)?;
+    nodes.pause(pause)?;
+    // Somebody else may have ended the first pause.
+    catch_up(nodes)
+}
+
+/// Every server that could acknowledge a write for the source. The last one feeds the target.
+struct SourceNodes {
+    nodes: Vec<Remote>,
+    /// How many of them, from the first on, may have been paused.
+    paused: usize,
+}
+
+impl SourceNodes {
+    fn open(source: &Remote) -> Result<Self, MigrationError> {
+        let mut feeding = source.reopen()?;
+        let info = feeding.info()?;
+        let mut nodes = Vec::new();
+        for (id, addr) in info.members() {
+            if Some(id) == info.number("raft_node_id") {
+                continue;
+            }
+            let missing = |why: &str| {
+                Stopped(format!(
+                    "{why}. Nothing was promoted, because every member must be paused. If node {id} is lost, run \
+                     RAFT.NODE REMOVE {id}"
+                ))
+            };
+            let address = parse_address(addr).ok_or_else(|| missing("A member has no address"))?;
+            let mut node = Remote::open(Endpoint { address, ..source.endpoint().clone() })
+                .map_err(|error| missing(&error.to_string()))?;
+            let found = node.info()?;
+            if !found.is_same_service(&info) || found.number("raft_node_id") != Some(id) {
+                return Err(missing(&format!("From this machine, {node} is not node {id}")));
+            }
+            nodes.push(node);
+        }
+        nodes.push(feeding);
+        Ok(Self { nodes, paused: 0 })
+    }
+
+    fn names(&self) -> String {
+        self.nodes.iter().map(Remote::to_string).collect::<Vec<_>>().join(", ")
+    }
+
+    fn pause(&mut self, duration: Duration) -> Result<(), MigrationError> {
+        for (nth, node) in self.nodes.iter_mut().enumerate() {
+            let outcome =
+                node.order(&["CLIENT", "PAUSE", &duration.as_millis().to_string(), "WRITE"]);
+            if !matches!(outcome, Err(Refused(_))) {
+                self.paused = self.paused.max(nth + 1);
+            }
+            outcome?;
+        }
+        Ok(())
+    }
+
+    fn have_sent_all_to(&mut self, target: &mut Remote) -> Result<bool, MigrationError> {
+        // The source is asked last, so that equal offsets also show that it has stood still.
+        let replica = target.info()?;
+        let (feeding, others) =
+            self.nodes.split_last_mut().expect("Invariant: the source is a node");
+        let mut info = feeding.info()?;
+        if info.is_holdfast() {
+            // A read waits for the writes that were in flight when the pause began.
+            for node in others.iter_mut().chain([&mut *feeding]) {
+                node.query(&["DBSIZE"])?;
+            }
+            info = feeding.info()?;
+        }
+        require_master(feeding, &info)?;
+        Ok(replica.lag_behind(&info) == Some(0))
+    }
+
+    /// Ends the pause, and adds the state of both sides to `cause`.
+    fn abort(self, cause: &MigrationError) -> MigrationError {
+        // The old connections may be broken, or still owe a reply.
+        let unpause = |node: &Remote| node.reopen()?.order(&["CLIENT", "UNPAUSE"]);
+        let failures = self.nodes[..self.paused].iter().filter_map(|node| unpause(node).err());
+        let failures: Vec<_> = failures.map(|error| error.to_string()).collect();
+        let state = match failures.is_empty() {
+            true => "and the source is not paused".to_owned(),
+            false => format!(
+                "but the source may still be paused. Send it CLIENT UNPAUSE: {}",
+                failures.join("; ")
+            ),
+        };
+        Stopped(format!("{cause}. Nothing was promoted, {state}"))
+    }
+}
+
+/// The signals that would otherwise end the process, and leave the source paused.
+struct Signals {
+    caught: Vec<Signal>,
+    runtime: Runtime,
+}
+
+impl Signals {
+    fn catch() -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
+        let caught = {
+            let _entered = runtime.enter();
+            kinds.into_iter().map(signal).collect::<io::Result<_>>()?
+        };
+        Ok(Self { caught, runtime })
+    }
+
+    fn arrive_within(&mut self, duration: Duration) -> bool {
+        let any = select_all(self.caught.iter_mut().map(|signal| Box::pin(signal.recv())));
+        self.runtime.block_on(async { tokio::time::timeout(duration, any).await.is_ok() })
+    }
+}

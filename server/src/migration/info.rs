@@ -1,0 +1,91 @@
+//! What INFO tells about a server. A field that is missing never counts as a match.
+
+use std::collections::BTreeMap;
+
+use super::endpoint::parse_address;
+use crate::node::source::Address;
+
+pub(super) struct Info(BTreeMap<String, String>);
+
+impl Info {
+    pub(super) fn parse(text: &str) -> Self {
+        let fields = text.lines().filter_map(|line| line.split_once(':'));
+        Self(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    pub(super) fn number(&self, name: &str) -> Option<u64> {
+        self.get(name)?.parse().ok()
+    }
+
+    pub(super) fn is_set(&self, name: &str) -> bool {
+        self.get(name) == Some("1")
+    }
+
+    /// The number and one part of each line like `db0:keys=1,expires=0`.
+    fn numbered(&self, prefix: &str, part: &str) -> Vec<(u64, &str)> {
+        let found = self.0.iter().filter_map(|(name, line)| {
+            let value = line.split(',').find_map(|it| it.strip_prefix(part)?.strip_prefix('='));
+            name.strip_prefix(prefix)?.parse().ok().zip(value)
+        });
+        found.collect()
+    }
+
+    pub(super) fn is_holdfast(&self) -> bool {
+        self.get("holdfast_version").is_some()
+    }
+
+    pub(super) fn keys(&self) -> u64 {
+        self.numbered("db", "keys").iter().filter_map(|(_, keys)| keys.parse::<u64>().ok()).sum()
+    }
+
+    /// The id and the address of each member of its Raft cluster.
+    pub(super) fn members(&self) -> Vec<(u64, &str)> {
+        self.numbered("raft_member", "addr")
+    }
+
+    /// Whether both are one process, or members of one cluster.
+    pub(super) fn is_same_service(&self, other: &Self) -> bool {
+        let name = if self.members().is_empty() { "run_id" } else { "raft_cluster_id" };
+        self.get(name).is_some() && self.get(name) == other.get(name)
+    }
+
+    /// The server that it replicates. A Raft follower can show its leader in the same fields.
+    pub(super) fn master(&self) -> Option<Address> {
+        let host = self.get("master_host")?.to_owned();
+        let master = Address { host, port: self.get("master_port")?.parse().ok()? };
+        let is_member = |(_, addr): &(u64, &str)| parse_address(addr).as_ref() == Some(&master);
+        (master.port != 0 && !self.members().iter().any(is_member)).then_some(master)
+    }
+
+    pub(super) fn has_link(&self) -> bool {
+        self.master().is_some() && self.get("master_link_status") == Some("up")
+    }
+
+    pub(super) fn is_sending_snapshot(&self) -> bool {
+        self.is_set("holdfast_sync_in_progress")
+            || self.numbered("slave", "state").iter().any(|(_, state)| *state != "online")
+    }
+
+    /// Whether it is a replica with data of `source`, also by way of the master that `source` has replaced.
+    pub(super) fn shares_history(&self, source: &Self) -> bool {
+        let own = self.get("master_replid").filter(|id| id.bytes().any(|digit| digit != b'0'));
+        self.master().is_some()
+            && own.is_some()
+            && [source.get("master_replid"), source.get("master_replid2")].contains(&own)
+    }
+
+    /// How many bytes of changes this replica lacks. It is `None` unless the two offsets can be compared.
+    pub(super) fn lag_behind(&self, source: &Self) -> Option<u64> {
+        if !self.has_link()
+            || self.get("master_replid")? != source.get("master_replid")?
+            || source.is_set("holdfast_sync_in_progress")
+        {
+            return None;
+        }
+        source.number("master_repl_offset")?.checked_sub(self.number("slave_repl_offset")?)
+    }
+}

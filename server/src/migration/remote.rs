@@ -1,0 +1,149 @@
+//! A connection to one side. It never reconnects by itself, because a server that has restarted has lost its pause.
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::net::Shutdown;
+use std::time::Duration;
+
+use holdfast_tls::Outgoing;
+
+use super::endpoint::Endpoint;
+use super::error::MigrationError::{self, Refused, Unanswered};
+use super::info::Info;
+use crate::outbound::{self, Client, Reply};
+
+/// Time for connecting, and for each reply. A cluster without a majority answers sooner.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum length of a reply, in bytes.
+const REPLY_LEN_MAX: usize = 64 << 20;
+
+pub(super) struct Remote {
+    endpoint: Endpoint,
+    client: Client<Outgoing>,
+}
+
+impl fmt::Display for Remote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.endpoint.address)
+    }
+}
+
+impl Remote {
+    /// Connects, and logs in.
+    pub(super) fn open(endpoint: Endpoint) -> Result<Self, MigrationError> {
+        let prefix = endpoint.side.prefix();
+        let advice = match endpoint.tls {
+            Some(_) => {
+                format!("Check the address, that it has TLS, and the files in {prefix}_OPTIONS")
+            }
+            None => {
+                format!("Check the address. For TLS, set {prefix}_OPTIONS='--tls --cacert FILE'")
+            }
+        };
+        let stream = connect(&endpoint).map_err(|error| {
+            Unanswered(format!(
+                "{} cannot be reached: {}. {advice}",
+                endpoint.address,
+                reason(&error)
+            ))
+        })?;
+        let mut remote = Self { endpoint, client: Client::new(stream) };
+        match remote.log_in().and_then(|()| remote.info()) {
+            Ok(_) => Ok(remote),
+            Err(Refused(text)) => Err(Refused(format!(
+                "{text}. Put its password into {prefix}_AUTH, and any --user into {prefix}_OPTIONS"
+            ))),
+            Err(error) => Err(Unanswered(format!("{error}. {advice}"))),
+        }
+    }
+
+    fn log_in(&mut self) -> Result<(), MigrationError> {
+        let Endpoint { user, password, .. } = self.endpoint.clone();
+        let Some(password) = password else { return Ok(()) };
+        if let Some(user) = user {
+            return self.order(&["AUTH", &user, &password]);
+        }
+        match self.order(&["AUTH", &password]) {
+            // A server without a password refuses any. Its replica must then send none either.
+            Err(Refused(_)) if self.info().is_ok() => {
+                self.endpoint.password = None;
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
+    pub(super) fn reopen(&self) -> Result<Self, MigrationError> {
+        Self::open(self.endpoint.clone())
+    }
+
+    pub(super) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    /// Returns the reply, even if it is an error.
+    pub(super) fn ask(&mut self, args: &[&str]) -> Result<Reply, MigrationError> {
+        self.client.send(args).and_then(|()| self.client.reply(REPLY_LEN_MAX)).map_err(|error| {
+            // A late reply must not be taken for that of the next command.
+            let _ = self.client.stream().socket().shutdown(Shutdown::Both);
+            Unanswered(format!("{self} does not answer {}: {}", shown(args), reason(&error)))
+        })
+    }
+
+    /// Returns a reply that is no error.
+    pub(super) fn query(&mut self, args: &[&str]) -> Result<Reply, MigrationError> {
+        match self.ask(args)? {
+            Reply::Error(error) => {
+                // The error for an unknown command repeats its arguments, which may be secret.
+                let error =
+                    error.split(", with args").next().unwrap_or_default().trim_end_matches('.');
+                let text = format!("{self} answers {} with: {error}", shown(args));
+                let code = error.split(' ').next();
+                Err(if code == Some("UNKNOWN") { Unanswered(text) } else { Refused(text) })
+            }
+            reply => Ok(reply),
+        }
+    }
+
+    /// Runs a command that must answer OK.
+    pub(super) fn order(&mut self, args: &[&str]) -> Result<(), MigrationError> {
+        match self.query(args)? {
+            reply if reply.text().starts_with("OK") => Ok(()),
+            _ => Err(Unanswered(format!("{self} does not answer {} with OK", shown(args)))),
+        }
+    }
+
+    pub(super) fn info(&mut self) -> Result<Info, MigrationError> {
+        self.query(&["INFO"]).map(|reply| Info::parse(reply.text()))
+    }
+
+    /// Returns the next line of MONITOR, if it comes in time.
+    pub(super) fn next_line(&mut self, timeout: Duration) -> Option<String> {
+        self.client.stream().socket().set_read_timeout(Some(timeout)).ok()?;
+        Some(self.client.reply(REPLY_LEN_MAX).ok()?.text().to_owned())
+    }
+}
+
+fn connect(endpoint: &Endpoint) -> io::Result<Outgoing> {
+    let stream = outbound::connect(&endpoint.address.host, endpoint.address.port, TIMEOUT)?;
+    match &endpoint.tls {
+        Some(tls) => tls.connect(stream),
+        None => Ok(Outgoing::Plain(stream)),
+    }
+}
+
+/// The words of a command that hold no password.
+fn shown(args: &[&str]) -> String {
+    let len = if args[0] == "AUTH" { 1 } else { args.len().min(3) };
+    args[..len].join(" ")
+}
+
+fn reason(error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => {
+            format!("it is silent for {} s", TIMEOUT.as_secs())
+        }
+        ErrorKind::UnexpectedEof => "it has closed the connection".to_owned(),
+        _ => error.to_string(),
+    }
+}
