@@ -39,6 +39,8 @@ WORKDIR /data
 VOLUME /data
 # Clients, metrics and health, other members.
 EXPOSE 6379 9121 16379
+# The server tells the health check its port there. That directory is writable in a read-only container too.
+ENV HOLDFAST_ADDRESS_FILE=/dev/shm/holdfast-address
 # A server that loads its data answers too, with an error.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=10s \
     CMD ["holdfast-member", "answers"]

@@ -34,17 +34,21 @@ services:
   a:
     <<: *member
     ports: ["127.0.0.1:7001:6379"]
-    volumes: ["a:/data"]
+    volumes: ["data-a:/data"]
   b:
     <<: *member
     ports: ["127.0.0.1:7002:6379"]
-    volumes: ["b:/data"]
+    volumes: ["data-b:/data"]
   c:
     <<: *member
     ports: ["127.0.0.1:7003:6379"]
-    volumes: ["c:/data"]
+    volumes: ["data-c:/data"]
 
+# Compose takes a key of one letter for a Windows drive. The names are those that such keys had, so existing data stays.
 volumes:
-  a:
-  b:
-  c:
+  data-a:
+    name: ${COMPOSE_PROJECT_NAME:-holdfast-cluster}_a
+  data-b:
+    name: ${COMPOSE_PROJECT_NAME:-holdfast-cluster}_b
+  data-c:
+    name: ${COMPOSE_PROJECT_NAME:-holdfast-cluster}_c

@@ -52,6 +52,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
         return ExitCode::FAILURE;
     }
     image::warn_if_protected(&node);
+    image::publish_address(&node);
     if let Err(error) = tls::begin(&node) {
         tracing::error!("Failed to configure TLS: {error}");
         return ExitCode::FAILURE;

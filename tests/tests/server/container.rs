@@ -7,9 +7,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use holdfast_tests::certificates::Authority;
 use holdfast_tests::client::Client;
 use holdfast_tests::process::Process;
-use holdfast_tests::server::{Kind, free_port};
+use holdfast_tests::server::{Kind, free_port, is_available};
 
 /// The programs of the image.
 struct Container {
@@ -112,4 +113,47 @@ fn without_a_password_others_get_in_only_on_request() {
         let mut client = container.start(PLAIN, &[("ALLOW_EMPTY_PASSWORD", allowed)]);
         assert_eq!(client.line("CONFIG GET protected-mode").texts()[1], protected);
     }
+}
+
+#[test]
+fn the_health_check_finds_the_server_wherever_it_listens() {
+    if !is_available(Kind::Oracle) {
+        return;
+    }
+    let mut container = Container::new();
+    let dir = container.process.dir().to_owned();
+    let authority = Authority::new();
+    authority.equip(&dir, &authority.issue("server", 2040));
+    let environment = [("HOLDFAST_ADDRESS_FILE", "address"), ("REDIS_PASSWORD", "sesame")];
+    let is_healthy = || {
+        let script =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../server/packaging/docker/holdfast-member");
+        let mut check = Command::new("sh");
+        check
+            .args([script, "answers"])
+            .current_dir(&dir)
+            .envs(environment)
+            .status()
+            .unwrap()
+            .success()
+    };
+    let tls = format!(
+        "--port 0 --tls-port {} --tls-cert-file cert.pem --tls-key-file key.pem --tls-ca-cert-file ca.pem",
+        free_port()
+    );
+    for options in ["", "--port 0 --unixsocket 'my socket'", &tls] {
+        container.spawn(&format!("{PLAIN} {options}"), &environment);
+        container.process.wait_logged("Ready to accept connections");
+        assert!(is_healthy(), "{options}");
+        container.process.kill();
+        assert!(!is_healthy(), "{options}");
+    }
+    let mut client = container.start(PLAIN, &environment);
+    client.line("AUTH sesame");
+    assert!(client.line(&format!("CONFIG SET port {}", free_port())).is_ok());
+    // A second server in the container must not take the check with it.
+    let mut second = Container::new();
+    second.start(PLAIN, &[("HOLDFAST_ADDRESS_FILE", dir.join("address").to_str().unwrap())]);
+    second.process.kill();
+    assert!(is_healthy());
 }

@@ -4,7 +4,7 @@
 //! `scripts/packages` checks the same files with the tools that read them in production.
 #![allow(clippy::unwrap_used)]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -90,8 +90,12 @@ fn compose_files_fit_server_and_image() {
             }
             for volume in strings(&about["volumes"]) {
                 assert!(volume.ends_with(&data), "{place}: {volume}");
+                assert!(volume.find(':') > Some(1), "{place}: Compose takes {volume} for a drive");
             }
             if value(&config, "raft") == "yes" {
+                let volume = strings(&about["volumes"])[0].replace(&data, "");
+                let released = format!("${{COMPOSE_PROJECT_NAME:-holdfast-cluster}}_{service}");
+                assert_eq!(files[0]["volumes"][&volume]["name"], released, "{place}");
                 let members = value(&config, "raft-peers");
                 let own = format!("{service}:{port}");
                 assert!(members.split(' ').any(|member| member == own), "{place}: {members}");
@@ -217,23 +221,56 @@ fn debian() -> Value {
     server["metadata"]["deb"].take()
 }
 
-#[test]
-fn the_debian_package_has_what_its_unit_starts() {
-    let debian = debian();
-    let mut installed = BTreeSet::new();
-    for asset in debian["assets"].as_array().unwrap() {
+/// The files of the Debian package, each with its source.
+fn installed_files() -> BTreeMap<PathBuf, PathBuf> {
+    let mut installed = BTreeMap::new();
+    for asset in debian()["assets"].as_array().unwrap() {
         let [source, target] = [0usize, 1].map(|place| asset[place].as_str().unwrap());
         let (dir, name) = source.rsplit_once('/').unwrap();
+        let dir = root().join("server").join(dir);
+        let mut names = vec![name.to_owned()];
         if !source.starts_with("target/") {
-            let ending = name.trim_start_matches('*');
-            let there = fs::read_dir(root().join("server").join(dir)).unwrap();
-            let mut names = there.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-            let is_there = names.any(|it| it == name || name != ending && it.ends_with(ending));
-            assert!(is_there, "{source} is missing");
+            let there = fs::read_dir(&dir).unwrap();
+            names = there.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+            names.retain(|it| name.strip_prefix('*').map_or(it == name, |end| it.ends_with(end)));
+            assert!(!names.is_empty(), "{source} is missing");
         }
-        let name = if target.ends_with('/') { name } else { "" };
-        installed.insert(format!("/{target}{name}"));
+        for name in &names {
+            let last = if target.ends_with('/') { name } else { "" };
+            installed.insert(format!("/{target}{last}").into(), dir.join(name));
+        }
     }
+    installed
+}
+
+#[test]
+fn the_installed_manual_has_what_it_links_to() {
+    let installed = installed_files();
+    let mut missing = Vec::new();
+    for (page, source) in
+        installed.iter().filter(|(page, _)| page.extension() == Some("md".as_ref()))
+    {
+        for link in crate::tidy::links(&fs::read_to_string(source).unwrap()) {
+            let mut target = page.parent().unwrap().to_owned();
+            for part in link.split('#').next().unwrap().split('/') {
+                match part {
+                    ".." => assert!(target.pop()),
+                    _ => target.push(part),
+                }
+            }
+            if !installed.keys().any(|file| file.starts_with(&target)) {
+                missing.push(target);
+            }
+        }
+    }
+    assert!(missing.is_empty(), "add these to the assets in server/Cargo.toml: {missing:?}");
+}
+
+#[test]
+fn the_debian_package_has_what_its_unit_starts() {
+    let installed = installed_files();
+    // dpkg would stop an upgrade to ask about such a file.
+    assert!(!installed.keys().any(|file| file.starts_with("/etc")), "{installed:?}");
     for script in ["postinst", "postrm"] {
         assert!(text(&format!("debian/{script}")).contains("\n#DEBHELPER#\n"), "{script}");
     }
@@ -245,8 +282,9 @@ fn the_debian_package_has_what_its_unit_starts() {
         found.unwrap_or_else(|| panic!("the unit has no {name}"))
     };
     let mut words: Vec<String> = field("ExecStart").split(' ').map(str::to_owned).collect();
-    for file in &words[..2] {
-        assert!(installed.contains(file), "{file} is not installed: {installed:?}");
+    assert!(text("debian/postinst").contains(&words[1]));
+    for file in [&words[0], "/usr/share/holdfast/holdfast.conf"] {
+        assert!(installed.contains_key(Path::new(file)), "{file} is not installed: {installed:?}");
     }
     words[1] = root().join("holdfast.conf").display().to_string();
     let config = accepted("the unit", &words[1..]);

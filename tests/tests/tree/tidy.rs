@@ -368,7 +368,7 @@ fn every_command_has_a_transcript() {
 }
 
 /// The targets of a document's links to files and headings of this project.
-fn links(text: &str) -> Vec<&str> {
+pub(crate) fn links(text: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let mut in_code = false;
     for line in text.lines() {
