@@ -11,6 +11,7 @@
 mod groups;
 mod hosts;
 mod machines;
+mod migration;
 mod production;
 mod second_year;
 
@@ -22,7 +23,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_tests::certificates::Authority;
 use holdfast_tests::load::Load;
-use holdfast_tests::server::{Kind, Server};
+use holdfast_tests::server::{Kind, Server, is_available};
 use holdfast_tests::skip;
 use hosts::{Hosts, PASSWORD, write_program};
 use machines::Machines;
@@ -32,7 +33,7 @@ use machines::Machines;
 const LOAD: [&str; 2] = ["RAFT.CLUSTER INIT", "--restore"];
 
 /// The pages in the order in which they run: each finds the machines as the one before left them.
-const PAGES: [&str; 14] = [
+const PAGES: [&str; 13] = [
     "README.md",
     "docs/modes.md",
     "docs/locks.md",
@@ -40,7 +41,6 @@ const PAGES: [&str; 14] = [
     "docs/cluster.md",
     "docs/autopilot.md",
     "docs/install.md",
-    "docs/migration.md",
     "docs/monitoring.md",
     MEMBERS_PAGE,
     "docs/upgrade.md",
@@ -50,9 +50,10 @@ const PAGES: [&str; 14] = [
 ];
 /// This page needs a cluster of its own.
 const GROUPS_PAGE: &str = "docs/groups.md";
-/// This one needs [`machines`].
+/// These need [`machines`].
 const PRODUCTION_PAGE: &str = "docs/production.md";
-/// Two sections of this page continue the two pages above, and run on their clusters.
+const MIGRATION_PAGE: &str = "docs/migration.md";
+/// Two sections of this page continue pages above, and run on their clusters.
 const MEMBERS_PAGE: &str = "docs/members.md";
 const GROUPS_SECTION: &str = "With several groups";
 const PRODUCTION_SECTION: &str = "With the autopilot";
@@ -125,8 +126,8 @@ fn every_page_with_commands_is_run_and_the_readme_links_to_all() {
             }
             assert!(readme.contains(&format!("]({name})")), "README.md does not link to {name}");
             // The commands for contributors build and test the project.
-            let is_run =
-                PAGES.contains(&name.as_str()) || name == GROUPS_PAGE || name == PRODUCTION_PAGE;
+            let is_run = PAGES.contains(&name.as_str())
+                || [GROUPS_PAGE, PRODUCTION_PAGE, MIGRATION_PAGE].contains(&name.as_str());
             let needs_run = dir != "docs/internals" && !blocks(&page(&name)).is_empty();
             assert!(is_run || !needs_run, "no test runs the commands of {name}");
         }
@@ -156,7 +157,10 @@ fn only_the_upgrade_page_names_releases_by_hash() {
     let commits = page("tests/releases/commits.txt");
     let hashes = commits.lines().filter(|line| !line.starts_with('#'));
     for hash in hashes.filter_map(|line| line.get(..8)) {
-        let pages = PAGES.iter().chain([&GROUPS_PAGE]).filter(|name| **name != "docs/upgrade.md");
+        let pages = PAGES
+            .iter()
+            .chain([&GROUPS_PAGE, &MIGRATION_PAGE])
+            .filter(|name| **name != "docs/upgrade.md");
         for name in pages {
             assert!(!page(name).contains(hash), "{name} names {hash}: move that to upgrade.md");
         }
@@ -252,6 +256,9 @@ fn the_classic_lock_of_the_readme_answers_as_its_comments_say() {
 fn going_to_production_works_word_for_word() {
     let Some(_turn) = turn() else { return };
     let Some(mut machines) = Machines::new() else { return };
+    if Command::new("haproxy").arg("-v").output().is_err() {
+        return skip::missing_tool("going to production: haproxy is missing");
+    }
     let production = page(PRODUCTION_PAGE);
     let (setup, renewal) = production.split_once("\n## Renew the certificates").unwrap();
     let text = setup.to_owned() + &members_section(PRODUCTION_SECTION);
@@ -259,6 +266,19 @@ fn going_to_production_works_word_for_word() {
     second_year::renew_certificates(&blocks(renewal)[0], &mut machines);
     second_year::replace_a_machine(&mut machines);
     production::lose_all_machines(&mut machines);
+}
+
+#[test]
+fn moving_in_and_back_works_word_for_word() {
+    let Some(_turn) = turn() else { return };
+    let Some(mut machines) = is_available(Kind::Oracle).then(Machines::new).flatten() else {
+        return;
+    };
+    let production = blocks(&page(PRODUCTION_PAGE));
+    machines.run(&production[..2].join("\n"));
+    machines.run("for host in a c; do until curl -sf http://$host:9121/health/ready; do sleep 0.1; done; done");
+    let shell = production.iter().find(|block| block.contains("alias ")).unwrap();
+    migration::move_in_and_back(shell, &page(MIGRATION_PAGE), &mut machines);
 }
 
 #[test]

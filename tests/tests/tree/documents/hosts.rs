@@ -1,5 +1,5 @@
-//! The machines that the documents name: `a` to `f`, each with a server that runs Raft, and `old`
-//! with a redis-server, if there is one here. A reader reaches them by `redis-cli -h`, `ssh` and
+//! The machines that the documents name: `a` to `f`, each with a server that runs Raft.
+//! A reader reaches them by `redis-cli -h`, `ssh` and
 //! `scp`; `systemctl` there stops and starts the server.
 
 use std::fs;
@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::server::{Kind, Server, available};
+use holdfast_tests::server::Kind;
 
 /// The password of every server.
 pub(super) const PASSWORD: &str = "the password of the documents";
@@ -22,7 +22,6 @@ pub(super) struct Hosts {
     /// All six, whether they are members or not.
     pub cluster: Cluster,
     args: &'static [&'static str],
-    old: Server,
     reader: PathBuf,
 }
 
@@ -48,17 +47,14 @@ impl Hosts {
             fs::write(node.dir().join("holdfast.conf"), "").unwrap();
         }
         fs::create_dir(reader.join("requests")).unwrap();
-        let kind = available().pop().unwrap();
-        let old = Server::start(kind, &["--save", "", "--repl-diskless-sync-delay", "0"]);
-        let hosts = Self { cluster: Cluster { nodes }, args, old, reader: reader.to_owned() };
+        let hosts = Self { cluster: Cluster { nodes }, args, reader: reader.to_owned() };
         hosts.write_redis_cli((port, tls_port));
         hosts.write_others();
         hosts
     }
 
     fn write_redis_cli(&self, (port, tls_port): (u16, u16)) {
-        let old = self.old.addr().port();
-        let mut hosts = format!("old) port={old} ;;\n");
+        let mut hosts = String::new();
         let mut addresses = format!("6380) arg={tls_port} ;;\n7002) arg={port} ;;\n");
         // The reader has set the cluster's password once, as the page for production says.
         let login =
@@ -67,7 +63,6 @@ impl Hosts {
             hosts.push_str(&format!("{host}) {login} port={} ;;\n", node.port));
             addresses.push_str(&format!("{host}:6379) arg={} ;;\n", node.addr()));
         }
-        let new = port;
         // On a busy machine the leader may miss answers for a moment, and then changes no members.
         let text = format!(
             r#"#!/bin/sh
@@ -85,10 +80,6 @@ case "$arg" in
 set -- "$@" "$arg"
 done
 PATH=$READERS_PATH
-case "$*" in
-"REPLICAOF old 6379") set -- REPLICAOF 127.0.0.1 {old} ;;
-"REPLICAOF new 6379") set -- REPLICAOF 127.0.0.1 {new} ;;
-esac
 case "$*" in
 *JOIN*|*REMOVE*) ;;
 *) exec redis-cli -e -p "$port" "$@" ;;

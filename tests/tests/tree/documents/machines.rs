@@ -16,9 +16,9 @@ use holdfast_tests::skip;
 use super::hosts::write_program;
 
 /// The last one is the reader's.
-const NAMES: [&str; 5] = ["a", "b", "c", "d", "desk"];
+const NAMES: [&str; 7] = ["a", "b", "c", "d", "lb", "old", "desk"];
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(90);
-const PACKAGED: &str = include_str!("../../../../holdfast.conf");
+const PACKAGED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../holdfast.conf");
 const POSTINST: &str = include_str!("../../../../server/packaging/debian/postinst");
 const UNIT: &str = include_str!("../../../../server/packaging/debian/holdfast.service");
 
@@ -35,6 +35,10 @@ exec sh -ec "$0"' "$*"
 
 /// The server holds the lock on `running` until it has ended.
 const SYSTEMCTL: &str = r#"#!/bin/sh -e
+if [ "$2" = haproxy ]; then
+    exec haproxy -q -D -f /etc/haproxy/haproxy.cfg -p "$MACHINE/pid" -st $(cat "$MACHINE/pid" 2>/dev/null)
+fi
+[ "$1" != disable ] || set -- stop
 if [ "$1" = stop ] || [ "$1" = restart ]; then
     kill "$(cat "$MACHINE/pid")"
     flock "$MACHINE/running" true
@@ -65,7 +69,11 @@ impl Machines {
             machines.install(at, name);
         }
         fs::create_dir_all(machines.path("backups/holdfast")).unwrap();
-        fs::write(machines.path("postinst"), POSTINST).unwrap();
+        fs::write(
+            machines.path("postinst"),
+            POSTINST.replace("/usr/share/holdfast/holdfast.conf", PACKAGED),
+        )
+        .unwrap();
         machines.run("for host in a b c d; do ssh $host sh $MACHINES/postinst configure; done");
         machines.run("chown holdfast: /var/backups/holdfast");
         Some(machines)
@@ -88,7 +96,7 @@ impl Machines {
 
     fn install(&self, at: usize, name: &str) {
         let root = self.path(name);
-        for dir in ["etc/holdfast", "lib", "home"] {
+        for dir in ["etc/haproxy", "etc/redis", "etc/ssl", "lib", "home"] {
             fs::create_dir_all(root.join(dir)).unwrap();
         }
         // Debian gives a machine's own name a loopback address.
@@ -102,9 +110,10 @@ impl Machines {
             ("enter", network.as_str()),
             ("etc/hosts", &hosts),
             ("etc/nsswitch.conf", "hosts: files\n"),
-            ("etc/passwd", "root:x:0:0:::\nholdfast:x:987:987:::\n"),
+            ("etc/passwd", "root:x:0:0:::\nholdfast:x:987:987:::\nredis:x:986:986:::\n"),
             ("etc/group", "root:x:0:\nholdfast:x:987:\n"),
-            ("etc/holdfast/holdfast.conf", PACKAGED),
+            ("etc/resolv.conf", "nameserver 127.0.0.1\n"),
+            ("etc/ssl/openssl.cnf", "[req]\ndistinguished_name = name\n[name]\n"),
         ] {
             fs::write(root.join(file), text).unwrap();
         }
@@ -117,6 +126,7 @@ impl Machines {
         let mut ssh = Command::new("sh");
         ssh.arg(self.path("bin/ssh")).args(["desk", block]).env_clear().env("PATH", path);
         ssh.env("MACHINES", self.shell.dir()).env("URL", "file:///var/backups/holdfast/first");
+        ssh.env("OLD_PASSWORD", "that of Redis");
         self.shell.spawn(&mut ssh);
         assert_eq!(self.shell.wait_exit(BLOCK_TIMEOUT), Some(0), "{block}");
         self.shell.log()

@@ -29,6 +29,9 @@ pub(super) fn go_to_production(blocks: &[String], machines: &mut Machines) {
     assert_no_warning(&printed.concat());
     assert!(printed.concat().contains("restored 1 keys"), "{printed:?}");
 
+    wait_for_greeting(machines, CLI, "lb");
+    machines.run("ssh a sh $MACHINES/postinst configure 0.1; ssh a cat /etc/holdfast/holdfast.conf | cmp - cluster/a/holdfast.conf");
+
     // The last block adds a machine, and prints the commands that start it.
     let steps = printed.last().unwrap();
     let (_, rest) = steps.split_once("    for ").unwrap();
@@ -45,6 +48,9 @@ pub(super) fn go_to_production(blocks: &[String], machines: &mut Machines) {
         wait_for_greeting(machines, CLI, host);
         assert_no_warning(&machines.log(host));
     }
+
+    machines.run(blocks.iter().find(|block| block.contains("haproxy")).unwrap());
+    wait_for_greeting(machines, CLI, "lb");
 
     let status = |url: &str| {
         format!(
