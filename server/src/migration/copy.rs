@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_config::migration::Direction;
+use holdfast_config::migration::{Direction, Migration};
 
 use super::error::MigrationError::{self, Stopped};
 use super::info::Info;
@@ -24,12 +24,12 @@ enum Progress {
 }
 
 pub(super) fn begin(
-    direction: Direction,
+    migration: &Migration,
     source: &Remote,
     target: &mut Remote,
 ) -> Result<(), MigrationError> {
     let endpoint = source.endpoint();
-    if direction == Direction::In {
+    if migration.direction == Direction::In {
         // Neither the source's Sentinel nor its FAILOVER may promote the target before the cut-over.
         target.order(&["CONFIG", "SET", "replica-priority", "0"])?;
     }
@@ -42,11 +42,20 @@ pub(super) fn begin(
         }
         target.order(&["REPLICAOF", &endpoint.address.host, &endpoint.address.port.to_string()])?;
     }
-    if direction == Direction::Back {
-        // The pause of the way in would hold the replication back. As a replica, it refuses the writes that waited.
-        target.order(&["CLIENT", "UNPAUSE"])?;
+    let may_have_been_source = migration.direction == Direction::Back || migration.replaces;
+    if may_have_been_source && let Err(error) = end_earlier_pause(target) {
+        report(&format!(
+            "{error}. If an earlier cut-over has paused the target, send CLIENT UNPAUSE to each node"
+        ));
     }
     Ok(())
+}
+
+/// The target must be a replica by now, so that it refuses the writes that have waited.
+fn end_earlier_pause(target: &mut Remote) -> Result<(), MigrationError> {
+    let unpause = |node: &mut Remote| node.order(&["CLIENT", "UNPAUSE"]);
+    unpause(target)?;
+    target.open_other_members()?.iter_mut().try_for_each(unpause)
 }
 
 pub(super) fn wait(source: &mut Remote, target: &mut Remote) -> Result<(), MigrationError> {

@@ -12,7 +12,6 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::checks::require_master;
-use super::endpoint::{Endpoint, parse_address};
 use super::error::MigrationError::{self, Refused, Stopped, Unanswered};
 use super::progress::report;
 use super::remote::Remote;
@@ -96,27 +95,11 @@ struct SourceNodes {
 impl SourceNodes {
     fn open(source: &Remote) -> Result<Self, MigrationError> {
         let mut feeding = source.reopen()?;
-        let info = feeding.info()?;
-        let mut nodes = Vec::new();
-        for (id, addr) in info.members() {
-            if Some(id) == info.number("raft_node_id") {
-                continue;
-            }
-            let missing = |why: &str| {
-                Stopped(format!(
-                    "{why}. Nothing was promoted, because every member must be paused. If node {id} is lost, run \
-                     RAFT.NODE REMOVE {id}"
-                ))
-            };
-            let address = parse_address(addr).ok_or_else(|| missing("A member has no address"))?;
-            let mut node = Remote::open(Endpoint { address, ..source.endpoint().clone() })
-                .map_err(|error| missing(&error.to_string()))?;
-            let found = node.info()?;
-            if !found.is_same_service(&info) || found.number("raft_node_id") != Some(id) {
-                return Err(missing(&format!("From this machine, {node} is not node {id}")));
-            }
-            nodes.push(node);
-        }
+        let mut nodes = feeding.open_other_members().map_err(|error| {
+            Stopped(format!(
+                "{error}. Nothing was promoted, because every member must be paused. Remove a lost one with RAFT.NODE REMOVE"
+            ))
+        })?;
         nodes.push(feeding);
         Ok(Self { nodes, paused: 0 })
     }

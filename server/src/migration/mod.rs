@@ -24,7 +24,7 @@ pub(crate) fn migrate(migration: &Migration) -> Result<String, MigrationError> {
     let mut source = Remote::open(Endpoint::read(Side::Source, &migration.source)?)?;
     let mut target = Remote::open(Endpoint::read(Side::Target, &migration.target)?)?;
     checks::before_copy(migration, &mut source, &mut target)?;
-    copy::begin(migration.direction, &source, &mut target)?;
+    copy::begin(migration, &source, &mut target)?;
     copy::wait(&mut source, &mut target)?;
     if !migration.cuts_over {
         return Ok("It stays a replica. To finish, run the command again with --cut-over".into());

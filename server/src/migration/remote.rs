@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use holdfast_tls::Outgoing;
 
-use super::endpoint::Endpoint;
-use super::error::MigrationError::{self, Refused, Unanswered};
+use super::endpoint::{Endpoint, parse_address};
+use super::error::MigrationError::{self, Refused, Stopped, Unanswered};
 use super::info::Info;
 use crate::outbound::{self, Client, Reply};
 
@@ -51,7 +51,7 @@ impl Remote {
         match remote.log_in().and_then(|()| remote.info()) {
             Ok(_) => Ok(remote),
             Err(Refused(text)) => Err(Refused(format!(
-                "{text}. Put its password into {prefix}_AUTH, and any --user into {prefix}_OPTIONS"
+                "{text}. Put its password into {prefix}_AUTH, and any --user, --tls and --cacert into {prefix}_OPTIONS"
             ))),
             Err(error) => Err(Unanswered(format!("{error}. {advice}"))),
         }
@@ -75,6 +75,22 @@ impl Remote {
 
     pub(super) fn reopen(&self) -> Result<Self, MigrationError> {
         Self::open(self.endpoint.clone())
+    }
+
+    /// Connects to the other members of its Raft cluster, with the same login. A single server has none.
+    pub(super) fn open_other_members(&mut self) -> Result<Vec<Self>, MigrationError> {
+        let info = self.info()?;
+        let open = |(id, addr): (u64, &str)| {
+            let elsewhere = || Stopped(format!("From this machine, {addr} is not node {id}"));
+            let address = parse_address(addr).ok_or_else(elsewhere)?;
+            let mut node = Self::open(Endpoint { address, ..self.endpoint.clone() })?;
+            let found = node.info()?;
+            let is_member =
+                found.is_same_service(&info) && found.number("raft_node_id") == Some(id);
+            is_member.then_some(node).ok_or_else(elsewhere)
+        };
+        let own = info.number("raft_node_id");
+        info.members().into_iter().filter(|(id, _)| Some(*id) != own).map(open).collect()
     }
 
     pub(super) fn endpoint(&self) -> &Endpoint {

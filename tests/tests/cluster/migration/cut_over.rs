@@ -93,6 +93,20 @@ fn the_way_back_loses_no_write_that_any_node_has_acknowledged() {
 }
 
 #[test]
+fn a_paused_source_can_become_the_target_again() {
+    let Some(old) = redis() else { return };
+    let cluster = Cluster::new(3, &[]);
+    let (theirs, ours) = (old.addr(), cluster.nodes[0].addr());
+    let way_in = cut_over(theirs, ours) + " --replace";
+    for line in [&way_in, &format!("--migrate-back {ours} {theirs} --cut-over"), &way_in] {
+        expect(spawn(line, &[]), 0, "accepts writes");
+    }
+    for node in &cluster.nodes {
+        assert!(node.client().line("SET k v").is_ok());
+    }
+}
+
+#[test]
 fn the_way_back_needs_every_member() {
     let Some(old) = redis() else { return };
     let mut cluster = Cluster::new(3, &[]);
