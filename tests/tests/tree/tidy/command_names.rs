@@ -22,6 +22,8 @@ const RECOGNISE: &[&str] = &[
     "commands/src/foreign.rs",
     // Releases of locks, in input that has not been admitted yet.
     "src/net/connection/releases.rs",
+    // The command whose arguments no error may show.
+    "src/migration/remote.rs",
     // Commands whose reply depends only on the session.
     "src/route/cluster.rs",
     // A source's commands about its own cluster, which have no row here.
@@ -44,11 +46,14 @@ const BUILD: &[&str] = &[
     "engine/src/retell.rs",
     "src/forming/locate.rs",
     "src/lifecycle/import.rs",
+    "src/migration/checks.rs",
+    "src/migration/copy.rs",
+    "src/migration/cut_over.rs",
+    "src/migration/survey.rs",
     "src/net/connection/cluster/queue.rs",
     "src/replicaof/cluster.rs",
     "src/replicaof/handshake.rs",
     "src/replicaof/push.rs",
-    "src/replicaof/survey.rs",
 ];
 
 /// Options, rules, spans and variables that are spelled like a command.
