@@ -41,8 +41,8 @@ pub const FLAGS: &[Flag] = &[
         "new-cluster",
         "HOST...",
         "Write a folder for each machine of a production cluster. Each has a configuration, a certificate \
-         and secrets. HAProxy gets a file too. It needs --out, and takes --zones, --client-names, --maxmemory (1gb), --backup-url, \
-         --backup-endpoint and --backup-region.",
+         and secrets. HAProxy gets a file too. It needs --out, and takes --zones, --preferred-zone, --client-names, \
+         --maxmemory (1gb), --backup-url, --backup-endpoint and --backup-region.",
     ),
     Flag::new(
         "add-machine",
@@ -60,6 +60,11 @@ pub const FLAGS: &[Flag] = &[
         "Name the directory of the machines' folders. Only a renewal overwrites files in them.",
     ),
     Flag::new("zones", "ZONE...", "Give each machine its zone, in the same order."),
+    Flag::new(
+        "preferred-zone",
+        "ZONE",
+        "Name the zone that should lead, usually the application's.",
+    ),
     Flag::new(
         "client-names",
         "HOST...",

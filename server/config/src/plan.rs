@@ -40,6 +40,8 @@ pub struct Folders {
 pub struct ClusterPlan {
     /// `--client-names`
     pub client_names: Vec<String>,
+    /// `--preferred-zone`, which is that of a machine.
+    pub preferred_zone: String,
     /// `--maxmemory`, with its unit.
     pub maxmemory: String,
     /// `--backup-url`
@@ -93,6 +95,7 @@ pub(super) fn read(args: &[Vec<u8>]) -> Result<Plan, String> {
     let allowed = [
         "--out",
         "--zones",
+        "--preferred-zone",
         "--client-names",
         "--maxmemory",
         "--backup-url",
@@ -106,6 +109,7 @@ pub(super) fn read(args: &[Vec<u8>]) -> Result<Plan, String> {
     }
     let plan = ClusterPlan {
         client_names: options.hosts("--client-names")?,
+        preferred_zone: options.one("--preferred-zone")?.unwrap_or_default(),
         maxmemory: options.one("--maxmemory")?.unwrap_or_else(|| "1gb".to_owned()),
         backup_url: options.one("--backup-url")?.unwrap_or_default(),
         backup_endpoint: options.one("--backup-endpoint")?.unwrap_or_default(),
@@ -115,6 +119,13 @@ pub(super) fn read(args: &[Vec<u8>]) -> Result<Plan, String> {
         return Err(format!(
             "--maxmemory takes a size of at least {}mb, such as 4gb or 1500mb",
             MAXMEMORY_MIN >> 20
+        ));
+    }
+    let zone = &plan.preferred_zone;
+    if !zone.is_empty() && folders.machines.iter().all(|machine| machine.zone != *zone) {
+        return Err(format!(
+            "--preferred-zone takes one of --zones, not '{}'",
+            zone.escape_default()
         ));
     }
     let names_store = !plan.backup_endpoint.is_empty() || !plan.backup_region.is_empty();

@@ -68,6 +68,7 @@ fn a_mistake_is_named_and_changes_nothing() {
         ("--new-cluster a b 10.0.0.256 --out new", "no host name"),
         ("--new-cluster a b localhost --out new", "scripts/cluster"),
         ("--new-cluster a b c --out new --zones x y", "3, not 2"),
+        ("--new-cluster a b c --out new --zones x y z --preferred-zone w", "one of --zones"),
         ("--new-cluster a b c --out new --maxmemory 4", "such as 4gb"),
         ("--new-cluster a b c --out new --memory 4gb", "--maxmemory"),
         ("--new-cluster a b c --out new --backup-url bucket", "s3://bucket/prefix"),
@@ -109,6 +110,17 @@ fn an_added_machine_gets_the_edits_and_knows_all_others() {
     assert!(
         run(&desk, "--add-machine f --out .").unwrap_err().contains("ca.key in . cannot be used")
     );
+}
+
+#[test]
+fn all_machines_get_the_preferred_zone() {
+    let desk = Process::new("a desk");
+    run(&desk, "--new-cluster a b c --zones x y z --preferred-zone y --out .").unwrap();
+    run(&desk, "--add-machine d --zones x --out .").unwrap();
+    for host in ["a", "b", "c", "d"] {
+        let text = fs::read_to_string(desk.dir().join(host).join("holdfast.conf")).unwrap();
+        assert!(text.contains("\nraft-preferred-zone y\n"), "{host}");
+    }
 }
 
 #[test]

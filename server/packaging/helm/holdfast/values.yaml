@@ -82,6 +82,9 @@ spread:
   # Equally many pods in each zone. With `required`, machines without a zone get no pods.
   zones: preferred
 
+# The zone that should lead, usually the application's. Pods know their zones from Kubernetes 1.35 on.
+preferredZone: ""
+
 service:
   type: ClusterIP
   annotations: {}

@@ -21,6 +21,10 @@ impl Template {
         let Secrets { password, raft, admin_token, metrics_token } = secrets;
         let maxmemory = &plan.maxmemory;
         let backup = backup_lines(plan);
+        let preference = match plan.preferred_zone.as_str() {
+            "" => "#raft-preferred-zone ZONE".to_owned(),
+            zone => format!("raft-preferred-zone {zone}"),
+        };
         Self(format!(
             "\
 # Written by holdfast-server --new-cluster. It holds secrets, and belongs in /etc/holdfast.
@@ -37,6 +41,8 @@ raft-client-mode standalone
 raft-outage disconnect
 # Faster reads. Assumes that the leader's clock never stops (a paused VM) or runs a tenth slow.
 raft-lease-reads yes
+# A leader in the application's zone saves a round trip.
+{preference}
 
 # The process needs a third more than this. A full cluster refuses writes, and evicts nothing.
 maxmemory {maxmemory}

@@ -17,6 +17,7 @@ backup:
   keySecret: backup-key
 restore: {url: s3://bucket/old, until: "2030-01-31T12:00:00Z"}
 metrics: {podMonitor: true, labels: {release: prometheus}}
+preferredZone: eu-west-1a
 spread: {machines: preferred, zones: required}
 service: {type: LoadBalancer, annotations: {example.com/internal: "true"}}
 serviceAccount: {annotations: {example.com/role: backup}}

@@ -29,6 +29,9 @@ admin-bind * -::*
 admin-port 9121
 activedefrag yes
 active-defrag-cycle-max 90
+{{- with .Values.preferredZone }}
+raft-preferred-zone {{ quote . }}
+{{- end }}
 {{- if .Values.tls.enabled }}
 port 0
 tls-port 6379
