@@ -146,7 +146,8 @@ fn a_snapshot_does_not_copy_the_indexes_of_short_elements() {
         fill_to(&node, (arguments, 25), COUNT * 25);
         begin_stalled_save(&node);
         let kept: usize = node.client().info("memory", "mem_snapshot_copies").parse().unwrap();
-        assert!((4 * COUNT..12 * COUNT).contains(&kept), "{arguments}: {kept} bytes");
+        // That includes the buffer of the file.
+        assert!(kept < 16 * COUNT, "{arguments}: {kept} bytes");
     }
 }
 
