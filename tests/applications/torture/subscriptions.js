@@ -72,10 +72,14 @@ class Subscriber {
   }
 }
 
-/** @type {(publisher: Client, channel: string) => Promise<string>} */
-async function publish(publisher, channel) {
+/** @type {(publisher: Client, channel: string, subscriber: Socket) => Promise<string>} */
+async function publish(publisher, channel, { stream }) {
   const id = `w${++lastId}`;
+  // While the publisher waits for its own node, the subscriber is rightly silent.
+  const { timeout } = stream;
+  stream.setTimeout(0);
   await publisher.call(`publish ${channel} ${id}`, (redis) => redis.publish(channel, id));
+  stream.setTimeout(timeout);
   return id;
 }
 
@@ -89,10 +93,10 @@ async function churn(route, wait) {
     while (socket?.isOpen && !isStopped()) {
       const channel = subscriber.sendWave();
       for (let pace = 0; pace < PACES; pace++) await pacer.redis.incr('paces').catch(() => {}).then(() => sleep(PACE_MS));
-      await publish(publisher, channel);
+      await publish(publisher, channel, socket);
       await subscriber.waitUntil(() => subscriber.due.length === 0);
       // The second message shows the gap if the first is missed.
-      const id = await publish(publisher, channel);
+      const id = await publish(publisher, channel, socket);
       await subscriber.waitUntil(() => subscriber.heard.delete(id), WAITS_MAX);
       await wait();
     }
