@@ -31,15 +31,13 @@ def add_client(service: Service, clients: Program, node: Node) -> None:
     clients.confirm(f"add {service.proxy.address}")
 
 
-def restart(service: Service, clients: Program, node: Node, seconds: float) -> dict[str, float]:
+def restart(clients: Program, node: Node, seconds: float) -> dict[str, float]:
     """Returns the longest wait of each kind of client, until `seconds` after the node has caught up."""
     role = node.info("raft")["raft_role"]
-    clients.ask("report")
     node.process.terminate()
     node.process.wait(TIMEOUT_S)
     node.start()
     wait_until("the node has caught up", lambda: node.info("raft")["raft_caught_up"] == "yes")
-    service.proxy.wait_until_ready()
     time.sleep(seconds)
     waits_ms: dict[str, float] = json.loads(clients.ask("report"))
     print(f"  a {role}: {', '.join(f'{kind} {ms:.0f} ms' for kind, ms in waits_ms.items())}", flush=True)
@@ -57,7 +55,9 @@ def measure(bench: Bench) -> None:
         # Each round begins with clients at all nodes, and with another leader.
         for place in range(len(nodes)):
             add_client(service, clients, nodes[(nth + place) % len(nodes)])
-        found.extend(restart(service, clients, node, bench.options.seconds) for node in nodes)
+        clients.ask("report")
+        # As in the manual, the next node stops as soon as the last one has caught up.
+        found.extend(restart(clients, node, bench.options.seconds if node is nodes[-1] else 0) for node in nodes)
     for kind, title in KINDS.items():
         waits_ms = [waits[kind] for waits in found]
         bench.report((f"longest wait in each of {len(found)} restarts, ms", "median", "longest"), title,
