@@ -20,11 +20,14 @@ const DOCUMENT = 'x'.repeat(40000);
 const SLOW_READ_MS = 1500;
 // Longer than an impatient client waits, and far from the 5 s after which others get BUSY.
 const SLOW_SCRIPT_MS = 1300;
+const SPEEDS_KEPT = 6;
 const SLOW_PUSH = "for _ = 1, tonumber(ARGV[2]) do end return redis.call('RPUSH', KEYS[1], ARGV[1])";
 
 let lastId = 0;
 let lastImported = 0;
 let scriptSteps = 30e6;
+/** @type {number[]} The steps per millisecond of the latest scripts. */
+let scriptSpeeds = [];
 
 /** @type {(socket: Socket, shape: string) => string} */
 function beginWrite(socket, shape) {
@@ -122,8 +125,11 @@ async function runSlowScript(socket) {
   if (isCrowded()) return socket.close();
   const began = performance.now();
   await sendAndHalfClose(socket, [['EVAL', SLOW_PUSH, 1, 'ledger', beginWrite(socket, 'slow-script'), scriptSteps]]);
-  // The clock stands still in a script, so its length follows from how long the last one took.
-  if (await finish(socket, 1)) scriptSteps = Math.ceil(scriptSteps * SLOW_SCRIPT_MS / (performance.now() - began));
+  if (!await finish(socket, 1)) return undefined;
+  // The clock stands still in a script, so its length follows from earlier ones. On a busy machine their speeds differ
+  // fourfold, and a script that was sized by a lucky one would give others BUSY.
+  scriptSpeeds = [scriptSteps / (performance.now() - began), ...scriptSpeeds].slice(0, SPEEDS_KEPT);
+  scriptSteps = Math.ceil(SLOW_SCRIPT_MS * Math.min(...scriptSpeeds));
 }
 
 /**
