@@ -2,7 +2,7 @@
 # The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
 # scales the number of seeds.
 
-soak_parts=(slow mutants torture porcupine locks seeds compat fuzz packages dist windows kubernetes large upgrades)
+soak_parts=(slow mutants torture porcupine locks seeds compat fuzz packages dist windows kubernetes engines large upgrades)
 minutes=${HOLDFAST_SOAK_MINUTES:-10}
 seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
 
@@ -112,6 +112,11 @@ soak_dist() {
 }
 
 soak_kubernetes() { scripts/checks/chart --controller; }
+
+soak_engines() {
+    have_programs "real engines" mmdebstrap:mmdebstrap mke2fs:e2fsprogs qemu-system-x86_64:qemu-system-x86 || return 0
+    scripts/checks/engines
+}
 
 soak_large() {
     build && HOLDFAST_TEST_TIMEOUT=1800 cargo_test --test cluster -- --ignored --test-threads 1 memory:: progress::
