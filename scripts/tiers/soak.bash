@@ -16,8 +16,8 @@ soak_mutants() { scripts/mutants; }
 
 soak_torture() {
     scripts/torture --minutes "$minutes" --seed "$seed" --runs 2 &&
-        scripts/torture --minutes "$minutes" --seed $((seed + 2)) --libraries &&
-        scripts/torture --minutes "$minutes" --seed "$seed" --calm --libraries &&
+        scripts/torture --minutes "$minutes" --seed $((seed + 2)) --libraries --preferred-zone &&
+        scripts/torture --minutes "$minutes" --seed "$seed" --calm --libraries --preferred-zone &&
         scripts/torture --minutes "$minutes" --seed "$seed" --calm --crowds &&
         scripts/torture --minutes 1 --seed "$seed" --calm --calibrate &&
         scripts/torture --minutes "$minutes" --seed "$seed" --runs 4 --nodes 3,5 &&
