@@ -53,6 +53,9 @@ mod tests {
         let socket = std::os::fd::AsRawFd::as_raw_fd(&stream);
         assert_eq!(linux::tcp_silence(socket).map(|silence| silence.unanswered), Some(0));
         assert!(linux::tcp_silence(-1).is_none() && portable::tcp_silence(socket).is_none());
+        assert!(
+            linux::tcp_input_age(socket).is_some() && portable::tcp_input_age(socket).is_none()
+        );
         let most = super::Keepalive { idle_s: 1, interval_s: 1, count: 127 };
         assert!(linux::set_keepalive(socket, most).is_ok());
         assert!(linux::set_keepalive(socket, super::Keepalive { count: 128, ..most }).is_err());

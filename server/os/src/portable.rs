@@ -17,6 +17,12 @@ pub fn tcp_silence(_: RawFd) -> Option<Silence> {
     None
 }
 
+/// The age of a connection's input is unknown.
+#[must_use]
+pub fn tcp_input_age(_: RawFd) -> Option<std::time::Duration> {
+    None
+}
+
 /// Keep-alives stay as they are.
 ///
 /// # Errors

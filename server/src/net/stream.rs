@@ -155,6 +155,11 @@ impl Stream {
         self.socket().map_or(Peer::Gone, Peer::of)
     }
 
+    /// For how long the latest input has been here, if the kernel tells.
+    pub(crate) fn input_age(&self) -> Option<Duration> {
+        holdfast_os::tcp_input_age(std::os::fd::AsRawFd::as_raw_fd(&self.socket()?))
+    }
+
     /// Lets the close of the socket reset the connection.
     pub(crate) fn reset_on_close(&self) {
         if let Some(socket) = self.socket() {

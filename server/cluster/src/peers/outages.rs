@@ -13,8 +13,10 @@ use tokio::time::Instant;
 
 /// A shorter gap in the signs of service, or in the ticks of the process, is not remembered. They come ten times a second.
 const GAP_MIN: Duration = Duration::from_secs(1);
-/// After a pause of the process, it takes this long to read what has waited in its sockets.
+/// After a pause of the process, it usually takes this long to read what has waited in its sockets.
 const BACKLOG_TIME: Duration = Duration::from_millis(250);
+/// A busy node takes longer. For this time it asks the kernel for the age of its input, which costs a system call.
+const BACKLOG_TIME_MAX: Duration = Duration::from_secs(60);
 /// The value of a deadline that never comes.
 const NEVER: u64 = u64::MAX;
 
@@ -27,6 +29,11 @@ impl Moment {
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
+    }
+
+    #[inline]
+    fn earlier_by(self, time: Duration) -> Self {
+        Self(self.0.saturating_sub(time.as_nanos() as u64))
     }
 }
 
@@ -134,12 +141,16 @@ impl Outages {
         now.0 > self.connected_until.load(Acquire) || self.isolated_until.load(Acquire) > since.0
     }
 
-    /// The earliest time at which a command may have arrived that is read `now`.
+    /// When a command that is read `now` has arrived, as far as a pause has delayed the reading.
     #[inline]
     #[must_use]
-    pub fn arrival(&self, now: Moment) -> Moment {
-        let lately = Moment(now.0.saturating_sub(BACKLOG_TIME.as_nanos() as u64));
-        self.ticks.gap(lately, now).map_or(now, |(began, _)| began)
+    pub fn arrival(&self, now: Moment, input_age: impl FnOnce() -> Option<Duration>) -> Moment {
+        match self.ticks.gap(now.earlier_by(BACKLOG_TIME_MAX), now) {
+            None => now,
+            // The rest of a long pipeline arrives only now, so its age says nothing.
+            Some((began, ended)) if now.since(ended) < BACKLOG_TIME => began,
+            Some(_) => now.earlier_by(input_age().unwrap_or_default()),
+        }
     }
 
     /// For how long an outage has held a command that `arrived`. One that had ended by the time `checked` does not count.
@@ -193,11 +204,22 @@ mod tests {
 
     #[test]
     fn what_is_read_right_after_a_pause_may_have_arrived_at_its_beginning() {
-        let arrival_ms = |outages: Outages, now| outages.arrival(at(now)).since(at(0)).as_millis();
+        let arrival_ms =
+            |outages: Outages, now| outages.arrival(at(now), || None).since(at(0)).as_millis();
         let pause = 1_100..4_000;
         assert_eq!(arrival_ms(after(1_000, &[]), 1_050), 1_050);
         assert_eq!(arrival_ms(after(1_000, &[]), 4_000), 1_000);
         assert_eq!(arrival_ms(after(4_200, std::slice::from_ref(&pause)), 4_200), 1_000);
         assert_eq!(arrival_ms(after(4_300, std::slice::from_ref(&pause)), 4_300), 4_300);
+    }
+
+    #[test]
+    fn a_pause_has_held_what_a_busy_node_reads_late_but_nothing_new() {
+        let outages = after(15_000, std::slice::from_ref(&(1_100..14_000)));
+        let held_ms = |age_ms| {
+            let arrived = outages.arrival(at(15_000), || Some(Duration::from_millis(age_ms)));
+            outages.held(arrived, arrived, at(15_000)).as_millis()
+        };
+        assert_eq!([13_000, 1_500, 900].map(held_ms), [12_000, 500, 0]);
     }
 }

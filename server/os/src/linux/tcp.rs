@@ -10,8 +10,7 @@ use std::time::Duration;
 use crate::tcp::{Keepalive, Silence};
 
 /// Returns `None` if the descriptor is no TCP socket.
-#[must_use]
-pub fn tcp_silence(socket: RawFd) -> Option<Silence> {
+fn tcp_info(socket: RawFd) -> Option<libc::tcp_info> {
     // SAFETY: the struct has only integers, for which zero is valid.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
     let mut len = size_of_val(&info) as libc::socklen_t;
@@ -19,8 +18,21 @@ pub fn tcp_silence(socket: RawFd) -> Option<Silence> {
     // SAFETY: the kernel writes at most `len` bytes, which is the size of `info`.
     let status =
         unsafe { libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, place, &raw mut len) };
+    (status == 0).then_some(info)
+}
+
+/// The time since the last byte arrived, whether it was read or not. `None` if the descriptor is no TCP socket.
+#[must_use]
+pub fn tcp_input_age(socket: RawFd) -> Option<Duration> {
+    tcp_info(socket).map(|info| Duration::from_millis(info.tcpi_last_data_recv.into()))
+}
+
+/// Returns `None` if the descriptor is no TCP socket.
+#[must_use]
+pub fn tcp_silence(socket: RawFd) -> Option<Silence> {
+    let info = tcp_info(socket)?;
     let silent_ms = info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv);
-    (status == 0).then(|| Silence {
+    Some(Silence {
         duration: Duration::from_millis(silent_ms.into()),
         unanswered: info.tcpi_probes.max(info.tcpi_retransmits),
     })

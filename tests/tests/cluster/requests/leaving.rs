@@ -168,3 +168,28 @@ fn a_client_that_has_left_during_a_long_outage_is_reset_and_its_write_dropped() 
         assert_eq!(patient.line("EXISTS left").int(), 0);
     }
 }
+
+#[test]
+fn a_node_that_is_busy_after_a_pause_still_drops_the_writes_of_clients_that_have_left() {
+    const CLIENTS: usize = 300;
+    let mut cluster = Cluster::new(3, &["--worker-threads", "1"]);
+    let node = followers(&mut cluster)[0];
+    let node = &cluster.nodes[node];
+    let connect = || {
+        let mut client = node.client();
+        assert!(client.line("CLIENT SETNAME gone").is_ok());
+        client
+    };
+    let pairs: Vec<_> = (0..CLIENTS).map(|_| (connect(), connect())).collect();
+    node.signal("STOP");
+    for (mut busy, mut writer) in pairs {
+        // These need no leader, and keep the worker from the later sockets.
+        busy.send_raw(&encode(&["COMMAND", "DOCS"]).repeat(2)).unwrap();
+        writer.send(&["INCR", "late"]).unwrap();
+    }
+    sleep(Duration::from_secs(3));
+    node.signal("CONT");
+    let mut client = node.client();
+    wait_until("all are gone", || !insist(&mut client, "CLIENT LIST").text().contains("gone"));
+    assert_eq!(insist(&mut client, "INCR late").int(), 1);
+}

@@ -24,7 +24,7 @@ pub(super) struct ClientWatch {
 impl ClientWatch {
     pub(super) fn begin(outages: &Outages, connection: &Connection) -> Self {
         let now = outages.now();
-        let arrived = outages.arrival(now);
+        let arrived = outages.arrival(now, || connection.stream.input_age());
         let is_balanced = connection.closes_at_outage();
         Self { arrived, began: now, checked: arrived, is_balanced, may_be_dropped: false }
     }
