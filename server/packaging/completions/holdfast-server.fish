@@ -6,6 +6,7 @@ complete --command holdfast-server --long-option add-machine --require-parameter
 complete --command holdfast-server --long-option renew-certificates --description 'Replace the certificate and key in each machine'\''s folder'
 complete --command holdfast-server --long-option out --require-parameter --description 'Name the directory of the machines'\'' folders'
 complete --command holdfast-server --long-option zones --require-parameter --description 'Give each machine its zone, in the same order'
+complete --command holdfast-server --long-option preferred-zone --require-parameter --description 'Name the zone that should lead, usually the application'\''s'
 complete --command holdfast-server --long-option client-names --require-parameter --description 'Put further names into the certificates, such as a load balancer'\''s'
 complete --command holdfast-server --long-option check --description 'Check the configuration, and name what is unsafe or cannot work'
 complete --command holdfast-server --long-option check-migration --require-parameter --description 'Report what of a running Redis would not work here'
