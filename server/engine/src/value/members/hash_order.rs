@@ -17,8 +17,8 @@ const SLOTS_MIN: usize = 16;
 /// Handles by hash.
 #[derive(Debug, Clone, Default)]
 pub(super) struct HashOrder {
-    /// `homes` slots, then the overflow of the last ones. One slot for that is there from the start, and further
-    /// ones are added singly, so that the table's memory hardly depends on the random seed.
+    /// `homes` slots, then the overflow of the last ones. One slot for that is there from the start, and only the
+    /// overflow doubles, so that the table's memory hardly depends on the random seed.
     ///
     /// Invariant: the used slots are sorted by hash; none is before its home; and there is no free
     /// slot between a home and the slots that belong to it.
@@ -138,7 +138,9 @@ impl HashOrder {
 
     #[cold]
     fn overflow(&mut self, at: usize, slot: Slot) {
-        self.slots.reserve_exact(1);
+        if self.slots.len() == self.slots.capacity() {
+            self.slots.reserve_exact((self.slots.len() - self.size()).max(1));
+        }
         self.slots.insert(at, slot);
     }
 
