@@ -55,4 +55,4 @@ SUITE = Suite("default-run", "all default tests of redis-benchmark, on one serve
     Row("SERVER", "one server", partial(measure_server, 1)),
     Row("SERVER_P16", "one server, pipeline 16", partial(measure_server, 16)),
     Row("CLUSTER", "three nodes with the lease", measure_cluster),
-], rounds=3, has_peer=True, needs_disk=True)
+], has_peer=True, needs_disk=True)
