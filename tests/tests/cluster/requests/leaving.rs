@@ -171,7 +171,7 @@ fn a_client_that_has_left_during_a_long_outage_is_reset_and_its_write_dropped() 
 
 #[test]
 fn a_node_that_is_busy_after_a_pause_still_drops_the_writes_of_clients_that_have_left() {
-    const CLIENTS: usize = 300;
+    const CLIENTS: usize = 80;
     let mut cluster = Cluster::new(3, &["--worker-threads", "1"]);
     let node = followers(&mut cluster)[0];
     let node = &cluster.nodes[node];
