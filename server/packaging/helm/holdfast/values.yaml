@@ -82,7 +82,7 @@ spread:
   # Equally many pods in each zone. With `required`, machines without a zone get no pods.
   zones: preferred
 
-# The zone that should lead, usually the application's. Pods know their zones from Kubernetes 1.35 on.
+# The zone that should lead, usually the application's. It needs Holdfast 0.5 and Kubernetes 1.35.
 preferredZone: ""
 
 service:

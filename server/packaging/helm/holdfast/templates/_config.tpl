@@ -29,8 +29,8 @@ admin-bind * -::*
 admin-port 9121
 activedefrag yes
 active-defrag-cycle-max 90
-{{- with .Values.preferredZone }}
-raft-preferred-zone {{ quote . }}
+{{- if and .Values.preferredZone (not .forOldestImage) (not (regexMatch "^v?0[.][1-4]([.]|$)" (toString .Values.image.tag))) }}
+raft-preferred-zone {{ quote .Values.preferredZone }}
 {{- end }}
 {{- if .Values.tls.enabled }}
 port 0
