@@ -128,3 +128,17 @@ fn a_large_value_is_in_memory_only_once() {
     }
     assert_eq!(client.line("STRLEN other").int(), LEN as i64);
 }
+
+#[test]
+fn a_stream_needs_little_more_than_is_counted() {
+    const ADDS: &str = "local job = string.rep('x', 200) for _ = 1, 2000 do redis.call('xadd', KEYS[1], '*', 'job', job) end";
+    let server = Server::start(Kind::Ours, &[]);
+    let mut client = server.client();
+    let before = server.rss_bytes();
+    for _ in 0..150 {
+        assert!(client.cmd(&["EVAL", ADDS, "1", "jobs"]).is_nil());
+    }
+    let counted: u64 = client.info("memory", "used_memory").parse().unwrap();
+    let resident = server.rss_bytes() - before;
+    assert!(resident < counted * 4 / 3, "{resident} bytes are resident for {counted}");
+}

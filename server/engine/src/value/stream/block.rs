@@ -143,7 +143,8 @@ impl Block {
 
     /// Frees the spare room, because no further entry will come.
     pub fn close(&mut self) {
-        self.bytes.shrink_to_fit();
+        // Asked to shrink by less than half, the allocator keeps the whole block, and only counts less.
+        self.bytes = CowBlock::new(self.bytes.to_vec());
     }
 
     fn names(&self) -> (usize, &[u8]) {
