@@ -33,7 +33,7 @@ fn the_leader_moves_to_the_preferred_zone_unless_an_operator_has_moved_it_away()
 
     make_leader(&mut cluster, 0);
     prefer(&cluster.nodes[1], "c");
-    // On a busy machine a slow sync can begin the 30 s anew.
+    // On a busy machine a slow disk can begin the 30 s anew.
     wait_until_within(Duration::from_secs(120), "zone c leads", || {
         std::thread::sleep(Duration::from_millis(200));
         state(&cluster.nodes[0]) == "met"

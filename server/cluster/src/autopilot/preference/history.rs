@@ -17,10 +17,20 @@ const DOUBLINGS_MAX: u32 = 6;
 /// A zone that loses the leadership sooner has failed. One that keeps it for this long has its failures forgiven.
 const PROVEN_AFTER: Duration = Duration::from_secs(600);
 
+/// Any disk has a slow sync now and then, which probes show for 2 s. That delays a hand-over, but keeps the voter's time.
+const HICCUP_MAX: Duration = Duration::from_secs(5);
+
+/// The first and the last look at which a voter was fit.
+#[derive(Debug, Clone, Copy)]
+struct Streak {
+    first: Instant,
+    last: Instant,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct History {
     term: u64,
-    fit_since: BTreeMap<NodeId, Instant>,
+    streaks: BTreeMap<NodeId, Streak>,
     /// Since when the zone has led, or has been asked to.
     tried_since: Option<Instant>,
     failures: u32,
@@ -33,17 +43,22 @@ impl History {
         term: u64,
         voters: impl Iterator<Item = (NodeId, Result<(), Unfit>)>,
     ) -> Vec<Candidate> {
-        let mut before = std::mem::take(&mut self.fit_since);
+        let mut before = std::mem::take(&mut self.streaks);
         if std::mem::replace(&mut self.term, term) != term {
             before.clear();
         }
         let mut candidates = Vec::new();
         for (id, fitness) in voters {
-            let since = before.remove(&id).unwrap_or_else(Instant::now);
-            if fitness.is_ok() {
-                self.fit_since.insert(id, since);
-            }
-            candidates.push(Candidate { id, fit_for: fitness.map(|()| since.elapsed()) });
+            let now = Instant::now();
+            let earlier = before.remove(&id);
+            let first = earlier.map_or(now, |streak| streak.first);
+            let streak = match fitness {
+                Ok(()) => Some(Streak { first, last: now }),
+                Err(Unfit::SlowDisk) => earlier.filter(|streak| now - streak.last < HICCUP_MAX),
+                Err(_) => None,
+            };
+            self.streaks.extend(streak.map(|streak| (id, streak)));
+            candidates.push(Candidate { id, fit_for: fitness.map(|()| now - first) });
         }
         candidates
     }
@@ -59,7 +74,7 @@ impl History {
             Decision::NoLeader => {}
             // An operator's transfer is no failure.
             Decision::Paused(_) => *self = Self::default(),
-            Decision::Upgrading | Decision::ChangingMembers => self.fit_since.clear(),
+            Decision::Upgrading | Decision::ChangingMembers => self.streaks.clear(),
             _ => {
                 if self.tried_since.take().is_some_and(|since| since.elapsed() < PROVEN_AFTER) {
                     self.failures += 1;
@@ -71,7 +86,7 @@ impl History {
     /// Notes a hand-over, which has failed unless the zone leads at the next look.
     pub(super) fn note_attempt(&mut self) {
         self.tried_since = Some(Instant::now());
-        self.fit_since.clear();
+        self.streaks.clear();
     }
 
     /// For how long a candidate must have been fit.

@@ -42,7 +42,7 @@ fn the_waits_grow_while_the_preferred_node_keeps_failing() {
     executor::run(1, async {
         let cluster = form().await;
         for wait_s in [30, 60, 120] {
-            let took_s = seconds_until_met(&cluster, wait_s + 5).await;
+            let took_s = seconds_until_met(&cluster, wait_s + 8).await;
             assert!(took_s >= Some(wait_s.into()), "{took_s:?} instead of {wait_s}");
             sleep(3 * SECOND).await;
             assert_eq!(cluster.node(1).preference.state(), "met");
