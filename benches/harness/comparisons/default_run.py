@@ -13,7 +13,7 @@ from ..table import number, ratio
 
 # Those of each test, by redis-benchmark's default.
 REQUESTS = 100_000
-COLUMNS = ("÷ Redis", "tests", "geometric mean", "lowest", "highest")
+COLUMNS = ("relative to Redis", "tests", "geometric mean", "lowest", "highest")
 
 
 class Side:

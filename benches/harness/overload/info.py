@@ -43,7 +43,7 @@ def measure_burst(bench: Bench) -> None:
     reports = bench.rounds({service.name: partial(burst, service, crowds[service.name]) for service in services})
     times_s = {name: [report.seconds for report in taken] for name, taken in reports.items()}
     peer = services[0].name
-    columns = (f"{clients:,} clients send INFO at once", "s until all have it", f"÷ {bench.peer_name}",
+    columns = (f"{clients:,} clients send INFO at once", "s until all have it", f"relative to {bench.peer_name}",
                "failed requests", "cut clients", *INCIDENT_COLUMNS)
     for service in services:
         name = service.name

@@ -29,7 +29,7 @@ NORMAL_FACTOR = 2
 # Intersecting two sets of this size takes milliseconds, and the short reply costs the proxy and the clients nothing.
 MEMBERS = 30_000
 MEMBERS_PER_COMMAND = 5000
-COLUMNS = ("", "server", "offered", "useful rate", "÷ its peak", "p99, ms", "normal after, s", "resident peak, MiB",
+COLUMNS = ("", "server", "offered", "useful rate", "of its peak", "p99, ms", "normal after, s", "resident peak, MiB",
            "failed requests", "cut clients", *INCIDENT_COLUMNS, "generator, % of a core")
 
 
