@@ -6,6 +6,9 @@
 //!
 //! Invariant: another task waits for one slice of clients and for the client that is running, however many are ready.
 //! Invariant: no client waits for a task that is running, because a long command leaves its worker to another thread.
+//! The exception is a crowd of [long commands](long_commands).
+
+mod long_commands;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -18,6 +21,8 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
+
+use self::long_commands::LongCommands;
 
 /// How long clients run before the other tasks do. Looking at the sockets takes about a thousandth of it.
 const SLICE: Duration = Duration::from_millis(1);
@@ -78,6 +83,7 @@ pub struct Turns {
     is_closed: AtomicBool,
     lines: Mutex<[Line; 2]>,
     closed: Notify,
+    long_commands: LongCommands,
 }
 
 impl Turns {
@@ -90,6 +96,7 @@ impl Turns {
             is_closed: AtomicBool::default(),
             lines: Mutex::default(),
             closed: Notify::new(),
+            long_commands: LongCommands::default(),
         });
         let dispatcher: BoxFuture<'static, ()> = Box::pin(Arc::clone(&turns).dispatch());
         worker.spawn(dispatcher);
@@ -107,10 +114,13 @@ impl Turns {
         let turns = Arc::clone(self);
         let mut ticket = None;
         let in_turns: BoxFuture<'static, ()> = Box::pin(poll_fn(move |context| {
-            let may_skip_line = ticket.is_none() && !turns.is_closed.load(Relaxed);
+            let may_skip_line = ticket.is_none()
+                && !turns.is_closed.load(Relaxed)
+                && !turns.long_commands.are_too_many();
             if !may_skip_line && turns.poll_turn(clients, &mut ticket, context).is_pending() {
                 return Poll::Pending;
             }
+            let _running = turns.long_commands.count();
             let began = Instant::now();
             let polled = task.as_mut().poll(context);
             turns.charge(began.elapsed());
@@ -153,7 +163,7 @@ impl Turns {
             None => *ticket = Some(line.join(context.waker())),
             Some(ticket) if line.waiting.contains_key(&ticket) => {}
             // It was called, but keeps its place for the next slice.
-            Some(ticket) if self.is_slice_over() => {
+            Some(ticket) if self.is_slice_over() || self.long_commands.are_too_many() => {
                 line.passed_over += 1;
                 line.waiting.insert(ticket, context.waker().clone());
             }
@@ -173,6 +183,7 @@ impl Turns {
                 self.closed.notified().await;
             }
             self.let_others_run().await;
+            self.long_commands.wait_for_room().await;
             self.used_ns.store(0, Relaxed);
             {
                 let mut lines = self.lines();

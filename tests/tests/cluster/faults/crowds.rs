@@ -34,22 +34,23 @@ fn crowd_at(node: &Node) -> Vec<Client> {
     crowd
 }
 
-#[test]
-fn a_crowd_of_slow_commands_costs_no_election_no_health_check_and_no_reply() {
+/// Each client of a crowd sends a command twice, first at the leader and then at a follower.
+fn survive_crowds(prepare: &[&str], command: &[&str]) -> Cluster {
     let admin_ports = [(); 3].map(|()| free_port());
     let mut cluster = Cluster::form(admin_ports.iter().map(|port| {
         let limits = ["--worker-threads", "1", "--raft-wait-timeout", "2000"];
         Node::new(&[&limits[..], &["--admin-port", &port.to_string()]].concat())
     }));
+    assert!(!cluster.client().cmd(prepare).is_any_error());
     let leader = cluster.leader();
     let term = cluster.nodes[leader].number("raft_term");
     for node in [leader, (leader + 1) % 3] {
         let mut crowd = crowd_at(&cluster.nodes[node]);
-        let two_writes = encode(&["EVAL", SLOW_WRITE, "1", "n"]).repeat(2);
+        let twice = encode(command).repeat(2);
         cluster.catch_up();
         scope(|threads| {
             let served = threads.spawn(|| {
-                crowd.iter_mut().for_each(|client| client.send_raw(&two_writes).unwrap());
+                crowd.iter_mut().for_each(|client| client.send_raw(&twice).unwrap());
                 for client in &mut crowd {
                     let replies = [client.read(), client.read()];
                     assert!(!replies.iter().any(Reply::is_any_error), "{replies:?}");
@@ -62,7 +63,21 @@ fn a_crowd_of_slow_commands_costs_no_election_no_health_check_and_no_reply() {
         });
     }
     assert_eq!(cluster.nodes[leader].number("raft_term"), term);
+    cluster
+}
+
+#[test]
+fn a_crowd_of_slow_commands_costs_no_election_no_health_check_and_no_reply() {
+    let mut cluster = survive_crowds(&["SET", "n", "0"], &["EVAL", SLOW_WRITE, "1", "n"]);
     assert_eq!(cluster.client().line("GET n").int(), 4 * CROWD as i64);
+}
+
+/// These are long enough to leave their thread, and none of them waits for another's shard.
+#[test]
+fn a_crowd_of_long_reads_costs_no_election_no_health_check_and_no_reply() {
+    let fill =
+        "for n = 1, 30000 do redis.call('sadd', KEYS[1], n) redis.call('sadd', KEYS[2], n) end";
+    survive_crowds(&["EVAL", fill, "2", "a", "b"], &["SINTERCARD", "2", "a", "b"]);
 }
 
 #[test]

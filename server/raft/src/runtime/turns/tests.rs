@@ -4,6 +4,7 @@ use std::sync::mpsc;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
+use super::long_commands::RUNNING_MAX;
 use super::*;
 
 const CROWD: usize = 600;
@@ -105,4 +106,42 @@ fn a_long_command_that_leaves_its_thread_holds_up_no_client() {
     }
     turns.spawn(Clients::Own, Box::pin(async move { release.send(()).unwrap() }));
     assert!(seen.recv().unwrap() > 0);
+}
+
+#[test]
+fn a_crowd_of_long_commands_takes_few_threads() {
+    let (_runtime, turns) = worker();
+    let (running, (tell, seen)) = (Arc::<AtomicUsize>::default(), mpsc::channel());
+    for _ in 0..10 * RUNNING_MAX {
+        let (running, tell) = (Arc::clone(&running), tell.clone());
+        let long = async move {
+            tell.send(running.fetch_add(1, Relaxed)).unwrap();
+            tokio::task::block_in_place(|| std::thread::sleep(100 * SLICE));
+            running.fetch_sub(1, Relaxed);
+        };
+        turns.spawn(Clients::Own, Box::pin(long));
+    }
+    let most = seen.iter().take(10 * RUNNING_MAX).max().unwrap();
+    assert!(most < 2 * RUNNING_MAX, "{most}");
+}
+
+#[test]
+fn a_client_can_end_more_endless_commands_than_may_run() {
+    let (_runtime, turns) = worker();
+    let (tell, begun) = mpsc::channel();
+    for _ in 0..RUNNING_MAX + 2 {
+        let tell = tell.clone();
+        let endless = async move {
+            let (kill, killed) = mpsc::sync_channel(0);
+            tell.send(kill).unwrap();
+            tokio::task::block_in_place(|| _ = killed.recv());
+        };
+        turns.spawn(Clients::Own, Box::pin(endless));
+    }
+    let timeout = Duration::from_secs(20);
+    let kills = [(); RUNNING_MAX + 2].map(|()| begun.recv_timeout(timeout).unwrap());
+    let (tell, killed) = mpsc::channel();
+    let killer = async move { tell.send(kills.iter().all(|kill| kill.send(()).is_ok())).unwrap() };
+    turns.spawn(Clients::Own, Box::pin(killer));
+    assert_eq!(killed.recv_timeout(timeout), Ok(true));
 }
