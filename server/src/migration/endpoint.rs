@@ -4,6 +4,7 @@ use holdfast_config::words;
 use holdfast_tls::ToolOptions;
 
 use super::error::MigrationError;
+use super::stream::Route;
 use crate::node::source::Address;
 
 /// The port if the address has none.
@@ -28,7 +29,9 @@ impl Side {
 #[derive(Clone)]
 pub(super) struct Endpoint {
     pub(super) side: Side,
+    /// The address by which the other side knows it.
     pub(super) address: Address,
+    pub(super) route: Route,
     pub(super) user: Option<String>,
     pub(super) password: Option<String>,
     pub(super) tls: Option<ToolOptions>,
@@ -44,7 +47,8 @@ impl Endpoint {
             ))
         })?;
         let password = variable(&format!("{prefix}_AUTH"));
-        let mut endpoint = Self { side, address, user: None, password, tls: None };
+        let mut endpoint =
+            Self { side, address, route: Route::default(), user: None, password, tls: None };
         endpoint
             .apply(&variable(&format!("{prefix}_OPTIONS")).unwrap_or_default())
             .map_err(|why| MigrationError::Stopped(format!("{prefix}_OPTIONS: {why}")))?;
@@ -60,6 +64,9 @@ impl Endpoint {
         while let Some(option) = words.next() {
             let mut value = || words.next().ok_or_else(|| format!("{option} needs a value"));
             match option.as_str() {
+                "-h" => self.route.host = Some(value()?),
+                "-p" => self.route.port = Some(value()?.parse().or(Err("-p needs a port"))?),
+                "-s" => self.route.socket = Some(value()?.into()),
                 "--user" => self.user = Some(value()?),
                 "-a" | "--pass" => self.password = Some(value()?),
                 "--tls" => uses_tls = true,
@@ -75,7 +82,7 @@ impl Endpoint {
                 "-n" | "-t" | "--tls-ciphers" => drop(value()?),
                 _ => {
                     return Err(format!(
-                        "{option} is not supported. Use --user, --tls, --cacert, --cacertdir, --cert, --key, --sni or --insecure"
+                        "{option} is not supported. Use -h, -p, -s, --user, --tls, --cacert, --cacertdir, --cert, --key, --sni or --insecure"
                     ));
                 }
             }

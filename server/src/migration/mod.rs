@@ -11,6 +11,7 @@ mod error;
 mod info;
 mod progress;
 mod remote;
+mod stream;
 pub(crate) mod survey;
 
 use holdfast_config::migration::Migration;

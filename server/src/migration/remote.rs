@@ -5,12 +5,11 @@ use std::io::{self, ErrorKind};
 use std::net::Shutdown;
 use std::time::Duration;
 
-use holdfast_tls::Outgoing;
-
 use super::endpoint::{Endpoint, parse_address};
 use super::error::MigrationError::{self, Refused, Stopped, Unanswered};
 use super::info::Info;
-use crate::outbound::{self, Client, Reply};
+use super::stream::{Route, Stream};
+use crate::outbound::{Client, Reply};
 
 /// Time for connecting, and for each reply. A cluster without a majority answers sooner.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,7 +18,7 @@ const REPLY_LEN_MAX: usize = 64 << 20;
 
 pub(super) struct Remote {
     endpoint: Endpoint,
-    client: Client<Outgoing>,
+    client: Client<Stream>,
 }
 
 impl fmt::Display for Remote {
@@ -40,7 +39,8 @@ impl Remote {
                 format!("Check the address. For TLS, set {prefix}_OPTIONS='--tls --cacert FILE'")
             }
         };
-        let stream = connect(&endpoint).map_err(|error| {
+        let stream = endpoint.route.connect(&endpoint.address, endpoint.tls.as_ref(), TIMEOUT);
+        let stream = stream.map_err(|error| {
             Unanswered(format!(
                 "{} cannot be reached: {}. {advice}",
                 endpoint.address,
@@ -83,7 +83,8 @@ impl Remote {
         let open = |(id, addr): (u64, &str)| {
             let elsewhere = || Stopped(format!("From this machine, {addr} is not node {id}"));
             let address = parse_address(addr).ok_or_else(elsewhere)?;
-            let mut node = Self::open(Endpoint { address, ..self.endpoint.clone() })?;
+            let mut node =
+                Self::open(Endpoint { address, route: Route::default(), ..self.endpoint.clone() })?;
             let found = node.info()?;
             let is_member =
                 found.is_same_service(&info) && found.number("raft_node_id") == Some(id);
@@ -137,14 +138,6 @@ impl Remote {
     pub(super) fn next_line(&mut self, timeout: Duration) -> Option<String> {
         self.client.stream().socket().set_read_timeout(Some(timeout)).ok()?;
         Some(self.client.reply(REPLY_LEN_MAX).ok()?.text().to_owned())
-    }
-}
-
-fn connect(endpoint: &Endpoint) -> io::Result<Outgoing> {
-    let stream = outbound::connect(&endpoint.address.host, endpoint.address.port, TIMEOUT)?;
-    match &endpoint.tls {
-        Some(tls) => tls.connect(stream),
-        None => Ok(Outgoing::Plain(stream)),
     }
 }
 

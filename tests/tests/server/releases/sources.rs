@@ -245,6 +245,30 @@ fn migrate(source: &Server, target: &Server, options: &[&str]) -> (bool, String)
 }
 
 #[test]
+fn the_script_migrate_reaches_its_target_as_redis_cli_would() {
+    let socket = std::env::temp_dir().join(format!("holdfast-migrate-{}.sock", std::process::id()));
+    let socket = socket.to_str().unwrap();
+    let target = Server::start(Kind::Ours, &["--unixsocket", socket]);
+    assert!(target.client().line("ACL SETUSER mover on >a@b ~* &* +@all").is_ok());
+    for options in [
+        format!("-s {socket}"),
+        format!("-h 127.0.0.1 -p {}", target.addr().port()),
+        format!("-u redis://mover:a%40b@{}/0 --raw", target.addr()),
+    ] {
+        let source = Server::start(Kind::Ours, &[]);
+        assert!(source.client().cmd(&["SET", "options", &options]).is_ok());
+        let moved = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/migrate"))
+            .args([&source.addr().to_string(), "target.invalid:1", "--cut-over", "--replace"])
+            .env("TARGET_OPTIONS", &options)
+            .output()
+            .unwrap();
+        assert!(moved.status.success(), "{options}: {moved:?}");
+        assert_eq!(target.client().line("GET options").text(), options);
+    }
+    std::fs::remove_file(socket).unwrap();
+}
+
+#[test]
 fn the_script_migrate_erases_nothing_unless_it_is_told_to() {
     if available().len() < 2 {
         return;

@@ -1,0 +1,81 @@
+//! The socket to one side.
+
+use std::io::{self, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use holdfast_tls::{Outgoing, ToolOptions};
+use socket2::SockRef;
+
+use crate::node::source::Address;
+use crate::outbound;
+
+/// How this machine reaches a server if not by its address, as through a tunnel: redis-cli's `-h`, `-p` and `-s`.
+#[derive(Clone, Default)]
+pub(super) struct Route {
+    pub(super) host: Option<String>,
+    pub(super) port: Option<u16>,
+    pub(super) socket: Option<PathBuf>,
+}
+
+impl Route {
+    pub(super) fn connect(
+        &self,
+        address: &Address,
+        tls: Option<&ToolOptions>,
+        timeout: Duration,
+    ) -> io::Result<Stream> {
+        if let Some(path) = &self.socket {
+            let stream = UnixStream::connect(path)?;
+            stream.set_read_timeout(Some(timeout))?;
+            stream.set_write_timeout(Some(timeout))?;
+            return Ok(Stream::Unix(stream));
+        }
+        let host = self.host.as_ref().unwrap_or(&address.host);
+        let stream = outbound::connect(host, self.port.unwrap_or(address.port), timeout)?;
+        Ok(Stream::Tcp(match tls {
+            Some(tls) => tls.connect(stream)?,
+            None => Outgoing::Plain(stream),
+        }))
+    }
+}
+
+pub(super) enum Stream {
+    Tcp(Outgoing),
+    Unix(UnixStream),
+}
+
+impl Stream {
+    pub(super) fn socket(&self) -> SockRef<'_> {
+        match self {
+            Self::Tcp(stream) => stream.socket().into(),
+            Self::Unix(stream) => stream.into(),
+        }
+    }
+}
+
+impl Read for Stream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::Tcp(stream) => stream.read(buffer),
+            Self::Unix(stream) => stream.read(buffer),
+        }
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Tcp(stream) => stream.write(bytes),
+            Self::Unix(stream) => stream.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Self::Tcp(stream) => stream.flush(),
+            Self::Unix(stream) => stream.flush(),
+        }
+    }
+}
