@@ -520,8 +520,12 @@ impl Settings {
     /// thread would lose its share of the processor to a busy client.
     #[must_use]
     pub fn worker_threads(&self) -> usize {
+        /// Finding it out reads several files, and no thread is added after the start.
+        static AUTOMATIC: std::sync::LazyLock<usize> = std::sync::LazyLock::new(|| {
+            std::thread::available_parallelism().map_or(1, |n| n.get() - 1).max(2)
+        });
         match self.worker_threads_configured() {
-            0 => std::thread::available_parallelism().map_or(1, |n| n.get() - 1).max(2),
+            0 => *AUTOMATIC,
             n => n,
         }
     }

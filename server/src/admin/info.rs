@@ -1,5 +1,6 @@
 //! INFO: the state of the server. Every number is counted or read, none is made up.
 
+use std::cell::LazyCell;
 use std::fmt::Write;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -7,8 +8,11 @@ use holdfast_config::redis_version;
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
+use holdfast_engine::keyspace::DbSize;
+use holdfast_engine::time::DbIndex;
 use holdfast_store::clock::Clock;
 
+use self::Writer::{Plain, WithSizes};
 use super::sentinel::is_on_own_port;
 use crate::acl::User;
 use crate::node::{Node, steady_us};
@@ -21,33 +25,66 @@ struct Section {
     name: &'static str,
     title: &'static str,
     default: bool,
-    write: fn(&Node, &mut String),
+    write: Writer,
+}
+
+/// The sizes of this node's databases. Measuring them looks at every shard, so the sections share that.
+type Sizes = [(DbIndex, DbSize)];
+
+enum Writer {
+    Plain(fn(&Node, &mut String)),
+    WithSizes(fn(&Node, &Sizes, &mut String)),
 }
 
 const SECTIONS: &[Section] = &[
-    Section { name: "server", title: "Server", default: true, write: server },
-    Section { name: "clients", title: "Clients", default: true, write: clients },
-    Section { name: "memory", title: "Memory", default: true, write: super::memory::info },
+    Section { name: "server", title: "Server", default: true, write: Plain(server) },
+    Section { name: "clients", title: "Clients", default: true, write: Plain(clients) },
+    Section {
+        name: "memory",
+        title: "Memory",
+        default: true,
+        write: WithSizes(super::memory::info),
+    },
     Section {
         name: "persistence",
         title: "Persistence",
         default: true,
-        write: super::persistence::info,
+        write: Plain(super::persistence::info),
     },
-    Section { name: "stats", title: "Stats", default: true, write: stats },
-    Section { name: "replication", title: "Replication", default: true, write: replication },
-    Section { name: "cpu", title: "CPU", default: true, write: cpu },
-    Section { name: "modules", title: "Modules", default: true, write: |_, _| {} },
-    Section { name: "commandstats", title: "Commandstats", default: false, write: commandstats },
-    Section { name: "errorstats", title: "Errorstats", default: true, write: errorstats },
-    Section { name: "latencystats", title: "Latencystats", default: false, write: latencystats },
-    Section { name: "cluster", title: "Cluster", default: true, write: cluster },
-    Section { name: "locks", title: "Locks", default: true, write: locks },
-    Section { name: "raft", title: "Raft", default: true, write: raft },
-    Section { name: "tls", title: "TLS", default: true, write: tls },
-    Section { name: "keyspace", title: "Keyspace", default: true, write: keyspace },
-    Section { name: HOT_KEYS, title: "Hotkeys", default: false, write: super::hot_keys::info },
-    Section { name: KEY_SIZES, title: "Keysizes", default: false, write: super::key_sizes::write },
+    Section { name: "stats", title: "Stats", default: true, write: WithSizes(stats) },
+    Section { name: "replication", title: "Replication", default: true, write: Plain(replication) },
+    Section { name: "cpu", title: "CPU", default: true, write: Plain(cpu) },
+    Section { name: "modules", title: "Modules", default: true, write: Plain(|_, _| {}) },
+    Section {
+        name: "commandstats",
+        title: "Commandstats",
+        default: false,
+        write: Plain(commandstats),
+    },
+    Section { name: "errorstats", title: "Errorstats", default: true, write: Plain(errorstats) },
+    Section {
+        name: "latencystats",
+        title: "Latencystats",
+        default: false,
+        write: Plain(latencystats),
+    },
+    Section { name: "cluster", title: "Cluster", default: true, write: Plain(cluster) },
+    Section { name: "locks", title: "Locks", default: true, write: Plain(locks) },
+    Section { name: "raft", title: "Raft", default: true, write: Plain(raft) },
+    Section { name: "tls", title: "TLS", default: true, write: Plain(tls) },
+    Section { name: "keyspace", title: "Keyspace", default: true, write: WithSizes(keyspace) },
+    Section {
+        name: HOT_KEYS,
+        title: "Hotkeys",
+        default: false,
+        write: Plain(super::hot_keys::info),
+    },
+    Section {
+        name: KEY_SIZES,
+        title: "Keysizes",
+        default: false,
+        write: Plain(super::key_sizes::write),
+    },
 ];
 
 /// The section that takes long, because it looks at every key.
@@ -95,6 +132,7 @@ pub fn text(node: &Node, names: &[&[u8]]) -> String {
     let named = |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
     let all = named("all") || named("everything");
     let default = names.is_empty() || named("default");
+    let sizes = LazyCell::new(|| groups::sizes(node));
     let mut text = String::new();
     for section in SECTIONS {
         if !(all || default && section.default || named(section.name)) {
@@ -113,7 +151,10 @@ pub fn text(node: &Node, names: &[&[u8]]) -> String {
             text.push_str("\r\n");
         }
         let _ = write!(text, "# {}\r\n", section.title);
-        (section.write)(node, &mut text);
+        match section.write {
+            Plain(write) => write(node, &mut text),
+            WithSizes(write) => write(node, &sizes, &mut text),
+        }
     }
     text
 }
@@ -228,14 +269,13 @@ fn clients(node: &Node, out: &mut String) {
     );
 }
 
-fn stats(node: &Node, out: &mut String) {
+fn stats(node: &Node, sizes: &Sizes, out: &mut String) {
     let stats = &node.observe.stats;
     let get = |counter| stats.get(counter);
     let now = stats.instantaneous();
     let syncs = node.backlog.syncs();
     let totals = stats.totals();
     let [_, tracked_keys, tracked_items, tracked_prefixes] = node.tracking.sizes();
-    let sizes = groups::sizes(node);
     let expired: usize = sizes.iter().map(|(_, size)| size.expired).sum();
     let expires: usize = sizes.iter().map(|(_, size)| size.expires).sum();
     let (above_max_us, above_max_now_us) = node.eviction.above_us(node.clock.monotonic_us());
@@ -391,17 +431,18 @@ fn locks(node: &Node, out: &mut String) {
     );
 }
 
-fn keyspace(node: &Node, out: &mut String) {
-    let own = || node.replica.engine.keyspace().sizes(node.now());
+fn keyspace(node: &Node, own: &Sizes, out: &mut String) {
+    let with_groups = node.cluster().filter(|cluster| cluster.home().is_partial());
+    let of_all_groups = with_groups.map(|cluster| cluster.gossip.sizes());
     // Other nodes do not report how many hashes have expiring fields.
-    let local = (node.settings.compat_version() >= 8).then(|| groups::sizes(node));
-    for (db, size) in node.cluster().map_or_else(own, |cluster| cluster.gossip.sizes()) {
+    let local = if node.settings.compat_version() >= 8 { own } else { &[] };
+    for &(db, size) in of_all_groups.as_deref().unwrap_or(own) {
         let _ = write!(
             out,
             "db{}:keys={},expires={},avg_ttl={}",
             db.0, size.keys, size.expires, size.avg_ttl_ms
         );
-        if let Some((_, local)) = local.iter().flatten().find(|(index, _)| *index == db) {
+        if let Some((_, local)) = local.iter().find(|(index, _)| *index == db) {
             let _ = write!(out, ",subexpiry={}", local.expiring_hashes);
         }
         out.push_str("\r\n");

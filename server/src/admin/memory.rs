@@ -42,14 +42,14 @@ struct Usage {
 }
 
 impl Usage {
-    fn of(node: &Node) -> Self {
+    fn of(node: &Node, databases: Vec<(DbIndex, DbSize)>) -> Self {
         let used = holdfast_alloc::used_memory();
         let bytes = |len: usize| len as u64;
         let keyspace = node.replica.engine.keyspace();
         Self {
             used,
             peak: holdfast_alloc::peak_memory().max(used),
-            rss: holdfast_alloc::rss(),
+            rss: system::resident_memory(),
             startup: holdfast_alloc::memory_at_start(),
             clients: bytes(node.clients.buffers().memory),
             buffers: buffers::total().min(used),
@@ -58,7 +58,7 @@ impl Usage {
             scripts: bytes(node.replica.engine.scripts().sizes().1),
             functions: keyspace.libraries().iter().map(|library| bytes(library.code.len())).sum(),
             interpreters: Buffer::Lua.bytes(),
-            databases: groups::sizes(node),
+            databases,
         }
     }
 
@@ -115,8 +115,8 @@ fn human(bytes: u64) -> String {
 }
 
 /// INFO's section memory.
-pub(super) fn info(node: &Node, out: &mut String) {
-    let usage = Usage::of(node);
+pub(super) fn info(node: &Node, sizes: &[(DbIndex, DbSize)], out: &mut String) {
+    let usage = Usage::of(node, sizes.to_vec());
     let total = system::total_memory();
     let max = node.settings.maxmemory();
     let (cached_scripts, _) = node.replica.engine.scripts().sizes();
@@ -190,7 +190,7 @@ pub(super) fn info(node: &Node, out: &mut String) {
 
 /// `MEMORY STATS`
 fn memory_stats(call: &mut Call<'_>) -> Answer {
-    let usage = Usage::of(call.node);
+    let usage = Usage::of(call.node, groups::sizes(call.node));
     let count = |n: u64| Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX));
     let pair = |name: &str, value| (Reply::bulk(name.as_bytes()), value);
     let mut pairs = vec![

@@ -3,7 +3,7 @@
 /// Writes `name:value` lines of INFO.
 macro_rules! lines {
     ($out:expr, $($name:literal: $value:expr),* $(,)?) => {
-        $(let _ = write!($out, "{}:{}\r\n", $name, $value);)*
+        $(let _ = write!($out, concat!($name, ":{}\r\n"), $value);)*
     };
 }
 

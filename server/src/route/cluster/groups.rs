@@ -75,15 +75,18 @@ pub fn lock_counts(home: &Node) -> LockCounts {
     }
 }
 
-/// The sizes of the databases in the groups that this process holds, without the mean TTL.
+/// The sizes of the databases in the groups that this process holds.
 #[must_use]
 pub fn sizes(home: &Node) -> Vec<(DbIndex, DbSize)> {
     let mut all: BTreeMap<DbIndex, DbSize> = BTreeMap::new();
     each(home, |node| {
         for (db, size) in node.replica.engine.keyspace().sizes(node.now()) {
             let sum = all.entry(db).or_default();
+            let ttls_ms = |of: &DbSize| i128::from(of.avg_ttl_ms) * of.expires as i128;
+            let expires = sum.expires + size.expires;
+            sum.avg_ttl_ms = ((ttls_ms(sum) + ttls_ms(&size)) / expires.max(1) as i128) as i64;
             sum.keys += size.keys;
-            sum.expires += size.expires;
+            sum.expires = expires;
             sum.expiring_hashes += size.expiring_hashes;
             sum.expired += size.expired;
             sum.table_bytes += size.table_bytes;
