@@ -42,7 +42,7 @@ const fn text(name: &'static str, why: &'static str) -> Directive {
 
 /// The rows.
 pub(super) const NEWER: &[Directive] = &[
-    yes_no("extended-redis-compatibility", "no", "the server always calls itself Redis 7.2"),
+    yes_no("extended-redis-compatibility", "no", "the server always calls itself Redis"),
     yes_no("hide-user-data-from-log", "yes", "values of keys are never logged"),
     yes_no("dual-channel-replication-enabled", "no", NO_REPLICAS),
     yes_no("repl-rdb-channel", "no", NO_REPLICAS),
