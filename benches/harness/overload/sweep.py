@@ -17,6 +17,8 @@ from .services import INCIDENT_COLUMNS, Service, holdfast, replicated_redis
 CONNECTIONS = 1000
 # The first one defines normal latency.
 MULTIPLES = (0.5, 1, 2, 5, 10)
+# The plot has them all. The table has these, and any at which something failed.
+TABULATED = (0.5, 10)
 # Nothing is shed, so a high load is offered for a shorter time: its work takes at most this many times --seconds.
 WORK_MAX = 3
 # Clients give up when a step has taken this many times as long as its work should, and `GRACE_S` more.
@@ -62,6 +64,7 @@ class Step:
     multiple: float
     report: Report
     useful_rate: float
+    has_failures: bool
     # Its cells from "p99, ms" on.
     cells: list[str]
 
@@ -117,7 +120,8 @@ class Sweep:
         peak_bytes = max(node.memory_bytes("VmHWM") for node in self.service.deployment.nodes)
         print(f"  {self.service.name}, {multiple:g} × for {seconds:.1f} s: done after {elapsed_s:.1f} s; "
               f"the generator was at most {report.lag_ms:.0f} ms late", flush=True)
-        return Step(multiple, report, report.successes / elapsed_s,
+        has_failures = any((report.failures, self.crowd.cuts - cuts, *(int(count or 0) for count in incidents)))
+        return Step(multiple, report, report.successes / elapsed_s, has_failures,
                     [number(report.p99_ms), recovery, number(peak_bytes / 2**20), f"{report.failures:,}",
                      f"{self.crowd.cuts - cuts:,}", *incidents, number(100 * generator_s / elapsed_s)])
 
@@ -138,5 +142,7 @@ def measure(workload: Workload, bench: Bench) -> None:
         shares = [step.useful_rate / peak if peak else 0 for step in steps]
         bench.results.series.setdefault(bench.row.title, {})[service.name] = shares
         for step, share in zip(steps, shares, strict=True):
+            if step.multiple not in TABULATED and not step.has_failures:
+                continue
             bench.report(COLUMNS, workload.command.split()[0], service.name, f"{step.multiple:g} × {number(sweep.capacity)}/s",
                          f"{number(step.useful_rate)}/s", number(share), *step.cells)
