@@ -155,6 +155,11 @@ impl Stream {
         self.socket().map_or(Peer::Gone, Peer::of)
     }
 
+    /// How many bytes wait in the socket.
+    pub(crate) fn unread_len(&self) -> u64 {
+        self.socket().and_then(|socket| rustix::io::ioctl_fionread(socket).ok()).unwrap_or(0)
+    }
+
     /// For how long the latest input has been here, if the kernel tells.
     pub(crate) fn input_age(&self) -> Option<Duration> {
         holdfast_os::tcp_input_age(std::os::fd::AsRawFd::as_raw_fd(&self.socket()?))

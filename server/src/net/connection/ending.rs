@@ -13,12 +13,17 @@ use crate::node::Shutdown;
 const PAUSE: Duration = Duration::from_millis(50);
 /// Limit on the wait for a client that is told to go.
 const LINGER_MAX: Duration = Duration::from_secs(1);
+/// With this much unread input the socket may be full, so that the client's close cannot arrive.
+const BACKLOG_LEN_MIN: u64 = 16 << 10;
 
 impl Connection {
     /// Prepares the socket to be dropped. `Ok` means that this node ends the connection, and has sent all replies.
     pub(super) async fn close(&mut self, end: Result<(), End>) {
         match end {
             Ok(()) if self.has_dropped_reply => {
+                if self.stream.unread_len() >= BACKLOG_LEN_MIN {
+                    let _ = timeout(LINGER_MAX, self.discard_input()).await;
+                }
                 match self.judge(Stage::Unanswered, Delay::default()) {
                     Verdict::Reset => return self.reset().await,
                     _ => self.linger().await,
@@ -40,10 +45,18 @@ impl Connection {
     async fn linger(&mut self) {
         let discard = async {
             let _ = self.stream.shutdown().await;
-            let mut buffer = vec![0; READ_LEN];
-            while let Ok(Ok(1..)) = timeout(PAUSE, self.stream.read(&mut buffer)).await {}
+            self.discard_input().await;
         };
         let _ = timeout(LINGER_MAX, discard).await;
+    }
+
+    async fn discard_input(&mut self) {
+        let mut buffer = vec![0; READ_LEN];
+        while let Ok(read) = timeout(PAUSE, self.stream.read(&mut buffer)).await {
+            if !matches!(read, Ok(1..)) {
+                return self.departure.end_input();
+            }
+        }
     }
 
     /// A reset discards what the socket has not sent, so the replies of the commands that have run get a moment first.

@@ -170,6 +170,17 @@ fn a_client_that_has_left_during_a_long_outage_is_reset_and_its_write_dropped() 
 }
 
 #[test]
+fn an_import_that_an_outage_ends_is_reset_although_its_close_waits_behind_it() {
+    let mut cluster = Cluster::new(2, &["--raft-outage", "disconnect"]);
+    cluster.settle();
+    let leader = cluster.leader();
+    let import = pushes("jobs", 300_000);
+    cluster.nodes[1 - leader].kill();
+    let importer = half_closed(cluster.nodes[leader].addr(), &import);
+    assert_eq!(replies_on(importer), Err(ErrorKind::ConnectionReset));
+}
+
+#[test]
 fn a_node_that_is_busy_after_a_pause_still_drops_the_writes_of_clients_that_have_left() {
     const CLIENTS: usize = 80;
     let mut cluster = Cluster::new(3, &["--worker-threads", "1"]);
