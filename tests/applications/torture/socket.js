@@ -89,7 +89,11 @@ class Socket {
     this.ending = undefined;
     this.wake = () => {};
     let unread = '';
+    // libuv reports a reset as an orderly end if it finds it together with data, in one turn of its loop.
+    let hasJustRead = false;
     stream.on('data', (bytes) => {
+      hasJustRead = true;
+      setImmediate(() => { hasJustRead = false; });
       unread += bytes.toString('latin1');
       let start = 0;
       for (let found; (found = decode(unread, start)); [, start] = found) this.replies.push(found[0]);
@@ -98,7 +102,8 @@ class Socket {
     });
     /** @type {Promise<void>} */
     this.ended = new Promise((resolve) => {
-      stream.on('end', () => resolve('end')).on('error', (error) => resolve(error.message)).on('close', () => resolve('closed'));
+      stream.on('end', () => resolve(hasJustRead ? 'end or reset' : 'end'));
+      stream.on('error', (error) => resolve(error.message)).on('close', () => resolve('closed'));
     }).then((ending) => {
       this.ending = ending;
       this.wake();

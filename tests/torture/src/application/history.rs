@@ -19,6 +19,8 @@ const REFUSALS: [&str; 6] = ["OOM", "BUSY", "EXECABORT", "LOADING", "TRYAGAIN", 
 struct Client {
     node: Option<usize>,
     opened: Duration,
+    /// See [`Attempt::idle_since`].
+    idle_since: Duration,
     /// Its call in progress, as an index.
     call: Option<usize>,
     /// The subscriptions of its connection, as indices by their channels.
@@ -85,13 +87,19 @@ impl History {
         let text = || format!("{name} {}", words[2..].join(" "));
         let client = self.clients.entry(name.to_owned()).or_default();
         match words[2..] {
-            ["dial"] => client.is_visitor = true,
+            ["dial"] => {
+                client.is_visitor = true;
+                client.idle_since = at;
+            }
             ["open", number] => {
                 let node = node_index(number).expect("a node");
                 client.node = Some(node);
                 client.opened = at;
+                if !client.is_visitor {
+                    client.idle_since = at;
+                }
                 if let Some(call) = client.call {
-                    self.calls[call].attempts.push(Attempt::new(node, at));
+                    self.calls[call].attempts.push(Attempt::new(node, at, client.idle_since));
                 }
             }
             ["unreachable", number, ..] => self.mishaps.push(Mishap {
@@ -112,6 +120,7 @@ impl History {
                 call.attempts.last_mut().expect("an open connection").is_sent = true;
             }
             ["ok", ..] => {
+                client.idle_since = at;
                 client.last_success = Some(at);
                 let call = self.end(source, Outcome::Answered);
                 match (call.verb, words.get(3)) {
@@ -227,7 +236,8 @@ impl History {
         client.last_success.get_or_insert_default();
         let is_visitor = client.is_visitor;
         let [list, id, shape] = details.map(str::to_owned);
-        let attempts = client.node.map(|node| Attempt::new(node, at)).into_iter().collect();
+        let attempts =
+            client.node.map(|node| Attempt::new(node, at, client.idle_since)).into_iter().collect();
         let client = name.to_owned();
         let call = Call { client, verb, list, id, shape, began: at, attempts, length: None };
         if is_visitor {

@@ -40,11 +40,19 @@ pub(in crate::application) struct Attempt {
     pub(in crate::application) outcome: Outcome,
     /// Whether the client knows that it has sent all of the call.
     pub(in crate::application) is_sent: bool,
+    /// When its connection had the reply to an earlier call, or else was begun.
+    pub(in crate::application) idle_since: Duration,
 }
 
 impl Attempt {
-    pub(super) fn new(node: usize, sent: Duration) -> Self {
-        Self { node, span: Span::since(sent), outcome: Outcome::Pending, is_sent: false }
+    pub(super) fn new(node: usize, sent: Duration, idle_since: Duration) -> Self {
+        Self {
+            node,
+            span: Span::since(sent),
+            outcome: Outcome::Pending,
+            is_sent: false,
+            idle_since,
+        }
     }
 
     pub(in crate::application) fn is_in_doubt(&self) -> bool {

@@ -108,7 +108,9 @@ impl<'a> Excuses<'a> {
             Span { to: self.service.resumed(node, death.span.to), ..death.span }.overlaps(span)
         };
         let is_long = |outage: Span| outage.to - outage.from > HOLD_MIN && outage.overlaps(span);
-        let cut = self.incidents.during(node, Trouble::Severed, span);
+        // A cut can break an idle connection, or make its node take the next input for a stuck one.
+        let unproven = Span { from: attempt.idle_since, ..span };
+        let cut = self.incidents.during(node, Trouble::Severed, unproven);
         first([
             (
                 Reason::Died,

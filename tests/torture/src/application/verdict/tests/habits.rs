@@ -31,6 +31,21 @@ fn what_a_client_has_sent_runs_unless_a_fault_keeps_its_node_from_serving() {
 }
 
 #[test]
+fn a_cut_excuses_only_the_next_call_of_a_connection_that_it_has_met() {
+    let run = Run::calm().with(1, Trouble::Severed, 3.0..5.0);
+    let dropped = "10 v@1 write ledger a plain; 10 v@1 sent; 10 v@1 close peer; 10 v@1 unanswered";
+    for (before, is_excused) in [
+        ("2 v@1 open 1", true),
+        ("2 v@1 dial; 9 v@1 open 1", true),
+        ("8 v@1 dial; 9 v@1 open 1", false),
+        ("2 v@1 open 1; 8 v@1 read ledger; 8 v@1 ok 0", false),
+    ] {
+        let verdict = run.judge(&format!("{before}; {dropped}"), "ledger");
+        assert_eq!(verdict.contains("excused: dropped"), is_excused, "{before}: {verdict}");
+    }
+}
+
+#[test]
 fn a_node_that_drops_a_command_resets_the_connection() {
     let run = Run::outage(9.9..13.0).hindered(9.9..13.0);
     let early = "10 v@1 open 1; 10 v@1 write ledger a half-closed; 10 v@1 sent; 12 v@1 close early; 12 v@1 unanswered";
