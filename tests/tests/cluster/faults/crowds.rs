@@ -76,8 +76,14 @@ fn a_crowd_of_slow_commands_costs_no_election_no_health_check_and_no_reply() {
 #[test]
 fn a_crowd_of_long_reads_costs_no_election_no_health_check_and_no_reply() {
     let fill =
-        "for n = 1, 30000 do redis.call('sadd', KEYS[1], n) redis.call('sadd', KEYS[2], n) end";
-    survive_crowds(&["EVAL", fill, "2", "a", "b"], &["SINTERCARD", "2", "a", "b"]);
+        "for n = 1, 30000 do for k = 1, 2 do redis.call('sadd', KEYS[k], 'member:' .. n) end end";
+    let cluster = survive_crowds(&["EVAL", fill, "2", "a", "b"], &["SINTERCARD", "2", "a", "b"]);
+    for node in &cluster.nodes {
+        // An idle thread stays for 10 s, so this counts those that the crowd has taken.
+        let pid = node.client().info("server", "process_id");
+        let threads = std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
+        assert!(threads < 50, "{threads} threads");
+    }
 }
 
 #[test]
