@@ -6,7 +6,7 @@
 //!
 //! Invariant: another task waits for one slice of clients and for the client that is running, however many are ready.
 //! Invariant: no client waits for a task that is running, because a long command leaves its worker to another thread.
-//! The exception is a crowd of [long commands](long_commands).
+//! The exception is a crowd of them, see `long_commands`.
 
 mod long_commands;
 
