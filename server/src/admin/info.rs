@@ -14,6 +14,7 @@ use holdfast_store::clock::Clock;
 
 use self::Writer::{Plain, WithSizes};
 use super::sentinel::is_on_own_port;
+use super::sizes;
 use crate::acl::User;
 use crate::node::{Node, steady_us};
 use crate::observe::{CommandId, Counter, supervise};
@@ -83,7 +84,7 @@ const SECTIONS: &[Section] = &[
         name: KEY_SIZES,
         title: "Keysizes",
         default: false,
-        write: Plain(super::key_sizes::write),
+        write: WithSizes(super::key_sizes::write),
     },
 ];
 
@@ -94,9 +95,16 @@ const HOT_KEYS: &str = "hotkeys";
 
 /// `INFO [section [section ...]]`
 fn info(call: &mut Call<'_>) -> Answer {
+    match selected(&call.args[1..]).any(|section| matches!(section.write, WithSizes(_))) {
+        true => sizes::when_measurable(call, reply),
+        false => reply(call).into(),
+    }
+}
+
+fn reply(call: &Call<'_>) -> Reply {
     let names = &call.args[1..];
     let text = if is_on_own_port(call) { of_sentinel(call, names) } else { text(call.node, names) };
-    Reply::Verbatim(text.into()).into()
+    Reply::Verbatim(text.into())
 }
 
 /// INFO on `sentinel-port`: only the sections that a Sentinel has.
@@ -126,21 +134,25 @@ pub fn is_open_to(user: &User) -> bool {
     user.check(None, id, &ROWS[0].row, &[name.as_bytes()]).is_ok()
 }
 
+/// The named sections; without names, the default ones.
+fn selected(names: &[&[u8]]) -> impl Iterator<Item = &'static Section> {
+    let named =
+        move |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
+    let all = named("all") || named("everything");
+    let default = names.is_empty() || named("default");
+    SECTIONS.iter().filter(move |section| {
+        named(section.name)
+            || default && section.default
+            || all && ![KEY_SIZES, HOT_KEYS].contains(&section.name)
+    })
+}
+
 /// Returns the text of the named sections; without names, that of the default sections.
 #[must_use]
 pub fn text(node: &Node, names: &[&[u8]]) -> String {
-    let named = |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
-    let all = named("all") || named("everything");
-    let default = names.is_empty() || named("default");
-    let sizes = LazyCell::new(|| groups::sizes(node));
+    let sizes = LazyCell::new(|| sizes::measure(node));
     let mut text = String::new();
-    for section in SECTIONS {
-        if !(all || default && section.default || named(section.name)) {
-            continue;
-        }
-        if [KEY_SIZES, HOT_KEYS].contains(&section.name) && !named(section.name) {
-            continue;
-        }
+    for section in selected(names) {
         if section.name == "raft" && node.replica.raft().is_none() {
             continue;
         }

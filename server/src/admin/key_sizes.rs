@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use holdfast_engine::context::Touch;
 use holdfast_engine::host::Alone;
-use holdfast_engine::keyspace::{Keyspace, LockMode, Plan, View};
+use holdfast_engine::keyspace::{DbSize, Keyspace, LockMode, Plan, View};
 use holdfast_engine::record::{Record, Value};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::Object;
@@ -51,11 +51,11 @@ fn label(place: usize) -> String {
 
 /// Writes the histograms of every database that has keys. Looks at every key, one shard after the
 /// other.
-pub(super) fn write(node: &Node, out: &mut String) {
+pub(super) fn write(node: &Node, sizes: &[(DbIndex, DbSize)], out: &mut String) {
     if Keyspace::is_held_by_caller() {
         return;
     }
-    for (db, _) in groups::sizes(node) {
+    for &(db, _) in sizes {
         let mut histograms = [[0; 66]; TYPES.len()];
         groups::each(node, |node| count(node, db, node.now(), &mut histograms));
         for (name, histogram) in TYPES.iter().zip(&histograms) {

@@ -12,6 +12,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::time::DbIndex;
 
+use super::sizes;
 use crate::node::Node;
 use crate::observe::system;
 use crate::route::cluster::groups;
@@ -190,7 +191,11 @@ pub(super) fn info(node: &Node, sizes: &[(DbIndex, DbSize)], out: &mut String) {
 
 /// `MEMORY STATS`
 fn memory_stats(call: &mut Call<'_>) -> Answer {
-    let usage = Usage::of(call.node, groups::sizes(call.node));
+    sizes::when_measurable(call, stats_reply)
+}
+
+fn stats_reply(call: &Call<'_>) -> Reply {
+    let usage = Usage::of(call.node, sizes::measure(call.node));
     let count = |n: u64| Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX));
     let pair = |name: &str, value| (Reply::bulk(name.as_bytes()), value);
     let mut pairs = vec![
@@ -235,7 +240,7 @@ fn memory_stats(call: &mut Call<'_>) -> Answer {
         pair("fragmentation", Reply::Double(ratio(usage.rss, usage.used))),
         pair("fragmentation.bytes", difference(usage.rss, usage.used)),
     ]);
-    Reply::Map(pairs).into()
+    Reply::Map(pairs)
 }
 
 /// `MEMORY DOCTOR`

@@ -34,6 +34,7 @@ pub mod reports;
 pub mod script;
 pub mod sentinel;
 pub mod server;
+mod sizes;
 pub mod subscribe;
 pub mod sync;
 mod tracking;

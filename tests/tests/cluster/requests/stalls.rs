@@ -11,22 +11,24 @@ use holdfast_tests::wait::wait_until;
 /// The script must not end the waits by BUSY.
 const ARGS: &[&str] = &["--busy-reply-threshold", "60000", "--worker-threads", "2"];
 
-/// Lets 300 clients wait for the key of an endless script, which runs in the process `pid`.
+/// Lets 450 clients wait for the key of an endless script, which runs in the process `pid`.
 fn crowd_a_key(pid: u32, connect: impl Fn(usize) -> Client) {
     let (mut runner, mut other) = (connect(0), connect(0));
     // Within one database, any key may happen to be in the shard of the script's.
     let [mut writer, mut reader] = [0, 1].map(&connect);
     assert!(writer.line("SELECT 1").is_ok() && reader.line("SELECT 1").is_ok());
-    let mut crowd: Vec<Client> = (0..300).map(connect).collect();
-    assert!(other.line("SET hot 0").is_ok());
-    runner.send(&["EVAL", "while true do end", "1", "hot"]).unwrap();
-    assert!(matches!(runner.receive(Duration::from_millis(300)), Received::Nothing));
-    let kinds: [&[&[&str]]; 4] = [
+    let kinds: [&[&[&str]]; 6] = [
         &[&["INCR", "hot"]],
         &[&["GET", "hot"]],
         &[&["WATCH", "hot"]],
+        &[&["INFO"]],
+        &[&["MEMORY", "STATS"]],
         &[&["MULTI"], &["INCR", "hot"], &["EXEC"]],
     ];
+    let mut crowd: Vec<Client> = (0..450).map(|nth| connect(nth / kinds.len())).collect();
+    assert!(other.line("SET hot 0").is_ok());
+    runner.send(&["EVAL", "while true do end", "1", "hot"]).unwrap();
+    assert!(matches!(runner.receive(Duration::from_millis(300)), Received::Nothing));
     for (client, commands) in crowd.iter_mut().zip(kinds.iter().cycle()) {
         client
             .send_raw(&commands.iter().flat_map(|args| encode(args)).collect::<Vec<_>>())
