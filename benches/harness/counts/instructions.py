@@ -21,6 +21,8 @@ from ..tls import TlsPort
 SHORT_RUN, LONG_RUN = 4_000, 20_000
 # A node under callgrind is some fifty times slower, and must not lose its leadership for that.
 PATIENT = ["--raft-election-timeout", "5000", "--raft-wait-timeout", "60000"]
+# Nor may fewer clients fit into a turn, because each entry would then have fewer writes.
+SLOWED = ["env", "HOLDFAST_PROFILER_SLOWDOWN=50"]
 ALLOCATORS = {f"mi_{name}{suffix}" for name in ("malloc", "zalloc", "realloc") for suffix in ("", "_aligned")}
 VALUE = "x" * 100
 SCRIPT = "return redis.call('set', KEYS[1], ARGV[1])"
@@ -89,7 +91,7 @@ def start(place: str, bench: Bench, profiles: Path, tls: TlsPort) -> Node:
     if place == "one server":
         return bench.server([*callgrind, *bench.ours(*SYNCED, *tls.directives)]).leader()
     nth = 0 if place == "leader" else 2
-    counted = [*callgrind, *bench.ours(*PATIENT, *tls.directives)]
+    counted = [*SLOWED, *callgrind, *bench.ours(*PATIENT, *tls.directives)]
     return Cluster(bench.site, bench.ours(*PATIENT), overrides={nth: counted}).nodes[nth]
 
 

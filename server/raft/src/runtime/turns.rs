@@ -9,23 +9,23 @@
 //! The exception is a crowd of them, see `long_commands`.
 
 mod long_commands;
+mod slice;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
-use self::long_commands::LongCommands;
+use self::long_commands::{LongCommands, Progress};
+use self::slice::Slice;
 
-/// How long clients run before the other tasks do. Looking at the sockets takes about a thousandth of it.
-const SLICE: Duration = Duration::from_millis(1);
 /// At most so many tasks of each line are called for one slice.
 const CALLED_MAX: usize = 64;
 /// Clients get their next slice after so many rounds of the other tasks, even if those still queue.
@@ -59,6 +59,11 @@ impl Line {
         self.tickets
     }
 
+    fn take_newest_up_to(&mut self, last_ticket: u64) -> Option<Waker> {
+        let (&newest, _) = self.waiting.range(..=last_ticket).next_back()?;
+        self.waiting.remove(&newest)
+    }
+
     /// Calls about as many tasks as fit into a slice. tokio runs those in any order, so with more of them the first could be
     /// passed over again and again.
     fn call(&mut self, called: &mut Vec<Waker>) {
@@ -77,8 +82,7 @@ impl Line {
 #[derive(Debug)]
 pub struct Turns {
     worker: Handle,
-    /// For how long clients have run in this slice.
-    used_ns: AtomicU64,
+    slice: Slice,
     /// Whether a task that becomes ready must queue: the slice is over, or others are waiting.
     is_closed: AtomicBool,
     lines: Mutex<[Line; 2]>,
@@ -92,7 +96,7 @@ impl Turns {
     pub fn start(worker: &Handle) -> Arc<Self> {
         let turns = Arc::new(Self {
             worker: worker.clone(),
-            used_ns: AtomicU64::default(),
+            slice: Slice::new(worker),
             is_closed: AtomicBool::default(),
             lines: Mutex::default(),
             closed: Notify::new(),
@@ -113,7 +117,7 @@ impl Turns {
     pub fn spawn(self: &Arc<Self>, clients: Clients, mut task: BoxFuture<'static, ()>) {
         let turns = Arc::clone(self);
         let mut ticket = None;
-        let in_turns: BoxFuture<'static, ()> = Box::pin(poll_fn(move |context| {
+        self.worker.spawn(poll_fn(move |context| {
             let may_skip_line = ticket.is_none()
                 && !turns.is_closed.load(Relaxed)
                 && !turns.long_commands.are_too_many();
@@ -123,25 +127,16 @@ impl Turns {
             let _running = turns.long_commands.count();
             let began = Instant::now();
             let polled = task.as_mut().poll(context);
-            turns.charge(began.elapsed());
+            turns.slice.charge(began.elapsed());
+            if turns.slice.is_over() {
+                turns.close();
+            }
             polled
         }));
-        self.worker.spawn(in_turns);
     }
 
     fn lines(&self) -> MutexGuard<'_, [Line; 2]> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn is_slice_over(&self) -> bool {
-        Duration::from_nanos(self.used_ns.load(Relaxed)) > SLICE
-    }
-
-    fn charge(&self, took: Duration) {
-        self.used_ns.fetch_add(took.as_nanos() as u64, Relaxed);
-        if self.is_slice_over() {
-            self.close();
-        }
     }
 
     fn close(&self) {
@@ -163,7 +158,7 @@ impl Turns {
             None => *ticket = Some(line.join(context.waker())),
             Some(ticket) if line.waiting.contains_key(&ticket) => {}
             // It was called, but keeps its place for the next slice.
-            Some(ticket) if self.is_slice_over() || self.long_commands.are_too_many() => {
+            Some(ticket) if self.slice.is_over() || self.long_commands.are_too_many() => {
                 line.passed_over += 1;
                 line.waiting.insert(ticket, context.waker().clone());
             }
@@ -183,8 +178,10 @@ impl Turns {
                 self.closed.notified().await;
             }
             self.let_others_run().await;
-            self.long_commands.wait_for_room().await;
-            self.used_ns.store(0, Relaxed);
+            while self.long_commands.wait_for_room().await == Progress::Stuck {
+                self.call_newest_first().await;
+            }
+            self.slice.begin();
             {
                 let mut lines = self.lines();
                 lines[first_line].call(&mut called);
@@ -192,6 +189,21 @@ impl Turns {
                 self.is_closed.store(lines.iter().any(|line| !line.waiting.is_empty()), Relaxed);
             }
             called.drain(..).for_each(Waker::wake);
+        }
+    }
+
+    /// Calls this node's clients that wait now, from the last one backwards, until one begins a long command. Those at the
+    /// front probably bring more endless commands, and whoever comes to kill these stands behind them. A SCRIPT KILL that
+    /// another member passes on needs no turn.
+    async fn call_newest_first(&self) {
+        let last_ticket = self.lines()[Clients::Own as usize].tickets;
+        let take_newest = || self.lines()[Clients::Own as usize].take_newest_up_to(last_ticket);
+        while !self.long_commands.are_too_many()
+            && let Some(task) = take_newest()
+        {
+            self.slice.begin();
+            task.wake();
+            self.let_others_run().await;
         }
     }
 

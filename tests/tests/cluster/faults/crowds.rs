@@ -87,6 +87,21 @@ fn a_crowd_of_long_reads_costs_no_election_no_health_check_and_no_reply() {
 }
 
 #[test]
+fn script_kill_gets_past_hundreds_of_endless_scripts() {
+    let mut cluster = Cluster::new(3, &["--worker-threads", "1"]);
+    let at = cluster.leader();
+    let mut crowd: Vec<Client> = (0..300).map(|nth| cluster.nodes[nth % 3].client()).collect();
+    for (nth, client) in crowd.iter_mut().enumerate() {
+        client.send(&["EVAL", "while true do end", "1", &format!("key:{nth}")]).unwrap();
+    }
+    for node in [at, (at + 1) % 3] {
+        // The scripts that have not begun yet take the places of those that were killed.
+        std::thread::sleep(Duration::from_secs(2));
+        assert!(cluster.nodes[node].client().line("SCRIPT KILL").is_ok());
+    }
+}
+
+#[test]
 fn info_counts_a_crowd_exactly() {
     let cluster = Cluster::new(2, &[]);
     for node in &cluster.nodes {

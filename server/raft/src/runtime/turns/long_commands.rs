@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-/// More than the eight threads that may wait for the shards of one slow script, so that those hold up no other client.
+/// One slow script, the eight threads that may wait for its shards, and one for INFO: those hold up no other client.
 pub(super) const RUNNING_MAX: usize = 10;
 /// The longest wait for each further command. Those that run may never end, unless SCRIPT KILL gets its turn.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -21,6 +21,15 @@ pub(super) struct LongCommands {
     /// So many have been waited for in vain, and hold up nobody any more.
     tolerated: AtomicUsize,
     room: Notify,
+}
+
+/// How a wait for room has ended.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// There was room, or a command has ended.
+    Made,
+    /// No command has ended, and perhaps none ever will.
+    Stuck,
 }
 
 pub(super) struct Running<'a>(&'a LongCommands);
@@ -36,18 +45,23 @@ impl LongCommands {
         self.running.load(Relaxed) > RUNNING_MAX.max(self.tolerated.load(Relaxed))
     }
 
-    pub(super) async fn wait_for_room(&self) {
+    /// Returns once a further command may run.
+    pub(super) async fn wait_for_room(&self) -> Progress {
         if !self.are_too_many() {
-            return;
+            return Progress::Made;
         }
+        let before = self.running.load(Relaxed);
         let has_room = async {
             while self.running.load(Relaxed) > RUNNING_MAX {
                 self.room.notified().await;
             }
         };
-        if tokio::time::timeout(WAIT_MAX, has_room).await.is_err() {
-            self.tolerated.store(self.running.load(Relaxed), Relaxed);
+        if tokio::time::timeout(WAIT_MAX, has_room).await.is_ok() {
+            return Progress::Made;
         }
+        let running = self.running.load(Relaxed);
+        self.tolerated.store(running, Relaxed);
+        if running < before { Progress::Made } else { Progress::Stuck }
     }
 }
 

@@ -1,10 +1,12 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::mpsc;
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
 use super::long_commands::RUNNING_MAX;
+use super::slice::SLICE;
 use super::*;
 
 const CROWD: usize = 600;
@@ -116,7 +118,7 @@ fn a_crowd_of_long_commands_takes_few_threads() {
         let (running, tell) = (Arc::clone(&running), tell.clone());
         let long = async move {
             tell.send(running.fetch_add(1, Relaxed)).unwrap();
-            tokio::task::block_in_place(|| std::thread::sleep(100 * SLICE));
+            tokio::task::block_in_place(|| std::thread::sleep(50 * SLICE));
             running.fetch_sub(1, Relaxed);
         };
         turns.spawn(Clients::Own, Box::pin(long));
@@ -126,22 +128,39 @@ fn a_crowd_of_long_commands_takes_few_threads() {
 }
 
 #[test]
-fn a_client_can_end_more_endless_commands_than_may_run() {
+fn a_client_gets_past_a_crowd_of_endless_commands() {
     let (_runtime, turns) = worker();
     let (tell, begun) = mpsc::channel();
-    for _ in 0..RUNNING_MAX + 2 {
+    for clients in [Clients::Own, Clients::Forwarded].into_iter().cycle().take(CROWD) {
         let tell = tell.clone();
         let endless = async move {
-            let (kill, killed) = mpsc::sync_channel(0);
-            tell.send(kill).unwrap();
-            tokio::task::block_in_place(|| _ = killed.recv());
+            let (keep_running, ended) = mpsc::channel::<()>();
+            let _ = tell.send(keep_running);
+            tokio::task::block_in_place(|| _ = ended.recv());
         };
-        turns.spawn(Clients::Own, Box::pin(endless));
+        turns.spawn(clients, Box::pin(endless));
     }
-    let timeout = Duration::from_secs(20);
-    let kills = [(); RUNNING_MAX + 2].map(|()| begun.recv_timeout(timeout).unwrap());
-    let (tell, killed) = mpsc::channel();
-    let killer = async move { tell.send(kills.iter().all(|kill| kill.send(()).is_ok())).unwrap() };
-    turns.spawn(Clients::Own, Box::pin(killer));
-    assert_eq!(killed.recv_timeout(timeout), Ok(true));
+    let _running: Vec<_> = begun.iter().take(RUNNING_MAX + 2).collect();
+    let (tell, has_run) = mpsc::channel();
+    turns.spawn(Clients::Own, Box::pin(async move { _ = tell.send(()) }));
+    assert_eq!(has_run.recv_timeout(Duration::from_secs(20)), Ok(()));
+    assert!(begun.try_iter().count() < RUNNING_MAX);
+}
+
+#[test]
+fn a_slice_begins_anew_once_the_worker_has_run_out_of_tasks() {
+    let (runtime, _turns) = worker();
+    let slice = Slice::new(runtime.handle());
+    let rounds = runtime.spawn(async move {
+        slice.charge(SLICE);
+        let parks = Handle::current().metrics().worker_park_count(0);
+        while Handle::current().metrics().worker_park_count(0) == parks {
+            tokio::time::sleep(SLICE).await;
+        }
+        slice.charge(SLICE);
+        assert!(!slice.is_over());
+        slice.charge(SLICE);
+        assert!(slice.is_over());
+    });
+    runtime.block_on(rounds).unwrap();
 }
