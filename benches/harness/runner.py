@@ -67,7 +67,8 @@ def measure(run: Run, results: Results, began: float) -> None:
 
 def describe(run: Run, results: Results, build: Build) -> str:
     rounds = max((each["round"] for each in results.rounds), default=1)
-    turns = f"{rounds} rounds of {run.options.seconds:g} s" if rounds > 1 else "one run"
+    length = f" of {run.options.seconds:g} s" if run.suite.is_timed else ""
+    turns = f"{rounds} rounds{length}" if rounds > 1 else "one run"
     beside = "".join(f"{release}; " for release in sorted(results.releases))
     return caption(run.command, turns, build, f"{beside}{machine.describe(run.options.data)}{results.disturbance}")
 

@@ -45,6 +45,8 @@ class Suite:
     # The median of five rounds withstands two disturbed ones.
     rounds: int = 5
     seconds: float = 2
+    # Otherwise a round lasts until its requests are done.
+    is_timed: bool = True
     # It needs the server of --against.
     has_peer: bool = False
     # Its figures are meaningless unless a sync reaches a disk.

@@ -55,4 +55,4 @@ SUITE = Suite("default-run", "all default tests of redis-benchmark, on one serve
     Row("SERVER", "one server", partial(measure_server, 1)),
     Row("SERVER_P16", "one server, pipeline 16", partial(measure_server, 16)),
     Row("CLUSTER", "three nodes with the lease", measure_cluster),
-], has_peer=True, needs_disk=True)
+], is_timed=False, has_peer=True, needs_disk=True)

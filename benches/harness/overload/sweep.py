@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from statistics import median
 
 from ..comparisons.zones import in_zones
 from ..processes import Failure
@@ -61,12 +62,35 @@ COSTLY = Workload("SINTERCARD 2 left right", pipeline=1, saturating=8, fill=fill
 
 @dataclass(frozen=True)
 class Step:
-    multiple: float
+    """What one multiple has done in one round."""
+
     report: Report
     useful_rate: float
-    has_failures: bool
-    # Its cells from "p99, ms" on.
-    cells: list[str]
+    # The multiple that defines normal latency has none.
+    recovery_s: float | None
+    peak_bytes: int
+    cuts: int
+    # Redis has neither elections nor checks, so its cells are empty.
+    incidents: Sequence[str]
+    generator_share: float
+
+    def has_failures(self) -> bool:
+        return any((self.report.failures, self.cuts, *(int(count or 0) for count in self.incidents)))
+
+
+def summary(rounds: Sequence[Step]) -> list[str]:
+    """The cells from "p99, ms" on. A median must not hide a round that has failed or recovered late."""
+    recovery = ""
+    if recoveries := [step.recovery_s for step in rounds if step.recovery_s is not None]:
+        recovery = f"over {RECOVERY_MAX_S}" if math.inf in recoveries else f"{max(recoveries):.1f}"
+    incidents = zip(*(step.incidents for step in rounds), strict=True)
+    return [number(median(step.report.p99_ms for step in rounds)),
+            recovery,
+            number(max(step.peak_bytes for step in rounds) / 2**20),
+            f"{sum(step.report.failures for step in rounds):,}",
+            f"{sum(step.cuts for step in rounds):,}",
+            *(str(sum(map(int, counts))) if all(counts) else "" for counts in incidents),
+            number(100 * median(step.generator_share for step in rounds))]
 
 
 def offered_s(multiple: float, seconds: float) -> float:
@@ -99,13 +123,13 @@ class Sweep:
         self.crowd.abandon()
         return report
 
-    def recovery(self, normal: Report) -> str:
+    def recovery(self, normal: Report) -> float:
         """Returns the time from now until the start of the first window with normal latency."""
         began = time.monotonic()
         while (waited_s := time.monotonic() - began) < RECOVERY_MAX_S:
             if is_normal(self.offer(MULTIPLES[0], WINDOW_S), normal):
-                return f"{waited_s:.1f}"
-        return f"over {RECOVERY_MAX_S}"
+                return waited_s
+        return math.inf
 
     def step(self, multiple: float, normal: Report | None) -> Step:
         before, seconds = self.service.counters(), offered_s(multiple, self.seconds)
@@ -113,36 +137,53 @@ class Sweep:
         cuts, generator_s = self.crowd.cuts, self.crowd.processor_s()
         report = self.offer(multiple, seconds)
         generator_s = self.crowd.processor_s() - generator_s
-        recovery = self.recovery(normal) if normal else ""
+        recovery_s = self.recovery(normal) if normal else None
         incidents = self.service.incidents_since(before)
         self.crowd.connect()
         elapsed_s = max(seconds, report.seconds)
         peak_bytes = max(node.memory_bytes("VmHWM") for node in self.service.deployment.nodes)
         print(f"  {self.service.name}, {multiple:g} × for {seconds:.1f} s: done after {elapsed_s:.1f} s; "
               f"the generator was at most {report.lag_ms:.0f} ms late", flush=True)
-        has_failures = any((report.failures, self.crowd.cuts - cuts, *(int(count or 0) for count in incidents)))
-        return Step(multiple, report, report.successes / elapsed_s, has_failures,
-                    [number(report.p99_ms), recovery, number(peak_bytes / 2**20), f"{report.failures:,}",
-                     f"{self.crowd.cuts - cuts:,}", *incidents, number(100 * generator_s / elapsed_s)])
+        return Step(report, report.successes / elapsed_s, recovery_s, peak_bytes, self.crowd.cuts - cuts, incidents,
+                    generator_s / elapsed_s)
 
     def run(self) -> list[Step]:
         first = self.step(MULTIPLES[0], None)
         return [first, *(self.step(multiple, first.report) for multiple in MULTIPLES[1:])]
 
 
-def measure(workload: Workload, bench: Bench) -> None:
-    """Runs one side after the other, because the backlog of one would take the cores from both."""
-    zones = in_zones(bench)
-    for start in replicated_redis, holdfast:
-        with zones.apart() as own:
-            service = start(own)
-            sweep = Sweep(own, service, workload)
+class Side:
+    """The sweeps of one kind of service. Each has fresh servers, which have the cores to themselves."""
+
+    def __init__(self, zones: Bench, start: Callable[[Bench], Service], workload: Workload) -> None:
+        self.zones, self.start, self.workload = zones, start, workload
+        self.capacities: list[float] = []
+        self.steps: dict[float, list[Step]] = {multiple: [] for multiple in MULTIPLES}
+
+    def turn(self) -> float:
+        """Returns the useful rate at the highest load."""
+        with self.zones.apart() as own:
+            sweep = Sweep(own, self.start(own), self.workload)
             steps = sweep.run()
-        peak = max(step.useful_rate for step in steps)
-        shares = [step.useful_rate / peak if peak else 0 for step in steps]
-        bench.results.series.setdefault(bench.row.title, {})[service.name] = shares
-        for step, share in zip(steps, shares, strict=True):
-            if step.multiple not in TABULATED and not step.has_failures:
-                continue
-            bench.report(COLUMNS, workload.command.split()[0], service.name, f"{step.multiple:g} × {number(sweep.capacity)}/s",
-                         f"{number(step.useful_rate)}/s", number(share), *step.cells)
+        self.capacities.append(sweep.capacity)
+        for multiple, step in zip(MULTIPLES, steps, strict=True):
+            self.steps[multiple].append(step)
+        return steps[-1].useful_rate
+
+    def report(self, bench: Bench, name: str) -> None:
+        rates = [median(step.useful_rate for step in rounds) for rounds in self.steps.values()]
+        shares = [rate / max(rates) if rate else 0 for rate in rates]
+        bench.results.series.setdefault(bench.row.title, {})[name] = shares
+        capacity = number(median(self.capacities))
+        for (multiple, rounds), rate, share in zip(self.steps.items(), rates, shares, strict=True):
+            if multiple in TABULATED or any(step.has_failures() for step in rounds):
+                bench.report(COLUMNS, self.workload.command.split()[0], name, f"{multiple:g} × {capacity}/s",
+                             f"{number(rate)}/s", number(share), *summary(rounds))
+
+
+def measure(workload: Workload, bench: Bench) -> None:
+    zones = in_zones(bench)
+    sides = {bench.peer_name: Side(zones, replicated_redis, workload), "Holdfast": Side(zones, holdfast, workload)}
+    bench.rounds({name: side.turn for name, side in sides.items()})
+    for name, side in sides.items():
+        side.report(bench, name)

@@ -1,6 +1,8 @@
 """The decisions of the suite `overload`, and its HAProxy file. Nothing here starts a server."""
 
+import math
 import unittest
+from dataclasses import replace
 
 from harness import proxy
 from harness.overload import sweep
@@ -22,6 +24,13 @@ class Sweep(unittest.TestCase):
         for change in {"p50_ms": 11}, {"p99_ms": 41}, {"errors": 1}, {"unanswered": 1}, {"cuts": 1}:
             with self.subTest(change):
                 self.assertFalse(sweep.is_normal(NORMAL._replace(**change), NORMAL))
+
+    def test_one_bad_round_shows_among_good_ones(self):
+        good = sweep.Step(NORMAL, useful_rate=100, recovery_s=0, peak_bytes=100 << 20, cuts=0, incidents=["0", ""],
+                          generator_share=0.1)
+        bad = replace(good, report=NORMAL._replace(errors=3, p99_ms=900), recovery_s=math.inf, peak_bytes=300 << 20,
+                      cuts=2, incidents=["1", ""])
+        self.assertEqual(sweep.summary([good, bad, good]), ["20.0", "over 4", "300", "3", "2", "1", "", "10.0"])
 
 
 class PackagedFile(unittest.TestCase):
