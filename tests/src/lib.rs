@@ -24,6 +24,7 @@ pub mod followers;
 pub mod groups;
 pub mod load;
 pub mod mock_source;
+pub mod neighbour;
 #[cfg(unix)]
 pub mod netns;
 #[cfg(unix)]
