@@ -30,6 +30,7 @@ pub mod source_time;
 pub mod time;
 pub mod transaction;
 pub mod value;
+pub mod watched;
 
 pub use error::CommandError;
 pub use reply::{Blob, BulkList, CommandResult, Reply};

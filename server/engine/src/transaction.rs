@@ -36,6 +36,14 @@ pub struct Watch {
     pub version: u64,
 }
 
+impl Watch {
+    /// Whether the key did not exist.
+    #[must_use]
+    pub fn is_absent(&self) -> bool {
+        self.version & 1 == 1
+    }
+}
+
 /// The replies of a transaction's steps, and statistics of all their key look-ups.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Replies {
@@ -97,7 +105,7 @@ pub(crate) fn add_feed_shards(
 pub(crate) fn may_run(steps: &[Step<'_>], watches: &[Watch], view: &mut View<'_>) -> bool {
     let is_unchanged = |watch: &Watch| {
         view.select(watch.db);
-        view.version(&watch.key) == watch.version
+        view.has_version(&watch.key, watch.version)
     };
     watches.iter().all(is_unchanged) && conditions_hold(steps, view)
 }
@@ -207,8 +215,8 @@ impl Engine {
         if places.is_empty() { Plan::Nothing } else { Plan::Some(places) }
     }
 
-    /// The versions of keys, for WATCH. All shards are locked together, so the versions are
-    /// consistent.
+    /// The versions of keys. All shards are locked together, so the versions are consistent. That of an
+    /// absent key outlasts the deletion of others only while it is among some [`WatchedKeys`](crate::watched::WatchedKeys).
     ///
     /// # Errors
     /// `BUSY …` if the shards could not be locked.
@@ -220,9 +228,11 @@ impl Engine {
     ) -> Result<Vec<Watch>, CommandError> {
         let places = keys.iter().map(|key| self.place(context.db, key)).collect();
         let view = View::lock(self.keyspace(), &Plan::Some(places), LockMode::Read, context, host)?;
+        let version =
+            |key| view.own_mark(key).map_or_else(|| view.version(key), |own| own.version());
         Ok(keys
             .iter()
-            .map(|key| Watch { db: context.db, key: key.to_vec(), version: view.version(key) })
+            .map(|key| Watch { db: context.db, key: key.to_vec(), version: version(key) })
             .collect())
     }
 }

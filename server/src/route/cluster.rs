@@ -157,8 +157,9 @@ fn has_steps(node: &Node, queue: &Queue) -> bool {
 /// Whether EXEC needs the data.
 fn needs_log(node: &Node, session: &Session) -> bool {
     let queue = session.queue.as_ref();
-    queue
-        .is_some_and(|queue| has_steps(node, queue) || !queue.failed && !session.watches.is_empty())
+    queue.is_some_and(|queue| {
+        has_steps(node, queue) || !queue.failed && !session.watched.watches().is_empty()
+    })
 }
 
 /// Returns how an admitted command runs.

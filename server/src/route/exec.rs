@@ -15,7 +15,8 @@ use holdfast_cluster::entry::batch::Items;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::ScriptName;
 use holdfast_engine::time::DbIndex;
-use holdfast_engine::transaction::{Replies, Step, Watch};
+use holdfast_engine::transaction::{Replies, Step};
+use holdfast_engine::watched::WatchedKeys;
 use holdfast_engine::{CommandError, Reply};
 use smallvec::SmallVec;
 
@@ -88,7 +89,7 @@ impl Queued {
 #[derive(Debug)]
 pub struct Transaction {
     commands: Vec<Queued>,
-    watches: Vec<Watch>,
+    watched: WatchedKeys,
     /// Whether [`finish`] must add the scripts of its EVALs to this node's cache: because they ran in
     /// another engine, or before a SCRIPT FLUSH that precedes them in the queue.
     remembers_scripts: bool,
@@ -117,6 +118,11 @@ impl Transaction {
     #[must_use]
     pub fn has_server_commands(&self) -> bool {
         self.commands.iter().any(|queued| !queued.entry.is_of_engine())
+    }
+
+    /// The keys on which it depends.
+    pub fn watched(&mut self) -> &mut WatchedKeys {
+        &mut self.watched
     }
 
     /// The commands that the engine is to run.
@@ -182,7 +188,7 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
     let Some(queue) = session.queue.take() else {
         return Err(Reply::error(CommandError::known("ERR EXEC without MULTI")));
     };
-    let watches = std::mem::take(&mut session.watches);
+    let watched = std::mem::take(&mut session.watched);
     let watch_lost = std::mem::take(&mut session.watch_lost);
     session.publish();
     if queue.failed {
@@ -230,7 +236,7 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
     }
     let needs_order = node.replica.raft().is_some()
         || commands.iter().any(|queued| scripts::manages_cache(queued.entry));
-    let mut transaction = Transaction { commands, watches, remembers_scripts: needs_order };
+    let mut transaction = Transaction { commands, watched, remembers_scripts: needs_order };
     if needs_order {
         transaction.look_up_scripts(node);
     }
@@ -264,7 +270,7 @@ pub fn run(
     tracked: Option<&Tracked>,
     scratch: &mut Scratch,
 ) -> Reply {
-    let Transaction { commands, watches, .. } = transaction;
+    let Transaction { commands, watched, .. } = transaction;
     let calls: Vec<_> = commands.iter().map(Queued::step).collect();
     if let Some(tracked) = tracked.filter(|tracked| tracked.reads() == Reads::Tracked) {
         for (entry, args) in &calls {
@@ -279,6 +285,7 @@ pub fn run(
     scratch.effects.want(deliver::wanted_events(node));
     let began_ns = scratch.tally.begin(node);
     let live = Live::new(node).by(session.caller()).tracked(tracked).sent_by(session.sender);
+    let watches = watched.watches();
     let outcomes =
         node.replica.engine.transaction(&steps, watches, context, &live, &mut scratch.effects);
     let done = match outcomes {
@@ -300,12 +307,12 @@ pub fn run(
 
 /// Appends a transaction to the proposals.
 pub fn propose(node: &Node, session: &Session, transaction: &Transaction, items: &mut Items) {
-    let Transaction { commands, watches, .. } = transaction;
+    let Transaction { commands, watched, .. } = transaction;
     let steps = commands.iter().filter(|queued| queued.is_step());
     let args: SmallVec<[_; 8]> = steps.map(|queued| (queued.db, queued.step().1)).collect();
     let proposed: SmallVec<[_; 8]> = args.iter().map(|(db, args)| (*db, &args[..])).collect();
     items.bind(commands.iter().find_map(|queued| cluster::bounds(session, queued.entry)));
-    items.transaction(session.db, session.touch, &proposed, watches);
+    items.transaction(session.db, session.touch, &proposed, watched.watches());
     items.note(cluster::seen(node));
 }
 

@@ -2,6 +2,7 @@
 
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
+use holdfast_engine::watched::WatchedKeys;
 use holdfast_engine::{CommandError, Reply};
 
 use super::live::Live;
@@ -34,15 +35,11 @@ fn watch(call: &mut Call<'_>) -> Answer {
         return CommandError::known("ERR WATCH inside MULTI is not allowed").into();
     }
     let context = context::new(call.session.db, call.node.now(), call.session.touch);
-    let mut keys: Vec<&[u8]> = call.args[1..].to_vec();
-    let db = call.session.db;
-    // A key that is already watched keeps the version of its first WATCH.
-    keys.retain(|key| {
-        !call.session.watches.iter().any(|watch| watch.db == db && watch.key == *key)
-    });
-    match call.node.replica.engine.watch(&keys, context, &Live::new(call.node)) {
-        Ok(watches) => {
-            call.session.watches.extend(watches);
+    let keys = call.session.unwatched(&call.args[1..]);
+    match WatchedKeys::new(&call.node.replica.engine, keys, context, &Live::new(call.node)) {
+        Ok((mut watched, _)) => {
+            watched.use_local_versions();
+            call.session.watched.extend(watched);
             call.session.publish();
             Reply::Ok.into()
         }
@@ -52,7 +49,7 @@ fn watch(call: &mut Call<'_>) -> Answer {
 
 /// `UNWATCH`: drops the watches.
 fn unwatch(call: &mut Call<'_>) -> Answer {
-    call.session.watches.clear();
+    call.session.watched = WatchedKeys::default();
     call.session.watch_lost = false;
     call.session.publish();
     Reply::Ok.into()

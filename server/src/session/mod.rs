@@ -17,6 +17,7 @@ use holdfast_cluster::Position;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Watch;
+use holdfast_engine::watched::{WatchedKeys, watches_of};
 use holdfast_resp::Protocol;
 pub use registry::Registry;
 
@@ -110,7 +111,7 @@ pub struct Session {
     /// Between MULTI and EXEC.
     pub queue: Option<Queue>,
     /// The keys of WATCH and their versions.
-    pub watches: Vec<Watch>,
+    pub watched: WatchedKeys,
     /// Whether a WATCH was refused because of the cluster's state. The next EXEC must then fail,
     /// because it is unknown whether the watched keys have changed.
     pub watch_lost: bool,
@@ -159,7 +160,7 @@ impl Session {
             users_version: 0,
             unrestricted: false,
             queue: None,
-            watches: Vec::new(),
+            watched: WatchedKeys::default(),
             watch_lost: false,
             reply_mode: ReplyMode::On,
             wants_debugger: false,
@@ -251,17 +252,25 @@ impl Session {
         self.protocol == Protocol::Resp2 && self.is_subscriber()
     }
 
+    /// Those of these keys that it does not watch yet. The others keep the version of their first WATCH.
+    #[must_use]
+    pub fn unwatched(&self, keys: &[&[u8]]) -> Vec<Watch> {
+        let mut watches = watches_of(self.db, keys);
+        watches.retain(|watch| !self.watched.contains(watch.db, &watch.key));
+        watches
+    }
+
     /// Drops the queue and the watches.
     pub fn discard(&mut self) {
         self.queue = None;
-        self.watches.clear();
+        self.watched = WatchedKeys::default();
         self.watch_lost = false;
         self.publish();
     }
 
     /// Drops the watches and makes the next EXEC fail.
     pub fn lose_watches(&mut self) {
-        self.watches.clear();
+        self.watched = WatchedKeys::default();
         self.watch_lost = true;
         self.publish();
     }
@@ -277,7 +286,7 @@ impl Session {
         shown.multi_mem.store(self.queue.as_ref().map_or(0, |queue| queue.len_bytes), Relaxed);
         let counted = || (shown.watches.load(Relaxed), shown.subscriptions());
         let before = counted();
-        shown.watches.store(self.watches.len(), Relaxed);
+        shown.watches.store(self.watched.watches().len(), Relaxed);
         shown.sub.store(self.subscriptions.channels().len(), Relaxed);
         shown.psub.store(self.subscriptions.patterns().len(), Relaxed);
         shown.ssub.store(self.subscriptions.shard_count(), Relaxed);

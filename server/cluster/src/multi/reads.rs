@@ -5,6 +5,7 @@ use holdfast_engine::command::Flags;
 use holdfast_engine::context::Touch;
 use holdfast_engine::handler::Spread;
 use holdfast_engine::transaction::Replies;
+use holdfast_engine::watched::watches_of;
 
 use super::merge;
 use super::plan::{self, Part};
@@ -15,7 +16,6 @@ use crate::entry::outcome::{Outcome, Refusal};
 use crate::groups::gossip::Gossip;
 use crate::groups::map::Route;
 use crate::request::job::{Call, Job};
-use crate::request::read::watches_of;
 use crate::request::session::{Access, Demand, Position};
 
 /// Runs the reads of one part of a command.

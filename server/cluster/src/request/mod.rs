@@ -10,7 +10,7 @@
 //! **BLPOP** is sent like SET. If it finds nothing, the pipeline stops, and `blocked` waits in the leader's queues.
 //!
 //! `router` is the slow path, which runs one batch at a time across elections. It takes whatever the pipeline must send
-//! again, WATCH, the server's own commands, and all batches under MONITOR, CLIENT PAUSE or several groups.
+//! again, the server's own commands, and all batches under MONITOR, CLIENT PAUSE or several groups.
 //! Both paths share the `result` of a command and the rules in `retry`. If a reply is lost, `recover` looks for it in
 //! the log. If a pop's reply can reach no client, `give_back` returns the job.
 
@@ -28,3 +28,4 @@ pub(crate) mod result;
 pub(crate) mod retry;
 pub(crate) mod router;
 pub(crate) mod session;
+mod watch;

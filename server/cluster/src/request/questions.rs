@@ -7,43 +7,16 @@ use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
-use holdfast_engine::transaction::Watch;
 
-use super::read::{answer_of, ask_for_version, watches_of, with_versions};
-use super::result::CommandResult;
-use super::retry::Attempts;
-use super::router::{Router, Routing};
-use super::session::{Access, Position};
+use super::read::answer_of;
+use super::router::Router;
+use super::session::Access;
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
 use crate::entry::outcome::Refusal;
-use crate::settings::PipelineOrder;
 
 impl Router {
-    /// WATCH: the versions of keys.
-    ///
-    /// # Errors
-    /// When the group of a key cannot be read.
-    pub fn watch<'a>(
-        self: &'a Arc<Self>,
-        db: DbIndex,
-        keys: Args<'a>,
-    ) -> BoxFuture<'a, Result<Vec<Watch>, CommandError>> {
-        Box::pin(async move {
-            let (watches, mut items) = (watches_of(db, keys), Items::default());
-            watches.iter().for_each(|watch| ask_for_version(watch, &mut items));
-            let routing = Routing {
-                order: PipelineOrder::PerGroup,
-                access: Access::Read,
-                position: &mut Position::default(),
-                attempts: Attempts::default(),
-            };
-            let results = self.run_in(routing, &items).await;
-            with_versions(watches, results.into_iter().map(CommandResult::into_outcome).collect())
-        })
-    }
-
     /// The arguments with which a blocking read waits: `$` is replaced by the last id.
     ///
     /// # Errors

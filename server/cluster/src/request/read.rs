@@ -6,6 +6,7 @@
 //! transaction.
 
 pub(crate) mod index;
+mod watch;
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -14,13 +15,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use holdfast_engine::command::Args;
 use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::Lookups;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::UnixMillis;
 use holdfast_engine::transaction::{Step, Watch};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::{LongWork, park_while, run_copy};
@@ -112,6 +112,7 @@ impl Reader {
     pub(crate) async fn serve(&self, Query { slots, items }: Query) -> Result<Executed, Refusal> {
         let now = self.replica.read_barrier().await?;
         self.wait_for_shards(&items).await;
+        self.watch_for_member(&items, now);
         match self
             .settle(
                 self.run(ReadLocation::Here(now).into(), slots, Access::Read.into(), &items),
@@ -350,10 +351,6 @@ impl Reader {
 
 const NO_READ: CommandError = CommandError::known("ERR only reads run without the log");
 
-pub(crate) fn watches_of(db: DbIndex, keys: Args<'_>) -> Vec<Watch> {
-    keys.iter().map(|key| Watch { db, key: key.to_vec(), version: 0 }).collect()
-}
-
 /// The answer to an action, or the error for a client.
 pub(crate) fn answer_of(answer: Result<Outcome, Refusal>) -> Result<Answer, CommandError> {
     match answer? {
@@ -406,6 +403,13 @@ fn is_locked_out(read: &Item<'_>, needs: &Needs, ledger: &Ledger) -> bool {
 /// The read that asks for the version of a key.
 pub(crate) fn ask_for_version(watch: &Watch, items: &mut Items) {
     items.across(Touch::No, &Action::Versions.encoded(), &[], std::slice::from_ref(watch));
+}
+
+/// The reads that ask for the versions of these keys.
+pub(super) fn ask_for_versions(watches: &[Watch]) -> Items {
+    let mut items = Items::default();
+    watches.iter().for_each(|watch| ask_for_version(watch, &mut items));
+    items
 }
 
 /// Gives each watch the answer to [`ask_for_version`].

@@ -2,6 +2,7 @@
 
 use super::capture::{each_of_hash, has_many_parts};
 use super::databases::Keyspace;
+use super::deletions::SavedMarks;
 use super::lock::HeldShard;
 use crate::collections::FixedMap;
 use crate::effects::Effects;
@@ -18,12 +19,12 @@ pub enum Copies {
     All,
 }
 
-/// The records of one hash before their first change, and the deletion mark that WATCH compares.
+/// The records of one hash before their first change, and the deletion marks that WATCH compares.
 pub(super) struct Before {
     pub(super) db: DbIndex,
     pub(super) hash: u64,
     pub(super) records: Vec<Record>,
-    pub(super) mark: u64,
+    pub(super) marks: SavedMarks,
 }
 
 /// What a view needs to take its changes back.
@@ -54,8 +55,8 @@ impl Undo {
             is_whole &= self.copies == Copies::All || is_small(record);
             records.extend(is_whole.then(|| record.copy_under(record.key())));
         });
-        let mark = held.db.sides[usize::from(held.place.shard)].absent_version(hash);
-        before.push(Before { db, hash, records, mark });
+        let marks = held.db.sides[usize::from(held.place.shard)].deletions.save(hash);
+        before.push(Before { db, hash, records, marks });
         self.before.take_if(|_| !is_whole);
     }
 }

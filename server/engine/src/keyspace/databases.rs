@@ -355,6 +355,11 @@ impl Keyspace {
         side.map_or(0, |side| side.last_record.load(std::sync::atomic::Ordering::Relaxed))
     }
 
+    /// Ends one watch of the absent key with this hash. It waits for no shard.
+    pub(crate) fn unwatch(&self, db: DbIndex, hash: u64) {
+        self.db(db).sides[usize::from(Self::shard_of(hash))].deletions.unwatch(hash);
+    }
+
     /// Shrinks the tables that have become much too large for their content.
     pub fn shrink(&self) {
         /// Tables up to this number of slots are never shrunk: it would save too little.

@@ -11,6 +11,7 @@ mod copies;
 mod databases;
 mod deadlines;
 mod defrag;
+mod deletions;
 mod digest;
 mod evict;
 mod evictable;

@@ -3,17 +3,15 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::deletions::{Deletions, SHARED_MARKS};
 use super::evictable::Index;
 use super::expiry_index::ExpiryIndex;
 use super::fields::{Due, FieldExpiries};
 use crate::record::{Record, Table};
 use crate::time::UnixMillis;
 
-/// Deletion marks per shard. If two keys share a mark, the deletion of one can make a WATCH on the
-/// other fail needlessly while that key is absent. With 8,192 marks per database this is rare.
-const DELETION_MARKS: usize = 16;
 /// Length of the result of [`Side::marks`]: the deletion marks and the last SWAPDB.
-pub(super) const MARKS: usize = DELETION_MARKS + 1;
+pub(super) const MARKS: usize = SHARED_MARKS + 1;
 /// In [`Side::evictable`]: the shard has no index of evictable keys.
 const NO_INDEX: u64 = 0;
 /// In [`Side::evictable`]: its index may have some.
@@ -35,10 +33,7 @@ pub(super) struct Side {
     evictable: AtomicU64,
     /// Whether [`Inner::uncut`] is set.
     is_uncut: AtomicBool,
-    /// The sequence of the last deletion, by some bits of the key's hash. Setting an expiry counts
-    /// as a deletion: the key will disappear without a proposal, and a client that had watched the
-    /// key while it was absent must still see a change.
-    deletions: [AtomicU64; DELETION_MARKS],
+    pub(super) deletions: Deletions,
     /// The sequence of the last SWAPDB that changed this shard.
     swapped: AtomicU64,
     /// The number of the last record of a leader's log that may have changed this shard.
@@ -261,7 +256,7 @@ impl Side {
         sequence: u64,
     ) {
         if to.is_some() {
-            self.note_deletion(hash, sequence);
+            self.deletions.note(hash, sequence);
         }
         self.move_expiry(hash, from, to);
         if self.evictable.load(Ordering::Relaxed) != NO_INDEX {
@@ -326,25 +321,6 @@ impl Side {
         }
     }
 
-    /// The version of an absent key.
-    #[inline]
-    pub(super) fn absent_version(&self, hash: u64) -> u64 {
-        self.deletions[mark(hash)].load(Ordering::Relaxed)
-    }
-
-    /// Records that the proposal with this sequence has deleted a key.
-    #[inline]
-    pub(super) fn note_deletion(&self, hash: u64, sequence: u64) {
-        self.deletions[mark(hash)].store(sequence, Ordering::Relaxed);
-    }
-
-    /// Records that all keys of the shard were deleted.
-    pub(super) fn note_all_deleted(&self, sequence: u64) {
-        for place in &self.deletions {
-            place.store(sequence, Ordering::Relaxed);
-        }
-    }
-
     /// The sequence of the last SWAPDB that changed this shard.
     #[inline]
     pub(super) fn swapped(&self) -> u64 {
@@ -358,15 +334,15 @@ impl Side {
 
     /// The deletion marks and the last SWAPDB; `None` if there was neither a deletion nor a SWAPDB.
     pub(super) fn marks(&self) -> Option<Vec<u64>> {
-        let places = self.deletions.iter().chain([&self.swapped]);
-        let marks: Vec<u64> = places.map(|place| place.load(Ordering::Relaxed)).collect();
+        let marks: Vec<u64> = self.deletions.shared_marks().chain([self.swapped()]).collect();
         marks.iter().any(|mark| *mark != 0).then_some(marks)
     }
 
     /// Restores the result of [`Side::marks`].
     pub(super) fn set_marks(&self, marks: &[u64]) {
-        for (place, mark) in self.deletions.iter().chain([&self.swapped]).zip(marks) {
-            place.store(*mark, Ordering::Relaxed);
+        self.deletions.load(marks);
+        if let Some(sequence) = marks.get(SHARED_MARKS) {
+            self.note_swap(*sequence);
         }
     }
 
@@ -385,10 +361,4 @@ impl Side {
     pub(super) fn set_scanning(&self, scanning: bool) {
         self.scanning.store(scanning, Ordering::Relaxed);
     }
-}
-
-/// The deletion mark of a hash, from bits that choose neither the shard nor the slot in its table.
-#[inline]
-fn mark(hash: u64) -> usize {
-    (hash >> 32) as usize % DELETION_MARKS
 }

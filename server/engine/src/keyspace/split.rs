@@ -93,7 +93,7 @@ impl Keyspace {
     }
 
     /// Moves the slots from `at` on to `upper`, which [`Keyspace::stage`] created. Keys keep their
-    /// versions and both halves have all deletion marks, so a WATCH stays valid. Both halves have
+    /// versions and both halves have the shared deletion marks, for WATCH. Both halves have
     /// the token counter, the leases and the libraries. [`Keyspace::finish_split`] should follow on both.
     /// O(N) in all keys only while a snapshot is being taken.
     ///
@@ -132,6 +132,7 @@ impl Keyspace {
     fn split_shard(&self, shard: &mut HeldShard<'_>, at: u16, upper: &Self, hasher: &Arc<Self>) {
         let (number, to) = (usize::from(shard.place.shard), upper.db(shard.place.db));
         let (side, to_side) = (&shard.db.sides[number], &to.sides[number]);
+        side.deletions.drop_own_marks();
         if let Some(marks) = side.marks() {
             to_side.set_marks(&marks);
         }

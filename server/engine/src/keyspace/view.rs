@@ -16,6 +16,7 @@ mod recording;
 mod shelf;
 mod trimming;
 mod undo;
+mod versions;
 mod whole;
 
 use std::cell::{Cell, OnceCell};

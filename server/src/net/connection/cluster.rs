@@ -17,6 +17,7 @@ mod packed;
 mod plan;
 mod queue;
 mod scripts;
+mod sent_exec;
 mod settle;
 mod waits;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
+use holdfast_engine::watched::watches_of;
 use holdfast_raft::runtime::tasks;
 use tokio::time::{Instant, sleep};
 
@@ -20,7 +21,6 @@ use crate::groups::map::Map;
 use crate::groups::retry::pause;
 use crate::multi::dispatch::JobResult;
 use crate::request::job::Job;
-use crate::request::read::watches_of;
 use crate::request::session::Access;
 
 /// How long a job waits for a locked key, besides the round trips, before it makes way for others.

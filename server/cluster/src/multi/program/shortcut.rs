@@ -14,6 +14,7 @@ use holdfast_engine::effects::Wait;
 use holdfast_engine::handler::Spread;
 use holdfast_engine::host::Alone;
 use holdfast_engine::transaction::Watch;
+use holdfast_engine::watched::watches_of;
 use holdfast_engine::{CommandError, Reply};
 
 use crate::entry::batch::Items;
@@ -25,7 +26,7 @@ use crate::multi::plan;
 use crate::multi::transactions::Transactions;
 use crate::replica::Replica;
 use crate::request::job::{Call, Form, Job, run_on_nothing};
-use crate::request::read::{ask_for_version, watches_of, with_versions};
+use crate::request::read::{ask_for_version, with_versions};
 
 /// Answers what needs no program.
 pub(crate) struct Shortcuts {
@@ -100,7 +101,7 @@ impl Shortcuts {
             return Ok(Some(Outcome::NotExecuted(RetryReason::Moved)));
         };
         // The version of an absent key is odd.
-        match watches.iter().position(|of| of.version & 1 == 0) {
+        match watches.iter().position(|of| !of.is_absent()) {
             None => Ok(blocks.then(|| found_nothing(self.groups.home(), call))),
             Some(first)
                 if row.spread == Spread::AnyKey

@@ -272,7 +272,7 @@ impl View<'_> {
             shard.guard.table_mut().remove_entry(hash, |(record, _)| equal(record.key(), key))?;
         let side = &shard.db.sides[usize::from(shard.place.shard)];
         side.note_removed(hash, &record);
-        side.note_deletion(hash, sequence);
+        side.deletions.note(hash, sequence);
         self.wrote = true;
         if effects.is_feeding() {
             self.note_old_value(&record);

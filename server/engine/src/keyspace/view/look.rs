@@ -1,4 +1,4 @@
-//! Read access: records, versions, counts. Nothing here changes what a client can see.
+//! Read access: records and counts. Nothing here changes what a client can see.
 
 use super::View;
 use crate::error::CommandError;
@@ -81,37 +81,6 @@ impl<'k> View<'k> {
         let shard = &self.held.shards[self.position(ShardId { db, ..self.place(hash) })?];
         let (record, _) = shard.guard.table().get(hash, |(record, _)| equal(record.key(), key))?;
         self.is_live(record).then_some(record)
-    }
-
-    /// The version that WATCH compares: that of the last change of a live key, or that of the last
-    /// deletion with the same mark for an absent key. The lowest bit is 1 if the key is absent.
-    #[must_use]
-    pub fn version(&self, key: &[u8]) -> u64 {
-        let hash = self.hash(key);
-        let Some(index) = self.position(self.place(hash)) else {
-            return 1;
-        };
-        let side = self.side(index);
-        match self.peek(key) {
-            // Versions are only compared for equality. The factors keep one change from cancelling
-            // another.
-            Some(record) => {
-                let swapped = side.swapped().wrapping_mul(0x9e37_79b9_7f4a_7c15);
-                // An expired field changes the hash without a command.
-                let expired =
-                    record.last_expired_field(self.context.now).map_or(0, |at| at.0 as u64);
-                let passed = expired.wrapping_mul(0xd6e8_feb8_6659_fd93);
-                record.version().wrapping_add(swapped).wrapping_add(passed) << 1
-            }
-            None => side.absent_version(hash) << 1 | 1,
-        }
-    }
-
-    /// Whether this view has set the deletion mark of a key.
-    pub(crate) fn has_marked_deletion(&self, key: &[u8]) -> bool {
-        let hash = self.hash(key);
-        self.position(self.place(hash))
-            .is_some_and(|index| self.side(index).absent_version(hash) == self.context.sequence)
     }
 
     #[inline]

@@ -66,7 +66,7 @@ impl<'k> View<'k> {
         undo.before.into_iter().flatten().rev().for_each(|before| self.restore(before, effects));
     }
 
-    fn restore(&mut self, Before { db, hash, records, mark }: Before, effects: &mut Effects) {
+    fn restore(&mut self, Before { db, hash, records, marks }: Before, effects: &mut Effects) {
         self.select(db);
         let keyspace = self.keyspace;
         let shard = self.shard_mut(hash);
@@ -92,6 +92,6 @@ impl<'k> View<'k> {
             side.note_fields(hash, None, Due::of(&old));
             table.insert(hash, (old, SharedValue::new(())), |(of, _)| keyspace.hash(of.key()));
         }
-        side.note_deletion(hash, mark);
+        side.deletions.restore(hash, marks);
     }
 }

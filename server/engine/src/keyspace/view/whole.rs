@@ -94,19 +94,22 @@ impl View<'_> {
 }
 
 /// Updates the deletion marks for the live keys of a table that is removed or exchanged, so that a
-/// WATCH on a key that was absent before notices the change. For a large table it updates all marks
-/// of the shard, which can make a WATCH fail needlessly.
+/// WATCH on a key that was absent before notices the change. For a large table it updates all
+/// shared marks of the shard.
 fn note_gone(keyspace: &Keyspace, table: &Table, side: &Side, (now, sequence): (UnixMillis, u64)) {
     /// With more keys than this, nearly every mark would be updated anyway.
     const EXACT_UP_TO: usize = 64;
     // Expired keys are left out, because which of them are still stored differs between nodes.
     let live = || iterate(table).filter(|record| !record.is_expired(now));
     if table.len() > EXACT_UP_TO && live().nth(EXACT_UP_TO).is_some() {
-        side.note_all_deleted(sequence);
+        side.deletions.note_many(sequence, |hash| {
+            let found = table.get(hash, |(record, _)| keyspace.hash(record.key()) == hash);
+            found.is_some_and(|(record, _)| !record.is_expired(now))
+        });
         return;
     }
     for record in live() {
-        side.note_deletion(keyspace.hash(record.key()), sequence);
+        side.deletions.note(keyspace.hash(record.key()), sequence);
     }
 }
 

@@ -28,16 +28,14 @@ impl Connection {
         command: OwnedCommand,
     ) -> Result<(), End> {
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        let (node, db) = (Arc::clone(&self.node), self.session.db);
+        let node = Arc::clone(&self.node);
         let Ok(entry) = route::table().resolve(&args) else {
             return Err(End::Gone);
         };
-        let mut keys = args[1..].to_vec();
-        // A key that is already watched keeps the version of its first WATCH.
-        keys.retain(|key| !self.session.watches.iter().any(|one| one.db == db && one.key == *key));
-        let reply = match self.finishing(cluster.router.watch(db, &keys)).await? {
-            Ok(watches) => {
-                self.session.watches.extend(watches);
+        let keys = self.session.unwatched(&args[1..]);
+        let reply = match self.finishing(cluster.router.watch(keys)).await? {
+            Ok(watched) => {
+                self.session.watched.extend(watched);
                 self.session.publish();
                 Reply::Ok
             }

@@ -9,7 +9,8 @@ use std::task::{Context, Poll, ready};
 
 use holdfast_blocking::{BlockingCommand, undoing};
 use holdfast_cluster::{
-    Cluster, CommandResult, Pipeline, Position, Reason, Refusal, Sending, give_back,
+    Access, Cluster, CommandResult, Overlap, Pipeline, Position, Reason, Refusal, Sending,
+    give_back,
 };
 use holdfast_raft::runtime::tasks;
 
@@ -215,6 +216,15 @@ impl InFlight {
                 }
                 continue;
             }
+            if let Some(exec) = &mut sent.exec
+                && exec.needs_review(&result)
+                && let Some(items) =
+                    Box::pin(exec.review(connection, &self.cluster, &mut result)).await?
+            {
+                self.queue.put_back(sent);
+                self.pipeline.push(Access::Write, items, Overlap::Alone);
+                continue;
+            }
             let undo = undo_of(&sent, &result);
             let verdict = self.judge(connection, &result, undo.as_ref());
             let is_refused = verdict == Verdict::Refuse;
@@ -278,9 +288,7 @@ impl InFlight {
         };
         let has_refused = |slot: &Slot| match slot {
             Slot::Known(_) | Slot::Sent(Sent { last_id_for: Some(_), .. }) => false,
-            Slot::Sent(Sent { transaction: Some(transaction), .. }) => {
-                transaction.steps().any(is_refused)
-            }
+            Slot::Sent(Sent { exec: Some(exec), .. }) => exec.transaction.steps().any(is_refused),
             Slot::Sent(sent) => {
                 rights::recheck(node, session, sent.entry, &sent.command.args()).is_some()
             }

@@ -30,7 +30,7 @@ pub(super) fn of<'a>(entry: &CommandEntry, args: &[&'a [u8]]) -> Vec<LastId<'a>>
 /// and so does one that may add to the streams.
 pub(super) fn come_before(queue: &CommandQueue, ids: &[LastId<'_>]) -> bool {
     let is_stream = |arg: &[u8]| ids.iter().any(|id| id.stream == arg);
-    let may_add = |slot: &Slot| matches!(slot, Slot::Sent(sent) if sent.transaction.is_some() || sent.command.args().into_iter().any(is_stream));
+    let may_add = |slot: &Slot| matches!(slot, Slot::Sent(sent) if sent.exec.is_some() || sent.command.args().into_iter().any(is_stream));
     queue.batch_way().is_some_and(|way| {
         way == Way::Publish || queue.is_batch_alone() && !queue.batch_slots().any(may_add)
     })

@@ -13,10 +13,11 @@ use holdfast_engine::time::DbIndex;
 
 use super::packed::PackedCommand;
 use super::plan::Way;
+use super::sent_exec::SentExec;
 use crate::node::Node;
 use crate::route::CommandEntry;
 use crate::route::cluster::{self, Kind, Scripts};
-use crate::route::exec::{self, Transaction};
+use crate::route::exec;
 use crate::session::Session;
 
 /// A batch is complete once it has this many commands, or the bytes below.
@@ -36,7 +37,7 @@ pub(super) struct Sent {
     /// The command's database. The session may have selected another one by the time of the reply.
     pub(super) db: DbIndex,
     /// Set for EXEC.
-    pub(super) transaction: Option<Box<Transaction>>,
+    pub(super) exec: Option<Box<SentExec>>,
     pub(super) may_block: bool,
     /// Set if no client has sent it: it looks up the `$` at this place in the client's next command.
     pub(super) last_id_for: Option<usize>,
@@ -169,6 +170,13 @@ impl CommandQueue {
         self.slots.pop_front()
     }
 
+    /// Takes back a write that is sent again.
+    pub(super) fn put_back(&mut self, sent: Sent) {
+        assert!(self.is_empty(), "Invariant: no command follows one that may be sent again");
+        self.slots.push_back(Slot::Sent(sent));
+        self.writes_until = 1;
+    }
+
     /// Whether the oldest slot has its reply already.
     pub(super) fn is_next_known(&self) -> bool {
         matches!(self.slots.front(), Some(Slot::Known(_)))
@@ -234,7 +242,7 @@ impl CommandQueue {
             entry,
             command: PackedCommand::default(),
             db,
-            transaction: None,
+            exec: None,
             may_block: false,
             last_id_for: Some(place),
         }));
@@ -249,9 +257,10 @@ impl CommandQueue {
         args: &[&[u8]],
         scripts: Scripts,
     ) -> Next {
-        self.batch.items.sent_by(cluster::track(node, session, (kind, entry), args));
+        let sender = cluster::track(node, session, (kind, entry), args);
+        self.batch.items.sent_by(sender);
         let mut next = Next::Commands;
-        let mut transaction = None;
+        let mut exec = None;
         let added = match kind {
             Kind::Publish if self.batch.way == Some(Way::Publish) => {
                 self.batch.publications.push(cluster::publication(entry, args));
@@ -275,11 +284,14 @@ impl CommandQueue {
             }
             Kind::Exec => exec::prepare(node, session).map(|prepared| {
                 exec::propose(node, session, &prepared, &mut self.batch.items);
+                let sent = exec.insert(Box::new(SentExec::new(prepared, sender)));
                 // MONITOR shows a transaction when it is answered, and other commands before.
-                if prepared.has_server_commands() || node.monitors.any() {
+                if sent.transaction.has_server_commands()
+                    || sent.may_repeat()
+                    || node.monitors.any()
+                {
                     next = Next::Reply;
                 }
-                transaction = Some(Box::new(prepared));
             }),
             Kind::Local | Kind::OnLeader | Kind::Watch | Kind::AfterBarrier => {
                 unreachable!("Invariant: these run between batches")
@@ -295,7 +307,7 @@ impl CommandQueue {
             entry,
             command,
             db: session.db,
-            transaction,
+            exec,
             may_block,
             last_id_for: None,
         }));

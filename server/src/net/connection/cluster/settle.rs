@@ -144,8 +144,10 @@ impl Connection {
         if result.is_given_up() {
             result = error_of(result, sent).into();
         }
-        match (sent.transaction.take(), result) {
-            (Some(transaction), result) => self.answer_exec(sent, transaction, result).await?,
+        match (sent.exec.take(), result) {
+            (Some(mut exec), result) => {
+                self.answer_exec(sent, &mut exec.transaction, result).await?
+            }
             (
                 None,
                 CommandResult::Done(Completion::Command { ref reply, hits, misses, took_us }),
@@ -185,17 +187,17 @@ impl Connection {
     async fn answer_exec(
         &mut self,
         Sent { entry, command, .. }: &Sent,
-        mut transaction: Box<Transaction>,
+        transaction: &mut Transaction,
         result: CommandResult,
     ) -> Result<(), End> {
         let (reply, took_ns) = match result {
             CommandResult::Done(Completion::Transaction(Some((done, took_us)))) => {
                 if transaction.has_server_commands() {
-                    Box::pin(self.share_scripts(&mut transaction)).await?;
+                    Box::pin(self.share_scripts(transaction)).await?;
                 }
                 let (Self { node, session, scratch, .. }, took_ns) = (&mut *self, took_us * 1000);
                 (
-                    exec::finish(node, session, &transaction, (done, took_ns), None, scratch).await,
+                    exec::finish(node, session, transaction, (done, took_ns), None, scratch).await,
                     took_ns,
                 )
             }
@@ -232,5 +234,5 @@ fn error_of(result: CommandResult, sent: &Sent) -> CommandError {
     let CommandResult::NotExecuted(Reason::Refused(refusal)) = result else {
         return Refusal::Unknown.into();
     };
-    if sent.transaction.is_some() { admit::discarded(&refusal.into()) } else { refusal.into() }
+    if sent.exec.is_some() { admit::discarded(&refusal.into()) } else { refusal.into() }
 }

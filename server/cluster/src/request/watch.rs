@@ -1,0 +1,100 @@
+//! WATCH in a cluster.
+//!
+//! EXEC brings the versions of its keys to the leader, which compares them. The version of an absent key is a deletion
+//! mark that other keys share, so the leader may find it changed although the key is untouched.
+//!
+//! The client's own node can tell, because it gives the key a mark of its own and applies every record. After such a
+//! failure it gets new versions from the leader, which now watches the keys too, and sends the transaction again.
+//!
+//! Invariant: a version is replaced only if this node has applied every record from before the new one was read, and
+//! none of them has touched the key since WATCH.
+
+use futures_util::future::BoxFuture;
+use holdfast_engine::CommandError;
+use holdfast_engine::transaction::Watch;
+use holdfast_engine::watched::WatchedKeys;
+use tokio::time::{Instant, sleep};
+
+use super::read::{ask_for_versions, with_versions};
+use super::result::CommandResult;
+use super::retry::{Attempts, RETRY};
+use super::router::{Router, Routing};
+use super::session::{Access, Position};
+use crate::settings::PipelineOrder;
+
+impl Router {
+    /// Begins to watch keys.
+    ///
+    /// # Errors
+    /// When the group of a key cannot be read.
+    pub fn watch(&self, keys: Vec<Watch>) -> BoxFuture<'_, Result<WatchedKeys, CommandError>> {
+        Box::pin(async move {
+            if self.several().is_some() || keys.is_empty() {
+                return Ok(self.read_versions(keys, Access::Read).await?.into());
+            }
+            if let Some(watched) = self.reader.try_watch(&keys).await? {
+                return Ok(watched);
+            }
+            let watches = self.read_versions(keys, Access::LeaderRead).await?;
+            if watches.iter().any(Watch::is_absent)
+                && let Ok(Some(watched)) = self.reader.watch_committed(&watches).await
+            {
+                return Ok(watched);
+            }
+            Ok(watches.into())
+        })
+    }
+
+    /// Looks into a transaction that has failed. Returns whether other keys have caused that. It must then be sent again,
+    /// with the versions that `watched` now has.
+    ///
+    /// # Errors
+    /// When no leader answers, so that the cause is unknown.
+    pub fn renew_watches<'a>(
+        &'a self,
+        watched: &'a mut WatchedKeys,
+    ) -> BoxFuture<'a, Result<bool, CommandError>> {
+        Box::pin(async move {
+            // Most failures are real conflicts, which one read shows.
+            let now = self.reader.try_watch(watched.watches()).await?;
+            if self.several().is_some() || now.is_some_and(|now| !watched.has_same_marks(&now)) {
+                return Ok(false);
+            }
+            let later = self.read_versions(watched.watches().to_vec(), Access::LeaderRead).await?;
+            let is_untouched = watched.may_renew(&later) && self.has_same_marks(watched).await?;
+            if is_untouched {
+                watched.renew(later);
+            }
+            Ok(is_untouched)
+        })
+    }
+
+    /// Whether this node catches up, and then finds the absent keys untouched.
+    async fn has_same_marks(&self, watched: &WatchedKeys) -> Result<bool, CommandError> {
+        let deadline = Instant::now() + self.replica.peers().wait_timeout();
+        loop {
+            if let Some(now) = self.reader.watch_committed(watched.watches()).await? {
+                return Ok(watched.has_same_marks(&now));
+            }
+            if self.replica.is_stuck() || self.several().is_some() || Instant::now() >= deadline {
+                return Ok(false);
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    async fn read_versions(
+        &self,
+        keys: Vec<Watch>,
+        access: Access,
+    ) -> Result<Vec<Watch>, CommandError> {
+        let routing = Routing {
+            order: PipelineOrder::PerGroup,
+            access,
+            position: &mut Position::default(),
+            attempts: Attempts::default(),
+        };
+        let results = Box::pin(self.run_in(routing, &ask_for_versions(&keys))).await;
+        with_versions(keys, results.into_iter().map(CommandResult::into_outcome).collect())
+    }
+}

@@ -1,0 +1,60 @@
+//! A transaction on its way through the cluster. It is sent again if the deletion of other keys has failed its WATCH.
+
+use holdfast_cluster::entry::batch::{Items, Sender};
+use holdfast_cluster::{Cluster, CommandResult, Completion};
+
+use crate::net::connection::state::{Connection, End};
+use crate::route::admit;
+use crate::route::exec::{self, Transaction};
+
+/// One repetition suffices with each leader, unless that is of a release which watches no keys for other members.
+const REPETITIONS_MAX: u8 = 8;
+
+/// The transaction of an EXEC that has no reply yet.
+pub(super) struct SentExec {
+    pub(super) transaction: Transaction,
+    /// Its client, if that uses tracking.
+    sender: Option<Sender>,
+    repetitions_left: u8,
+}
+
+impl SentExec {
+    pub(super) fn new(mut transaction: Transaction, sender: Option<Sender>) -> Self {
+        let has_own_marks = transaction.watched().has_own_marks();
+        let repetitions_left = if has_own_marks { REPETITIONS_MAX } else { 0 };
+        Self { transaction, sender, repetitions_left }
+    }
+
+    /// Whether it may have to be sent again, so that no later command may be sent before its reply.
+    pub(super) fn may_repeat(&self) -> bool {
+        self.repetitions_left > 0
+    }
+
+    /// Whether this result needs [`Self::review`] before the client may get it.
+    pub(super) fn needs_review(&self, result: &CommandResult) -> bool {
+        self.may_repeat() && *result == CommandResult::Done(Completion::Transaction(None))
+    }
+
+    /// Returns what to send again, if the watched keys are untouched. If that is unknown, `result` becomes an error,
+    /// because programs take a nil as proof of a conflict.
+    pub(super) async fn review(
+        &mut self,
+        connection: &mut Connection,
+        cluster: &Cluster,
+        result: &mut CommandResult,
+    ) -> Result<Option<Items>, End> {
+        let renewal = cluster.router.renew_watches(self.transaction.watched());
+        match connection.finishing(renewal).await? {
+            Ok(true) => {
+                self.repetitions_left -= 1;
+                let mut items = Items::default();
+                items.sent_by(self.sender);
+                exec::propose(&connection.node, &connection.session, &self.transaction, &mut items);
+                return Ok(Some(items));
+            }
+            Ok(false) => {}
+            Err(error) => *result = admit::discarded(&error).into(),
+        }
+        Ok(None)
+    }
+}
