@@ -21,6 +21,8 @@ pub enum Buffer {
     Backup,
     /// Old values that a running snapshot needs, and the bytes of a snapshot on their way to or from its file.
     Snapshot,
+    /// Large values that were removed, until they are freed.
+    Garbage,
     /// The Lua interpreters between scripts, with compiled code and garbage.
     Lua,
     /// What running scripts have allocated so far.

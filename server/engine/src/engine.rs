@@ -505,7 +505,7 @@ fn refusal(row: &Command, view: &View<'_>) -> Option<CommandError> {
 fn free_own_garbage(view: &View<'_>, known: usize, effects: &mut Effects) {
     let sequence = view.context().sequence;
     let is_own = |garbage: &mut Garbage| match garbage {
-        Garbage::Record(record) => record.version() == sequence,
+        Garbage::Record(record, _) => record.version() == sequence,
         Garbage::Table(_) => false,
     };
     effects.garbage.extract_if(known.max(1).., is_own).for_each(drop);

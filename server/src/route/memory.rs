@@ -92,6 +92,9 @@ pub(super) fn level(node: &Node) -> Memory {
         Memory::Closed
     } else if !node.is_exhausted() || can_free_memory(node, limit) {
         Memory::Full
+    } else if !limit.is_exceeded() {
+        // Another thread has just removed what was due.
+        Memory::Available
     } else if limit.evicts() {
         Memory::Exhausted
     } else {

@@ -333,6 +333,7 @@ impl<'a> SpeculativeExecution<'a> {
         }
         // A prepared transaction runs at the time of its prepare, and needs the keys of then.
         let until = applied.ledger().earliest(self.now());
+        let _sweep = engine.keyspace().begin_sweep();
         let mut count = 0;
         for place in engine.keyspace().due_shards(until) {
             while count < limit

@@ -95,6 +95,7 @@ impl Engine {
         host: &dyn Host,
         effects: &mut Effects,
     ) -> bool {
+        let _sweep = self.keyspace.begin_sweep();
         if !self.keyspace.has_feeds() {
             return self.keyspace.expire_due(context.now, limit, effects);
         }

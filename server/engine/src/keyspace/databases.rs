@@ -41,6 +41,8 @@ pub struct Keyspace {
     /// Locked while a database is created, and by every command that holds all shards, so that no
     /// new database with unlocked shards appears.
     pub(super) creating: Mutex<()>,
+    /// See [`Keyspace::begin_sweep`].
+    pub(super) sweeping: Mutex<()>,
     pub(super) turns: Turns,
     stalls: Stalls,
     pub(super) priority: PriorityFlag,
@@ -176,6 +178,7 @@ impl Keyspace {
             seed,
             shared: SharedSeed::from_u64(seed),
             creating: Mutex::new(()),
+            sweeping: Mutex::new(()),
             turns: Turns::default(),
             stalls: Stalls::default(),
             priority: PriorityFlag::default(),

@@ -4,6 +4,8 @@
 //! expires. This module only frees the memory. It removes a bounded number of keys per lock, so
 //! that a million keys that expire at once stall no client.
 
+use std::sync::{MutexGuard, PoisonError};
+
 use super::databases::Keyspace;
 use super::lock::all_places;
 use super::place::ShardId;
@@ -17,6 +19,12 @@ use crate::time::{DbIndex, UnixMillis};
 pub(crate) const PER_LOCK: usize = 64;
 
 impl Keyspace {
+    /// Waits until no other thread sweeps expired keys. A sweep skips busy shards, so a write that needs room would
+    /// otherwise pass over the key that is being removed, and evict another one. The holder must wait for no shard.
+    pub fn begin_sweep(&self) -> MutexGuard<'_, ()> {
+        self.sweeping.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Removes about `limit` keys, at most, that have expired at `now`. Returns whether there are
     /// more, except in shards that a snapshot still needs. Busy shards are skipped.
     pub fn expire_due(&self, now: UnixMillis, limit: usize, effects: &mut Effects) -> bool {
@@ -120,9 +128,9 @@ impl Keyspace {
         let expired =
             table.remove_entry(hash, |(record, _)| record.key() == key && record.is_expired(now));
         if let Some((record, _)) = expired {
-            found.sides[shard].note_removed(hash, &record);
             self.tell_expired(db, &record);
-            drop_expired(self, record, db, effects);
+            let free = |record| drop_expired(self, record, db, effects);
+            found.sides[shard].note_expired(hash, record, free);
         }
     }
 

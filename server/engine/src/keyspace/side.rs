@@ -231,6 +231,15 @@ impl Side {
         self.note_fields(hash, Due::of(record), None);
     }
 
+    /// [`Side::note_removed`] for an expired record. It stays due until `free` has returned, so that no other thread
+    /// finds memory full and nothing due.
+    pub(super) fn note_expired(&self, hash: u64, record: Record, free: impl FnOnce(Record)) {
+        let expiry = record.expires_at();
+        self.note_fields(hash, Due::of(&record), None);
+        free(record);
+        self.move_expiry(hash, expiry, None);
+    }
+
     /// Updates the index after the earliest expiry of a hash's fields has changed.
     #[inline]
     pub(super) fn note_fields(&self, hash: u64, from: Option<Due>, to: Option<Due>) {

@@ -1,5 +1,7 @@
 //! Values that are freed after the command, because freeing them takes long.
 
+use holdfast_alloc::buffers::{Buffer, Charge};
+
 use super::layout::{Record, Value};
 use super::table::Table;
 use crate::value::Object;
@@ -9,18 +11,25 @@ use crate::value::stream::feed::Rule;
 /// Something that takes long to free, and is therefore freed after the command.
 #[derive(Debug)]
 pub enum Garbage {
-    /// One record.
-    Record(Record),
+    /// One record, and what keeps it from counting towards `maxmemory`.
+    Record(Record, Charge),
     /// All records of a shard.
     Table(GarbageTable),
 }
 
 impl Garbage {
+    /// Takes a record that was removed. No key is evicted, and no write refused, for the memory that it still has.
+    #[cold]
+    pub(crate) fn of(record: Record) -> Self {
+        let len = if let Value::Object(object) = record.value() { object.memory_len() } else { 0 };
+        Self::Record(record, Buffer::Garbage.charge(len))
+    }
+
     /// Number of values.
     #[must_use]
     pub fn objects(&self) -> usize {
         match self {
-            Self::Record(_) => 1,
+            Self::Record(..) => 1,
             Self::Table(table) => table.0.len(),
         }
     }

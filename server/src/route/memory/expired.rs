@@ -26,6 +26,7 @@ pub(super) fn remove(node: &Arc<Node>, effects: &mut Effects) {
     }
     let (engine, now) = (&node.replica.engine, node.now());
     while node.is_full() {
+        let sweep = engine.keyspace().begin_sweep();
         let due = engine.keyspace().due_shards(now).into_iter().take(STEP);
         let expire = |place: ShardId| {
             engine.expire_shard_unlogged(
@@ -36,6 +37,7 @@ pub(super) fn remove(node: &Arc<Node>, effects: &mut Effects) {
             )
         };
         let mut count: usize = due.map(expire).sum();
+        drop(sweep);
         for (db, key) in engine.keyspace().hashes_to_sweep(now, STEP) {
             let (args, context) =
                 ([HSWEEP.name.as_bytes(), &key], context::new(db, now, Touch::No));

@@ -125,12 +125,12 @@ impl View<'_> {
         let removed =
             shard.guard.table_mut().remove_entry(hash, |(record, _)| equal(record.key(), key));
         if let Some((record, _)) = removed {
-            shard.db.sides[usize::from(shard.place.shard)].note_removed(hash, &record);
+            let side = &shard.db.sides[usize::from(shard.place.shard)];
             self.tell_expired(&record);
             if effects.is_feeding() {
                 self.note_old_value(&record);
             }
-            drop_expired(keyspace, record, db, effects);
+            side.note_expired(hash, record, |record| drop_expired(keyspace, record, db, effects));
             self.note_removal(Act::Expiry, key);
         }
     }

@@ -49,6 +49,6 @@ pub(in crate::keyspace) fn drop_expired(
 #[inline]
 pub(in crate::keyspace) fn drop_later(record: Record, effects: &mut Effects) {
     if record.free_effort() > FREE_EFFORT_INLINE {
-        effects.garbage.push(Garbage::Record(record));
+        effects.garbage.push(Garbage::of(record));
     }
 }
