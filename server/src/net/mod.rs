@@ -1,5 +1,6 @@
 //! Sockets: accepts clients, reads their commands and writes the replies.
 
+mod arrival;
 mod balance;
 pub mod bind;
 pub mod connection;

@@ -20,7 +20,7 @@ use holdfast_store::journal::Relay;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::balance::Balance;
-use super::paths;
+use super::{arrival, paths};
 use crate::node::Node;
 
 /// A client that has run a command within this time is active.
@@ -64,10 +64,15 @@ pub struct Runtimes {
     used: Arc<AtomicUsize>,
 }
 
-fn runtime() -> io::Result<Runtime> {
+fn runtime(settings: &Settings) -> io::Result<Runtime> {
     // Not a runtime of a single thread: a long command must be able to leave its thread's other
     // clients to another one.
-    Builder::new_multi_thread().worker_threads(1).thread_name("worker").enable_all().build()
+    let mut builder = Builder::new_multi_thread();
+    // On a member, the task that was woken last is often Raft's.
+    if !settings.raft() {
+        builder.on_thread_unpark(arrival::note_wakeup);
+    }
+    builder.worker_threads(1).thread_name("worker").enable_all().build()
 }
 
 impl Runtimes {
@@ -78,8 +83,9 @@ impl Runtimes {
     pub fn start(settings: &Settings) -> io::Result<Self> {
         stalls::set_runner(|work| threads::run_long(work));
         let used = Arc::new(AtomicUsize::new(1));
-        let all: Vec<_> =
-            (0..settings.worker_threads().max(1)).map(|_| runtime()).collect::<io::Result<_>>()?;
+        let all: Vec<_> = (0..settings.worker_threads().max(1))
+            .map(|_| runtime(settings))
+            .collect::<io::Result<_>>()?;
         let has_urgent_work = settings.raft() || settings.admin_port() != 0;
         let taking_turns = all.iter().filter(|_| has_urgent_work);
         let turns: Vec<_> = taking_turns.map(|runtime| Turns::start(runtime.handle())).collect();
@@ -124,6 +130,7 @@ impl Workers {
 
     /// Runs a client's task on a worker.
     pub(super) fn spawn(&self, worker: usize, task: impl Future<Output = ()> + Send + 'static) {
+        let task = arrival::in_order(task.boxed());
         match self.turns.get(worker) {
             Some(turns) => turns.spawn(Clients::Own, task.boxed()),
             None => drop(self.handles[worker].spawn(task)),
