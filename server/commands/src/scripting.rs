@@ -150,6 +150,7 @@ fn run_script(
     effects: &mut Effects,
     mode: Mode,
 ) -> Result<Reply, ScriptError> {
+    view.note_seen(script.record.load(std::sync::atomic::Ordering::Relaxed));
     let run = Run { args, flags: script.flags, reach: &script.reach, kind: ScriptKind::Script };
     run.run(engine, view, effects, mode, |vm, caller| vm.run(sha, &script.body, keys, argv, caller))
 }

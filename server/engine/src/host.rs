@@ -18,6 +18,9 @@ pub trait Log: Sync {
     /// Appends the record that `write` encodes. Returns its number.
     fn append(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64;
 
+    /// Notes that any later command may see this record, whatever its [`Lookups`](crate::keyspace::Lookups) say.
+    fn note_unmarked(&self, number: u64);
+
     /// Called instead of [`Log::append`] for a script or transaction that has changed nothing.
     fn note_unchanged(&self) {}
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use dashmap::DashMap;
@@ -24,6 +24,8 @@ pub struct Script {
     pub flags: Option<ScriptFlags>,
     /// Whether it has accessed a key that it had not declared.
     pub reach: Reach,
+    /// The number of the record by which this node, as the leader, has brought it to the other members.
+    pub record: AtomicU64,
     loaded: AtomicBool,
 }
 
@@ -82,6 +84,7 @@ impl Scripts {
                 body: body.into(),
                 flags,
                 reach: Reach::default(),
+                record: AtomicU64::new(0),
                 loaded: AtomicBool::new(false),
             })
         });

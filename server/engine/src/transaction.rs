@@ -124,6 +124,21 @@ impl Engine {
         host: &dyn Host,
         effects: &mut Effects,
     ) -> Result<Option<Vec<CommandOutcome>>, CommandError> {
+        Ok(self.transaction_with_lookups(steps, watches, context, host, effects)?.0)
+    }
+
+    /// As [`Engine::transaction`]. It also returns what all look-ups have met, including those of watches and conditions.
+    ///
+    /// # Errors
+    /// See [`Engine::transaction`].
+    pub fn transaction_with_lookups(
+        &self,
+        steps: &[Step<'_>],
+        watches: &[Watch],
+        context: Context,
+        host: &dyn Host,
+        effects: &mut Effects,
+    ) -> Result<(Option<Vec<CommandOutcome>>, Lookups), CommandError> {
         if steps.len() < LONG_STEPS {
             return self.run_steps(steps, watches, context, host, effects);
         }
@@ -137,7 +152,7 @@ impl Engine {
         context: Context,
         host: &dyn Host,
         effects: &mut Effects,
-    ) -> Result<Option<Vec<CommandOutcome>>, CommandError> {
+    ) -> Result<(Option<Vec<CommandOutcome>>, Lookups), CommandError> {
         let plan = self.plan_of_transaction(steps, watches);
         let reads_only = steps
             .iter()
@@ -162,7 +177,9 @@ impl Engine {
             let is_trusted = scripts.all(|of| self.trusts(of.row, of.args));
             view.begin_undo(if is_trusted { Copies::Small } else { Copies::All }, effects);
         }
-        Ok(may_run(steps, watches, &mut view).then(|| self.run_in_view(steps, &mut view, effects)))
+        let outcomes =
+            may_run(steps, watches, &mut view).then(|| self.run_in_view(steps, &mut view, effects));
+        Ok((outcomes, view.lookups()))
     }
 
     /// Runs steps whose conditions hold, on a view that holds their shards.

@@ -358,6 +358,7 @@ pub(super) fn info(node: &Node, raft: &LocalGroup, out: &mut String) {
         "raft_reloads:{}\r\nraft_compared_shards:{}\r\nraft_differences:{}\r\nraft_slowed_percent:{}\r\n",
         copy.reloads, copy.compared_shards, copy.differences, copy.slowed_percent
     );
+    lines!(out, "raft_unchanged_replies_waited": copy.unchanged_waits);
     let differing: Vec<_> =
         crate::route::cluster::agreement::differences(node).iter().map(|one| one.name).collect();
     lines!(out, "raft_differing_settings": differing.join(","));

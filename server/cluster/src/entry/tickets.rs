@@ -44,12 +44,14 @@ pub(crate) struct SequenceState {
     pub(crate) unlogged: Vec<Outcome>,
     /// The bytes of its replies, but for short ones, whose number the pipeline limits.
     pub(crate) replies_len: usize,
+    /// The last record that it waits for. If that is lost, its later batches must be sent again too.
+    pub(crate) seen: u64,
 }
 
 impl SequenceState {
     /// The beginning of one that runs only in this term.
     pub(crate) fn new(term: u64) -> Self {
-        Self { term, position: 0, unlogged: Vec::new(), replies_len: 0 }
+        Self { term, position: 0, unlogged: Vec::new(), replies_len: 0, seen: 0 }
     }
 }
 

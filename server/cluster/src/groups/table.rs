@@ -260,6 +260,7 @@ impl Groups {
         let mut counts = DataCounts::default();
         for replica in self.replicas() {
             let applied = replica.applied();
+            counts.unchanged_waits += applied.unchanged_waits.load(Relaxed);
             counts.reloads += applied.reloads.load(Relaxed);
             counts.compared_shards += applied.comparisons.count.load(Relaxed);
             counts.differences += applied.comparisons.differences.load(Relaxed);

@@ -184,7 +184,11 @@ impl Leader {
         tracing::debug!(target: REQUEST_TARGET, ticket, "has run");
         let limit = self.env.settings.wait_timeout();
         let confirmation =
-            (ran.records.is_empty() && ran.fatal.is_none()).then(|| self.confirm(ran.seen, batch));
+            (ran.records.is_empty() && ran.fatal.is_none()).then(|| self.confirm(ran.last, batch));
+        if confirmation.is_some() && self.tenure.progress().committed < ran.seen {
+            let replies = ran.outcomes.iter().filter(|outcome| outcome.is_over());
+            self.applied.count_unchanged_waits(replies.count());
+        }
         let commit = self.tenure.settled_within(ran.seen, limit);
         // Another node gives back what was taken for its clients.
         let taken = Taken::of(ran, batch, &self.log, &self.given_up)
@@ -198,8 +202,8 @@ impl Leader {
         })
     }
 
-    /// Begins to confirm a batch that has seen the records up to `seen`. `None` if a lease has done so at once.
-    fn confirm(&self, seen: u64, batch: &DecodedBatch<'_>) -> Option<Confirmation> {
+    /// Begins to confirm a batch that has run before the records after `last`. `None` if a lease has done so at once.
+    fn confirm(&self, last: u64, batch: &DecodedBatch<'_>) -> Option<Confirmation> {
         let tenure = Arc::clone(&self.tenure);
         let mut asked = Arc::clone(&self.log).confirm(tenure.leader.term);
         let at_once = (&mut asked).now_or_never();
@@ -214,7 +218,7 @@ impl Leader {
                 // It could not run again once a later batch of its sequence has changed something.
                 let is_followed = is_in_sequence
                     && confirmed == Err(Refusal::NotLeader)
-                    && Box::pin(timeout(limit, commits_after(&tenure, seen))).await == Ok(true);
+                    && Box::pin(timeout(limit, commits_after(&tenure, last))).await == Ok(true);
                 if is_followed { Ok(()) } else { confirmed }
             }
             .boxed()
@@ -305,12 +309,12 @@ pub(super) fn must_park(env: &Environment, applied: &Applied, batch: &DecodedBat
     env.engine.keyspace().stalls().are_many() && batch.items.iter().any(would_wait)
 }
 
-/// Whether a tenure that is ending commits a record after the record `seen`. That confirms what has run before it.
-async fn commits_after(tenure: &Tenure, seen: u64) -> bool {
-    while tenure.appended() == seen && tenure.running_since().is_some() {
+/// Whether a tenure that is ending commits a record after the record `last`. That confirms what has run before it.
+async fn commits_after(tenure: &Tenure, last: u64) -> bool {
+    while tenure.appended() == last && tenure.running_since().is_some() {
         sleep(POLL_INTERVAL).await;
     }
-    tenure.appended() > seen && tenure.settled(seen + 1).await.committed > seen
+    tenure.appended() > last && tenure.settled(last + 1).await.committed > last
 }
 
 /// Ends a waiter that has run with the result of its commit. If its record is lost, it queues at the next leader.

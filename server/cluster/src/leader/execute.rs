@@ -1,6 +1,7 @@
 //! Runs a batch at the leader, ahead of the log, and queues a record for each change.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, Notice};
 use holdfast_engine::handler::{Command, Handler, ScriptName};
 use holdfast_engine::host::{Host, Log};
-use holdfast_engine::keyspace::Candidate;
+use holdfast_engine::keyspace::{ANY_RECORD, Candidate};
 use holdfast_engine::script::Sha;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, Reply};
@@ -24,7 +25,7 @@ use crate::entry::batch::{self, DecodedBatch, Header, Item, Items, Proposal};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Outcome, REPLIES_LEN_MAX, Refusal, RetryReason};
 use crate::entry::record::{Kind, Notes, Record, Tagged};
-use crate::host::{Environment, EvictionGoal, Runner};
+use crate::host::{Environment, EvictionGoal, Memory, Runner};
 use crate::machine::answers;
 use crate::machine::prefetch::{PREFETCHED, prefetch_items};
 use crate::machine::run::{GroupState, Run};
@@ -52,8 +53,10 @@ pub(crate) struct SpeculativeResult {
     pub(crate) records: SmallVec<[(u64, usize); 2]>,
     /// The bytes of its replies, with those of its sequence so far.
     pub(crate) replies_len: usize,
-    /// The last record that it may have seen.
+    /// The last record that it may have seen, or that an earlier batch of its sequence waits for.
     pub(crate) seen: u64,
+    /// The last record of any batch when it ended. The commit of a later one proves that this node has led after that.
+    pub(crate) last: u64,
     /// A proposal whose change cannot be logged, and its error.
     pub(crate) fatal: Option<Box<(usize, CommandError)>>,
     /// The keys that it has made ready, and whose waiters are not served yet.
@@ -131,6 +134,10 @@ impl Log for Recorder<'_> {
 
     fn append(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
         self.reserve(Kind::Calls, write)
+    }
+
+    fn note_unmarked(&self, number: u64) {
+        self.tenure.note_unmarked(number);
     }
 
     fn note_unchanged(&self) {
@@ -240,6 +247,7 @@ impl<'a> SpeculativeExecution<'a> {
         let mut ticked_us = now_us;
         let mut rejected = rejected.iter().peekable();
         self.ran.replies_len = batch.sequence.as_ref().map_or(0, |state| state.replies_len);
+        self.ran.seen = batch.sequence.as_ref().map_or(0, |state| state.seen);
         for (nth, item) in batch.items.iter().enumerate() {
             if nth.is_multiple_of(PREFETCHED) {
                 prefetch_items(node.engine().keyspace(), &batch.items[nth..]);
@@ -504,12 +512,18 @@ impl<'a> SpeculativeExecution<'a> {
             }
             return Outcome::NotExecuted(why);
         }
+        self.ran.seen = self.ran.seen.max(run.last_record);
         notes.tracked = run.take_tracked();
-        notes.script = script.filter(|of| engine.scripts().contains(&of.0)).map(|of| of.1);
+        let script = script.and_then(|(sha, body)| Some((engine.scripts().find(&sha)?, body)));
         let has_reads = notes.tracked.as_ref().is_some_and(|of| !of.commands.is_empty());
         // What a reply has treated as expired must be expired for the next leader, too.
-        if !log.has_record() && (has_reads || run.is_overdue || notes.script.is_some()) {
+        if !log.has_record() && (has_reads || run.is_overdue || script.is_some()) {
             log.reserve(Kind::Calls, |_| {});
+            applied.count_unchanged_waits(1);
+        }
+        if let Some((script, body)) = script {
+            script.record.store(tenure.appended(), Relaxed);
+            notes.script = Some(body);
         }
         outcome.unwrap_or_else(|| CommandError::from(Refusal::Unknown).into())
     }
@@ -562,10 +576,21 @@ impl<'a> SpeculativeExecution<'a> {
         self.log.tenure.now()
     }
 
+    /// Whether the batch has changed nothing, and its replies show only what its commands have looked at.
+    fn has_only_looked(&self) -> bool {
+        self.ran.records.is_empty()
+            && self.ran.fatal.is_none()
+            && self.ran.outcomes.iter().all(Outcome::is_over)
+            // A refusal for lack of memory may be due to any record.
+            && self.node.memory() < Memory::Exhausted
+    }
+
     /// Ends the batch.
     pub(crate) fn end(&mut self) -> SpeculativeResult {
         let Recorder { applied, tenure, batch, .. } = self.log;
-        self.ran.seen = tenure.appended();
+        self.ran.seen =
+            tenure.seen_by(if self.has_only_looked() { self.ran.seen } else { ANY_RECORD });
+        self.ran.last = tenure.appended();
         let has_records = tenure.finish(batch);
         // A waiter's record shares the entry of the batch that has served it.
         if !self.is_waiter && has_records {

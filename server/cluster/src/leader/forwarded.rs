@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::LeaderHandle;
 use super::sequence::Sequences;
 use super::uncommitted::Uncommitted;
-use crate::entry::outcome::Refusal;
+use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::SequenceState;
 use crate::protocol::delegate::Delegate;
 use crate::protocol::message::SequencedBatch;
@@ -45,6 +45,30 @@ pub(crate) struct Answer<T> {
     pub(crate) delegate: Option<Box<Delegate>>,
 }
 
+impl Answer<Uncommitted> {
+    fn needs_only_commit(&self) -> bool {
+        self.result.as_ref().map_or(true, Uncommitted::needs_only_commit)
+    }
+
+    /// A refusal waits for nothing.
+    fn awaited_record(&self) -> u64 {
+        self.result.as_ref().map_or(0, Uncommitted::awaited_record)
+    }
+}
+
+/// Removes the first answer of a queue, if it may leave.
+fn pop_ready(
+    queue: &mut VecDeque<Answer<Uncommitted>>,
+    context: &mut Context<'_>,
+) -> Option<Answer<Vec<Outcome>>> {
+    let polled = match &mut queue.front_mut()?.result {
+        Ok(ran) => ran.poll_unpin(context),
+        Err(refusal) => Poll::Ready(Err(refusal.clone())),
+    };
+    let Poll::Ready(result) = polled else { return None };
+    queue.pop_front().map(|Answer { id, delegate, .. }| Answer { id, result, delegate })
+}
+
 /// The batches of one ticket that wait for their turns.
 struct Queued {
     count: usize,
@@ -60,12 +84,46 @@ struct State {
     sequences: Sequences,
     /// Whether a task is about to look at `arrived`.
     has_standby: bool,
-    /// In the order in which they have run: those that need more than a commit, and the others.
-    held: [VecDeque<Answer<Uncommitted>>; 2],
+    /// The answers that need more than a commit, in the order in which they have run.
+    unconfirmed: VecDeque<Answer<Uncommitted>>,
+    /// The others, in the order of the records that they wait for, so that none waits behind a later commit.
+    uncommitted: VecDeque<Answer<Uncommitted>>,
     writer: Option<Waker>,
 }
 
 impl State {
+    /// Queues an answer. Returns whether it is the first of its queue.
+    fn enqueue(&mut self, answer: Answer<Uncommitted>) -> bool {
+        if !answer.needs_only_commit() {
+            self.unconfirmed.push_back(answer);
+            return self.unconfirmed.len() == 1;
+        }
+        let is_before =
+            |other: &Answer<Uncommitted>| other.awaited_record() <= answer.awaited_record();
+        let place = if self.uncommitted.back().is_none_or(is_before) {
+            self.uncommitted.len()
+        } else {
+            self.uncommitted.partition_point(is_before)
+        };
+        self.uncommitted.insert(place, answer);
+        place == 0
+    }
+
+    fn next_answer(&mut self, context: &mut Context<'_>) -> Option<Answer<Vec<Outcome>>> {
+        loop {
+            if let Some(answer) = pop_ready(&mut self.unconfirmed, context) {
+                return Some(answer);
+            }
+            if self.unconfirmed.front().is_some_and(Answer::needs_only_commit)
+                && let Some(confirmed) = self.unconfirmed.pop_front()
+            {
+                self.enqueue(confirmed);
+            } else {
+                return pop_ready(&mut self.uncommitted, context);
+            }
+        }
+    }
+
     /// The next batch that may run, for a task that has just run one of the connection `last`.
     fn next(&mut self, last: Option<u64>) -> Option<Arrival> {
         if let Some(connection) = last
@@ -103,7 +161,8 @@ impl Forwarded {
             queued: HashMap::default(),
             sequences: Sequences::new(),
             has_standby: false,
-            held: Default::default(),
+            unconfirmed: VecDeque::new(),
+            uncommitted: VecDeque::new(),
             writer: None,
         };
         Arc::new(Self { leader: Arc::clone(leader), state: Mutex::new(state) })
@@ -169,12 +228,7 @@ impl Forwarded {
         if let Some(sequence) = sequence {
             state.sequences.put_back(place, sequence);
         }
-        let queue = &mut state.held
-            [usize::from(answer.result.as_ref().map_or(true, Uncommitted::needs_only_commit))];
-        // A refusal waits for nothing.
-        let place = if answer.result.is_ok() { queue.len() } else { 0 };
-        queue.insert(place, answer);
-        if place == 0 {
+        if state.enqueue(answer) {
             state.writer.take().into_iter().for_each(Waker::wake);
         }
     }
@@ -182,18 +236,9 @@ impl Forwarded {
     /// The next answer that may leave this node.
     pub(crate) fn poll_answer(&self, context: &mut Context<'_>) -> Poll<Answer<Executed>> {
         let mut state = locked(&self.state);
-        for queue in &mut state.held {
-            let polled = match queue.front_mut().map(|answer| &mut answer.result) {
-                Some(Ok(ran)) => ran.poll_unpin(context),
-                Some(Err(refusal)) => Poll::Ready(Err(refusal.clone())),
-                None => continue,
-            };
-            if let Poll::Ready(outcomes) = polled
-                && let Some(Answer { id, delegate, .. }) = queue.pop_front()
-            {
-                let result = outcomes.map(|outcomes| self.leader.executed(outcomes));
-                return Poll::Ready(Answer { id, result, delegate });
-            }
+        if let Some(Answer { id, result, delegate }) = state.next_answer(context) {
+            let result = result.map(|outcomes| self.leader.executed(outcomes));
+            return Poll::Ready(Answer { id, result, delegate });
         }
         state.writer = Some(context.waker().clone());
         Poll::Pending

@@ -262,7 +262,7 @@ impl LeaderHandle {
         if let Some((ran, tenure)) = self.executor.run_own(|_, ahead| evict(ahead)).await? {
             self.wake(ran.ready);
             tenure
-                .settled_within(ran.seen, env.settings.wait_timeout())
+                .settled_within(ran.last, env.settings.wait_timeout())
                 .await
                 .ok_or(Refusal::NoQuorum)?;
         }

@@ -36,6 +36,7 @@ pub(super) fn advance(
     }
     state.position = state.position.checked_add(u32::try_from(count).ok()?)?;
     state.replies_len = ran.replies_len.saturating_sub(count * SHORT_REPLY_LEN);
+    state.seen = ran.seen;
     if ticket.is_some() {
         let logged = ran.records.last().map_or(0, |(_, outcomes)| *outcomes);
         if !ran.records.is_empty() {

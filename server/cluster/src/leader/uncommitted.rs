@@ -112,6 +112,11 @@ impl Uncommitted {
             && self.0.gate.as_ref().is_none_or(|gate| gate.confirmation.is_none())
     }
 
+    /// The record for whose commit it waits.
+    pub(crate) fn awaited_record(&self) -> u64 {
+        self.0.ran.seen
+    }
+
     /// About how many bytes its replies hold.
     pub(crate) fn weight(&self) -> usize {
         self.0.ran.outcomes.iter().map(Outcome::weight).sum()
@@ -134,7 +139,7 @@ impl Future for Uncommitted {
         if let Some(gate) = &mut this.gate {
             // The commit of a later record is a confirmation, too.
             if let Some(confirmation) = &mut gate.confirmation
-                && gate.tenure.progress().committed <= this.ran.seen
+                && gate.tenure.progress().committed <= this.ran.last
                 && let Err(refusal) = ready!(confirmation.poll_unpin(context))
             {
                 *confirmation = Box::pin(std::future::ready(Err(refusal.clone())));

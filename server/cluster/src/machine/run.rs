@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use holdfast_engine::command::{Args, Flags};
+use holdfast_engine::command::Args;
 use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, Straying};
 use holdfast_engine::handler::{Command, Handler};
@@ -80,6 +80,8 @@ pub(crate) struct Run<'a> {
     /// Whether a command has met something that is due, or has checked a token while the leader may have a lease.
     /// It then gets a record even if it has changed nothing, and so a majority confirms it.
     pub(crate) is_overdue: bool,
+    /// The last record that its commands may have seen.
+    pub(crate) last_record: u64,
     /// Later proposals must have greater sequence numbers than this.
     pub(crate) last_sequence: u64,
     /// Whether the last end of a program has found it over already.
@@ -126,6 +128,7 @@ impl<'a> Run<'a> {
             collector: None,
             is_silent: false,
             is_overdue: false,
+            last_record: 0,
             last_sequence: 0,
             is_end_repeated: false,
         }
@@ -312,7 +315,7 @@ impl<'a> Run<'a> {
         let Some(outcome) = outcome else {
             return Some(self.undone(&[Step { row, args, db: context.db }]));
         };
-        self.is_overdue |= self.needs_record(outcome.lookups);
+        self.note_lookups(outcome.lookups);
         let took_us = self.took_since(began_us);
         if let Some(wait) = self.effects.wait.take() {
             return Some(Outcome::Wait(wait));
@@ -321,8 +324,10 @@ impl<'a> Run<'a> {
         Some(Outcome::Reply { reply: outcome.reply, hits, misses, took_us })
     }
 
-    fn needs_record(&self, lookups: Lookups) -> bool {
-        lookups.overdue || lookups.checks_token && self.node.settings.lease_reads()
+    fn note_lookups(&mut self, lookups: Lookups) {
+        self.is_overdue |=
+            lookups.overdue || lookups.checks_token && self.node.settings.lease_reads();
+        self.last_record = self.last_record.max(lookups.last_record);
     }
 
     /// Runs a command of RAFT.ONCE, unless it ran before.
@@ -376,25 +381,17 @@ impl<'a> Run<'a> {
         let engine = self.node.engine();
         let done = self.confined(&rows, |run| {
             run.with_host(false, |host, effects| {
-                engine.transaction(&rows, watches, context, host, effects)
+                engine.transaction_with_lookups(&rows, watches, context, host, effects)
             })
         });
         let Some(done) = done else { return self.undone(&rows) };
-        self.is_overdue |= match &done {
-            Ok(Some(outcomes)) => outcomes.iter().any(|outcome| self.needs_record(outcome.lookups)),
-            // A watched key, or the lock of a condition, may have expired.
-            Ok(None) => self.needs_record(Lookups {
-                overdue: engine.keyspace().has_due(context.now)
-                    || engine.keyspace().has_due_fields(context.now),
-                checks_token: rows.iter().any(|step| step.row.flags.has(Flags::CONDITION)),
-                ..Lookups::default()
-            }),
-            Err(_) => false,
-        };
+        if let Ok((_, lookups)) = &done {
+            self.note_lookups(*lookups);
+        }
         self.effects.wait = None;
         let took_us = self.took_since(began_us);
         match done {
-            Ok(outcomes) => Outcome::Transaction(
+            Ok((outcomes, _)) => Outcome::Transaction(
                 outcomes.map(|outcomes| (outcomes.into_iter().collect(), took_us)),
             ),
             Err(error) => reply(Reply::error(error)),

@@ -85,6 +85,8 @@ impl Status {
 pub struct DataCounts {
     /// How often a deposed leader has loaded its data again.
     pub reloads: u64,
+    /// How many replies have waited for a commit, although their commands changed nothing.
+    pub unchanged_waits: u64,
     /// How many shards were compared with a leader's.
     pub compared_shards: u64,
     /// How often they have differed.

@@ -104,8 +104,14 @@ impl Replica {
         self.has_recovered() || self.held().is_none() && is_cut_off()
     }
 
+    /// Whether [`Self::settle_reads`] would wait.
+    pub(crate) fn is_uncommitted(&self, marked: u64) -> bool {
+        let tenure = self.applied.access.tenure();
+        tenure.is_some_and(|tenure| tenure.progress().committed < tenure.seen_by(marked))
+    }
+
     /// Waits until what reads have seen is committed. `mark` was taken before they ran, and `marked` is
-    /// the last record that their shards name.
+    /// the last record that their look-ups have met.
     ///
     /// # Errors
     /// [`Refusal::ReadAgain`] if they must run again, [`Refusal::NoQuorum`] if the commit takes too long.

@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
-use holdfast_engine::keyspace::Lookups;
+use holdfast_engine::keyspace::{ANY_RECORD, Lookups};
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::transaction::{Step, Watch};
@@ -294,8 +294,7 @@ impl Reader {
                 here.needs_leader = true;
                 break;
             }
-            let seen =
-                command.map_or(u64::MAX, |Step { row, args, db }| engine.last_seen(row, args, db));
+            let seen = command.map_or(ANY_RECORD, |_| lookups.last_record);
             here.last_seen = here.last_seen.max(seen);
             let has_slots =
                 replica.slots() == slots || !needs.all && applied.ledger().has_grown_from(slots);
@@ -323,6 +322,10 @@ impl Reader {
     async fn settle(&self, here: LocalReads, items: &[u8]) -> Result<LocalReads, Refusal> {
         if here.outcomes.is_empty() {
             return Ok(here);
+        }
+        let lacks_time = here.due_at > Some(self.replica.applied().now());
+        if lacks_time || self.replica.is_uncommitted(here.last_seen) {
+            self.replica.applied().count_unchanged_waits(here.outcomes.len());
         }
         let confirmed = match here.needs_majority {
             true => Box::pin(self.replica.read_barrier())

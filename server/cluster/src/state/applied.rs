@@ -103,6 +103,8 @@ pub struct Applied {
     pub(crate) comparisons: Comparisons,
     /// How often this replica was deposed as the leader with changes that the log lacks.
     pub(crate) reloads: AtomicU64,
+    /// How many replies have waited for a commit here, although their commands changed nothing.
+    pub(crate) unchanged_waits: AtomicU64,
     /// Whether this process has applied changes, or loaded a snapshot, from before there were records.
     pub(crate) has_older_data: AtomicBool,
     /// The last entry of the last snapshot that was installed, and when. Its messages are unknown here.
@@ -137,6 +139,7 @@ impl Default for Applied {
             access: Arc::default(),
             comparisons: Comparisons::default(),
             reloads: AtomicU64::default(),
+            unchanged_waits: AtomicU64::default(),
             has_older_data: AtomicBool::default(),
             installed: Mutex::default(),
             is_restarting: AtomicBool::default(),
@@ -152,6 +155,10 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Applied {
+    pub(crate) fn count_unchanged_waits(&self, replies: usize) {
+        self.unchanged_waits.fetch_add(replies as u64, SeqCst);
+    }
+
     /// The time of the log.
     #[inline]
     #[must_use]

@@ -100,7 +100,7 @@ pub(crate) struct Tenure {
     sequence: AtomicU64,
     /// The number of the last record.
     appended: AtomicU64,
-    /// The number of the last record that has not marked the shards that it changes.
+    /// The number of the last record that has not marked the keys that it changes.
     unmarked: AtomicU64,
     /// The bytes of the records that are not committed.
     waiting_len: AtomicU64,
@@ -176,7 +176,7 @@ impl Tenure {
         Some(Claim { waiting_len: &self.waiting_len, len: len as u64 })
     }
 
-    /// The record that a read must wait for, if its shards name the record `marked`.
+    /// The record that a command without changes must wait for, if its look-ups have met the record `marked`.
     pub(crate) fn seen_by(&self, marked: u64) -> u64 {
         marked.max(self.unmarked.load(Acquire)).min(self.appended())
     }

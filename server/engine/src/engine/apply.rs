@@ -1,9 +1,9 @@
-//! Applies the records of a cluster's leader, and says which of them a read may have seen.
+//! Applies the records of a cluster's leader.
 
 use smallvec::SmallVec;
 
 use super::{Engine, evict};
-use crate::command::{Args, Group, Scope};
+use crate::command::{Args, Scope};
 use crate::context::Context;
 use crate::dump::journal::{Act, Facts, Reader};
 use crate::effects::Effects;
@@ -11,7 +11,6 @@ use crate::error::CommandError;
 use crate::handler::{Command, Handler};
 use crate::host::{Alone, Host};
 use crate::keyspace::{LockMode, Plan, ShardId, View};
-use crate::time::DbIndex;
 
 /// Why a record was not applied. Nothing of it was.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,23 +148,6 @@ impl Engine {
             [] => Plan::Nothing,
             [only] => Plan::One(only),
             _ => Plan::Some(places),
-        }
-    }
-
-    /// The number of the last record whose changes a read may have seen, asked after it has run;
-    /// `u64::MAX` if it may have seen any.
-    #[must_use]
-    pub fn last_seen(&self, row: &Command, args: Args<'_>, db: DbIndex) -> u64 {
-        // Scripts reach further keys, and locks have leases.
-        if matches!(row.handler, Handler::Script(_)) || row.group == Group::Lock {
-            return u64::MAX;
-        }
-        match self.plan(row, args, db) {
-            Plan::One(place) => self.keyspace.last_record(place),
-            Plan::Some(places) => {
-                places.iter().map(|place| self.keyspace.last_record(*place)).max().unwrap_or(0)
-            }
-            Plan::Nothing | Plan::Db(_) | Plan::All => u64::MAX,
         }
     }
 }

@@ -352,12 +352,6 @@ impl Keyspace {
         sizes
     }
 
-    /// The number of the last record that may have changed a shard, see [`Log`](crate::host::Log).
-    pub(crate) fn last_record(&self, place: ShardId) -> u64 {
-        let side = self.existing(place.db).map(|db| &db.sides[usize::from(place.shard)]);
-        side.map_or(0, |side| side.last_record.load(std::sync::atomic::Ordering::Relaxed))
-    }
-
     /// Ends one watch of the absent key with this hash. It waits for no shard.
     pub(crate) fn unwatch(&self, db: DbIndex, hash: u64) {
         self.db(db).sides[usize::from(Self::shard_of(hash))].deletions.unwatch(hash);

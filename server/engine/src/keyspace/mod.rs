@@ -3,8 +3,8 @@
 //! A database is a `DashMap` used through its raw shards. A command locks the shards that it needs
 //! once, in ascending order, and works on them through a [`View`]. While shards are locked, no
 //! method of `DashMap` itself is called, and no lock outlives its command. Each shard has a `Side`
-//! for data that belongs to no single key: the index of expiries, deletion marks and the index of a
-//! SCAN.
+//! for data that belongs to no single key: the index of expiries, deletion marks, recent changes and
+//! the index of a SCAN.
 
 mod capture;
 mod copies;
@@ -27,6 +27,7 @@ pub mod locks;
 mod newer;
 mod place;
 mod priority;
+mod recent;
 mod scan;
 mod scan_index;
 mod side;
@@ -53,5 +54,5 @@ pub use priority::Priority;
 pub use scan_index::{SCAN_CURSOR_BITS, ScanCursor};
 pub use snapshot::{KeyRun, Marks, SizeAtCut, Snapshot, SnapshotError};
 pub use told::{ReplicaSink, Told};
-pub use view::{Edit, LONG_STEPS, Lookups, View};
+pub use view::{ANY_RECORD, Edit, LONG_STEPS, Lookups, View};
 pub use walk::Walk;

@@ -7,6 +7,7 @@ use super::deletions::{Deletions, SHARED_MARKS};
 use super::evictable::Index;
 use super::expiry_index::ExpiryIndex;
 use super::fields::{Due, FieldExpiries};
+use super::recent::RecentChanges;
 use crate::record::{Record, Table};
 use crate::time::UnixMillis;
 
@@ -36,8 +37,7 @@ pub(super) struct Side {
     pub(super) deletions: Deletions,
     /// The sequence of the last SWAPDB that changed this shard.
     swapped: AtomicU64,
-    /// The number of the last record of a leader's log that may have changed this shard.
-    pub(super) last_record: AtomicU64,
+    pub(super) recent: RecentChanges,
     inner: Mutex<Inner>,
     earliest: Arc<Earliest>,
 }

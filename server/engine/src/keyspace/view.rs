@@ -13,6 +13,7 @@ mod look;
 mod pace;
 mod pending;
 mod recording;
+mod seen;
 mod shelf;
 mod trimming;
 mod undo;
@@ -40,6 +41,7 @@ use crate::time::{DbIndex, UnixMillis};
 use crate::value::Object;
 
 pub(super) use garbage::drop_expired;
+pub use seen::ANY_RECORD;
 
 /// Number of steps from which on a command is long. A step is the work for one element of a
 /// collection: 50 to 500 ns. The number must be the same on all nodes, because a command that runs
@@ -102,6 +104,8 @@ pub struct Lookups {
     pub unreplicated: bool,
     /// Whether it has checked the token of a lock. Its reply must then not rely on a leader's lease.
     pub checks_token: bool,
+    /// The number of a leader's last record that its reply may show, or [`ANY_RECORD`].
+    pub last_record: u64,
 }
 
 /// The locked part of the keyspace with the context of the command that runs on it.
@@ -119,6 +123,9 @@ pub struct View<'k> {
     overdue: Cell<bool>,
     unreplicated: Cell<bool>,
     checks_token: Cell<bool>,
+    last_record: Cell<u64>,
+    /// Its keys are collected only for a log.
+    written: seen::WriteSet,
     /// Hits and misses before the current call.
     looks_before: Cell<(u32, u32)>,
     pace: Cell<Pace>,
@@ -193,6 +200,8 @@ impl<'k> View<'k> {
             overdue: Cell::new(false),
             unreplicated: Cell::new(false),
             checks_token: Cell::new(false),
+            last_record: Cell::new(0),
+            written: seen::WriteSet::default(),
             looks_before: Cell::new((0, 0)),
             pace: Cell::default(),
             wrote: false,
@@ -350,6 +359,10 @@ impl<'k> View<'k> {
     /// The libraries of functions.
     #[must_use]
     pub fn libraries(&self) -> Arc<Libraries> {
+        if self.held.shards.is_empty() {
+            // Their change may have a record that is not noted for all keys yet.
+            self.note_seen(ANY_RECORD);
+        }
         self.keyspace.libraries()
     }
 
@@ -357,6 +370,7 @@ impl<'k> View<'k> {
     pub fn set_libraries(&mut self, libraries: Libraries) {
         assert!(self.covers_all(), "Invariant: libraries change while every shard is held");
         self.wrote = true;
+        self.written.add_all_keys();
         self.keyspace.set_libraries(libraries);
     }
 
@@ -398,6 +412,7 @@ impl<'k> View<'k> {
             overdue: self.overdue.get(),
             unreplicated: self.unreplicated.get(),
             checks_token: self.checks_token.get(),
+            last_record: self.last_record.get(),
         }
     }
 

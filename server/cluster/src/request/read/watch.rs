@@ -54,7 +54,10 @@ impl Reader {
         if applied.access.tenure().is_some_and(|tenure| tenure.is_ahead()) {
             watched.use_local_versions();
         }
-        match self.replica.settle_reads(mark, u64::MAX).await {
+        if self.replica.is_uncommitted(lookups.last_record) {
+            applied.count_unchanged_waits(1);
+        }
+        match self.replica.settle_reads(mark, lookups.last_record).await {
             Err(Refusal::ReadAgain) => Ok(None),
             settled => settled.map(|()| Some((watched, lookups))),
         }

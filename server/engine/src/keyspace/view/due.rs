@@ -3,7 +3,7 @@
 //! Invariant: a view that treats anything as due says so in [`Lookups::overdue`](super::Lookups). A
 //! follower may lack the record that has renewed it, so there such a reply must not be sent.
 
-use super::View;
+use super::{ANY_RECORD, View};
 use crate::effects::Effects;
 use crate::keyspace::locks::Lease;
 use crate::keyspace::place::ShardId;
@@ -22,8 +22,9 @@ impl View<'_> {
         !is_expired
     }
 
-    /// Notes what is due in a shard all of whose keys may decide the reply.
+    /// Notes a look at a shard all of whose keys may decide the reply, and what is due in it.
     pub(super) fn note_whole_shard(&self, side: &Side) {
+        self.note_seen(ANY_RECORD);
         if side.is_due(self.context.now) || side.has_due_fields(self.context.now) {
             self.overdue.set(true);
         }
@@ -38,6 +39,7 @@ impl View<'_> {
     /// The lifetime and the expiry of a lease that has not expired.
     #[must_use]
     pub fn lease_times(&self, id: u64) -> Option<(i64, UnixMillis)> {
+        self.note_seen(ANY_RECORD);
         let times @ (_, expires_at) = self.locks().lease_times(id, UnixMillis(i64::MIN))?;
         if expires_at <= self.context.now {
             self.overdue.set(true);

@@ -324,8 +324,9 @@ impl View<'_> {
         }
     }
 
-    fn list_feed(&self, key: &[u8], rule: Option<&Rule>) {
+    fn list_feed(&mut self, key: &[u8], rule: Option<&Rule>) {
         assert!(self.covers_all(), "Invariant: feeds come and go while every shard is held");
+        self.written.add_all_keys();
         self.keyspace.list_feed(self.context.db, key, rule);
     }
 }

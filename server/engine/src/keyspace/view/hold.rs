@@ -1,6 +1,6 @@
 //! The shards that a view has locked, and locking more.
 
-use super::View;
+use super::{ANY_RECORD, View};
 use crate::keyspace::databases::{HOLDS_SHARDS, Keyspace, measure};
 use crate::keyspace::hooks;
 use crate::keyspace::lock::{HeldShard, Shards, all_places, try_shard};
@@ -89,6 +89,7 @@ impl<'k> View<'k> {
 
     /// Runs a command of the server, which may ask for the sizes of the shards that this view holds.
     pub fn showing_sizes<T>(&self, command: impl FnOnce() -> T) -> T {
+        self.note_seen(ANY_RECORD);
         let shards =
             || self.held.shards.iter().enumerate().map(|(nth, held)| (self.side(nth), held));
         shards().for_each(|(side, held)| side.inner().shown.push(measure(held.guard.table())));
@@ -168,7 +169,8 @@ impl<'k> View<'k> {
 
     #[inline(always)]
     pub(super) fn shard_mut(&mut self, hash: u64) -> &mut HeldShard<'k> {
-        if self.only_shard(hash).is_some() && self.hooks & (hooks::CAPTURE | hooks::UNDO) == 0 {
+        const BEFORE_CHANGE: u8 = hooks::CAPTURE | hooks::UNDO | hooks::LOG;
+        if self.only_shard(hash).is_some() && self.hooks & BEFORE_CHANGE == 0 {
             return &mut self.held.shards[0];
         }
         self.prepare_shard(hash)
@@ -183,6 +185,10 @@ impl<'k> View<'k> {
         }
         match self.position(place) {
             Some(index) => {
+                if self.hooks & hooks::LOG != 0 {
+                    self.note_look(&self.held.shards[index], hash);
+                    self.written.add(place.db, hash);
+                }
                 let shard = &mut self.held.shards[index];
                 if self.hooks & hooks::CAPTURE != 0 {
                     save_before_change(self.keyspace, shard, hash);

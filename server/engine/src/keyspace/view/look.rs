@@ -70,6 +70,7 @@ impl<'k> View<'k> {
     pub fn peek(&self, key: &[u8]) -> Option<&Record> {
         let hash = self.hash(key);
         let shard = self.only_shard(hash).or_else(|| self.shard(hash))?;
+        self.note_look(shard, hash);
         let (record, _) = shard.guard.table().get(hash, |(record, _)| equal(record.key(), key))?;
         self.is_live(record).then_some(record)
     }
@@ -79,6 +80,7 @@ impl<'k> View<'k> {
     pub fn stored(&self, db: DbIndex, key: &[u8]) -> Option<&Record> {
         let hash = self.hash(key);
         let shard = &self.held.shards[self.position(ShardId { db, ..self.place(hash) })?];
+        self.note_look(shard, hash);
         let (record, _) = shard.guard.table().get(hash, |(record, _)| equal(record.key(), key))?;
         self.is_live(record).then_some(record)
     }

@@ -3,7 +3,6 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_alloc::buffers::{Buffer, Charge};
 
@@ -218,9 +217,7 @@ impl<'k> View<'k> {
             let Some(log) = self.log() else { return self.host.journal(write) };
             let _growing = Buffer::RaftInFlight.growing();
             let number = log.append(write);
-            for index in 0..self.held.shards.len() {
-                self.side(index).last_record.store(number, Relaxed);
-            }
+            self.note_record(log, number);
         } else if let Some(log) = self.host.log().filter(|_| !self.wants_everything) {
             log.note_unchanged();
         }

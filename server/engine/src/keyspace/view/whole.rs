@@ -1,6 +1,6 @@
 //! Changing whole databases: FLUSHDB and SWAPDB.
 
-use super::View;
+use super::{ANY_RECORD, View};
 use crate::context::Context;
 use crate::effects::{Effects, Notice};
 use crate::keyspace::databases::Keyspace;
@@ -17,6 +17,8 @@ impl View<'_> {
     pub fn clear_db(&mut self, effects: &mut Effects) -> usize {
         let Context { db, sequence, now, .. } = self.context;
         let keyspace = self.keyspace;
+        self.note_seen(ANY_RECORD);
+        self.written.add_all_keys();
         let mut removed = 0;
         for shard in self.held.shards.iter_mut().filter(|shard| shard.place.db == db) {
             let table = shard.guard.table_mut();
@@ -78,6 +80,7 @@ impl View<'_> {
         }
         self.context.db = selected;
         self.wrote = true;
+        self.written.add_all_keys();
         let (low, high) = (a.min(b), a.max(b));
         if low == high {
             return;

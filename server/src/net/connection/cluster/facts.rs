@@ -67,7 +67,11 @@ impl Examiner<'_> {
         if kind == Kind::Local {
             facts.only_queues = cluster::only_queues(session, entry);
             facts.needs_only_session = cluster::needs_only_session(session, entry);
-            facts.catch_up = self.catch_up_before_local(entry);
+            // Otherwise UNWATCH or SELECT would wait for the writes of this node's other clients.
+            let hears_messages = session.tracking.is_some() || session.is_subscriber();
+            if hears_messages || !facts.needs_only_session {
+                facts.catch_up = self.catch_up_before_local(entry);
+            }
             return command;
         }
         let raft = &**self.cluster.home();

@@ -1,0 +1,79 @@
+//! Which of a leader's records a command may have seen. If it changes nothing, its reply waits only for those.
+//!
+//! Invariant: each look at a key, stored or absent, raises [`Lookups::last_record`](super::Lookups) to the key's last
+//! change. A look at a whole shard or at a lease counts as one at every record.
+//! Invariant: before its shards are released, a record is noted for each key that it may have changed, or for all keys.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use smallvec::SmallVec;
+
+use super::View;
+use crate::host::Log;
+use crate::keyspace::databases::Keyspace;
+use crate::keyspace::hooks;
+use crate::keyspace::lock::HeldShard;
+use crate::time::DbIndex;
+
+/// Stands for the last record so far.
+pub const ANY_RECORD: u64 = u64::MAX;
+
+/// The shards could not list more keys than this anyway.
+const KEYS_MAX: usize = 4096;
+
+/// What a view may have changed since its last record.
+#[derive(Default)]
+pub(super) struct WriteSet {
+    /// The database and the hash of each key.
+    keys: SmallVec<[(DbIndex, u64); 2]>,
+    has_all_keys: bool,
+}
+
+impl WriteSet {
+    pub(super) fn add(&mut self, db: DbIndex, hash: u64) {
+        if self.keys.len() == KEYS_MAX {
+            self.add_all_keys();
+        } else if self.keys.last() != Some(&(db, hash)) {
+            self.keys.push((db, hash));
+        }
+    }
+
+    /// For a change that any command may notice: a flush, a swap, or one of the functions or the feeds.
+    pub(super) fn add_all_keys(&mut self) {
+        self.has_all_keys = true;
+    }
+}
+
+impl View<'_> {
+    /// Notes that the reply may show what the record with this number has changed.
+    #[inline]
+    pub fn note_seen(&self, record: u64) {
+        self.last_record.set(self.last_record.get().max(record));
+    }
+
+    /// Notes a look at the key with this hash.
+    #[inline(always)]
+    pub(super) fn note_look(&self, shard: &HeldShard<'_>, hash: u64) {
+        // A view that only reads has no hooks of its own.
+        if self.keyspace.hooks.load(Relaxed) & hooks::LOG != 0 {
+            self.note_logged_look(shard, hash);
+        }
+    }
+
+    #[inline(never)]
+    fn note_logged_look(&self, shard: &HeldShard<'_>, hash: u64) {
+        self.note_seen(shard.db.sides[usize::from(shard.place.shard)].recent.last_record(hash));
+    }
+
+    /// Lets later looks at what this view has changed find the record that it has just appended.
+    pub(super) fn note_record(&mut self, log: &dyn Log, number: u64) {
+        if std::mem::take(&mut self.written.has_all_keys) {
+            log.note_unmarked(number);
+        }
+        for &(db, hash) in &self.written.keys {
+            let side = &self.keyspace.db(db).sides[usize::from(Keyspace::shard_of(hash))];
+            side.recent.note(hash, number);
+        }
+        self.written.keys.clear();
+    }
+}
