@@ -86,6 +86,24 @@ impl Drop for Neighbour {
     }
 }
 
+/// Hides a neighbour from a client that listens to all keys. Returns `None` for an event or an invalidation of its keys.
+#[must_use]
+pub fn without_its_keys(mut reply: Reply) -> Option<Reply> {
+    let names_its_key = |part: &Reply| part.text().contains(PREFIX);
+    if let Reply::Array(parts) | Reply::Push(parts) = &mut reply
+        && let [Reply::Bulk(kind), rest @ ..] = &mut parts[..]
+        && matches!(&kind[..], b"message" | b"pmessage" | b"invalidate")
+        && rest.iter().any(names_its_key)
+    {
+        let Some(Reply::Array(keys)) = rest.last_mut() else { return None };
+        keys.retain(|key| !names_its_key(key));
+        if keys.is_empty() {
+            return None;
+        }
+    }
+    Some(reply)
+}
+
 /// Sends one pipeline. Returns how many commands have succeeded, or `None` if the connection is lost.
 fn run_round(client: &mut Client, round: u64) -> Option<u64> {
     let mut commands = Vec::new();

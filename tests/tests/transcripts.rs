@@ -7,6 +7,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
+use holdfast_tests::client::Client;
+use holdfast_tests::neighbour::Neighbour;
 use holdfast_tests::server::{Kind, Server, is_available};
 use holdfast_tests::transcript::run::{Socket, play};
 use holdfast_tests::transcript::{Player, Transcript};
@@ -16,7 +18,7 @@ const WORKERS: usize = 4;
 
 #[test]
 fn our_server_follows_the_transcripts() {
-    play_all(Kind::Ours, Way::Alone, corpus(Way::Alone));
+    play_all(Kind::Ours, Way::Alone, Load::Idle, corpus(Way::Alone));
 }
 
 /// Transcripts that a cluster member need not follow, and why. Single steps that differ are marked
@@ -102,7 +104,60 @@ fn play_to_ours(way: Way) {
     let in_cluster = way != Way::Journal;
     corpus.retain(|t| !in_cluster || NOT_IN_A_CLUSTER.iter().all(|(name, _)| t.name != *name));
     corpus.retain(|t| way != Way::Journal || !NOT_WITH_A_JOURNAL.contains(&t.name.as_str()));
-    play_all(Kind::Ours, way, corpus);
+    play_all(Kind::Ours, way, Load::Idle, corpus);
+}
+
+/// Transcripts about the whole server: they see every client's commands, or keep the neighbour from working.
+const OF_THE_WHOLE_SERVER: &[&str] = &["auth", "monitor", "protocol-auth", "rename-command"];
+
+/// Commands about the whole database or server, also where a script calls them.
+const OF_ALL_KEYS: &[&str] = &[
+    "CLUSTER COUNTKEYSINSLOT",
+    "CLUSTER GETKEYSINSLOT",
+    "CLUSTER SLOT-STATS",
+    "DBSIZE",
+    "HOTKEYS",
+    "INFO",
+    "KEYS",
+    "MEMORY STATS",
+    "RANDOMKEY",
+    "SCAN",
+    "SLOWLOG",
+];
+
+#[test]
+fn beside_a_busy_neighbour_one_server_gives_the_same_replies() {
+    play_beside_neighbour(Way::Alone);
+}
+
+#[test]
+fn beside_a_busy_neighbour_a_leader_gives_the_same_replies() {
+    play_beside_neighbour(Way::Leader);
+}
+
+#[test]
+fn beside_a_busy_neighbour_a_follower_gives_the_same_replies() {
+    play_beside_neighbour(Way::Follower);
+}
+
+fn play_beside_neighbour(way: Way) {
+    let mut corpus = corpus(way);
+    corpus.retain(|transcript| !OF_THE_WHOLE_SERVER.contains(&transcript.name.as_str()));
+    play_all(Kind::Ours, way, Load::Neighbour, corpus);
+}
+
+fn is_about_all_keys(sent: &str) -> bool {
+    let sent = sent.to_uppercase().replace("', '", " ");
+    OF_ALL_KEYS
+        .iter()
+        .any(|name| sent.starts_with(&format!("> {name}")) || sent.contains(&format!("('{name}'")))
+}
+
+/// What else the server does while a transcript is played.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Load {
+    Idle,
+    Neighbour,
 }
 
 /// The setup that transcripts are played to.
@@ -175,10 +230,10 @@ fn the_oracle_follows_the_transcripts() {
     if !is_available(Kind::Oracle) {
         return;
     }
-    play_all(Kind::Oracle, Way::Alone, corpus(Way::Alone));
+    play_all(Kind::Oracle, Way::Alone, Load::Idle, corpus(Way::Alone));
 }
 
-fn play_all(kind: Kind, way: Way, corpus: Vec<Transcript>) {
+fn play_all(kind: Kind, way: Way, load: Load, corpus: Vec<Transcript>) {
     // Play one corpus at a time, because transcripts that count milliseconds need a machine that is
     // not overloaded.
     static ALONE: Mutex<()> = Mutex::new(());
@@ -186,7 +241,8 @@ fn play_all(kind: Kind, way: Way, corpus: Vec<Transcript>) {
     let queue = Mutex::new(corpus);
     let results = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
-        for _ in 0..WORKERS {
+        // Servers with a neighbour do not just wait.
+        for _ in 0..if load == Load::Neighbour { WORKERS / 2 } else { WORKERS } {
             scope.spawn(|| {
                 loop {
                     let Some(transcript) = queue.lock().unwrap().pop() else {
@@ -196,6 +252,9 @@ fn play_all(kind: Kind, way: Way, corpus: Vec<Transcript>) {
                         transcript.server_args.iter().map(String::as_str).collect();
                     args.extend(way.args());
                     let (mut server, _leader) = start(kind, way, &args);
+                    let addr = server.addr();
+                    let _neighbour = (load == Load::Neighbour)
+                        .then(|| Neighbour::start(move || Client::connect(addr).ok()));
                     let mut socket = match way {
                         Way::Journal => Socket::lasting(&mut server, args.clone()),
                         _ => Socket::new(&mut server),
@@ -206,6 +265,9 @@ fn play_all(kind: Kind, way: Way, corpus: Vec<Transcript>) {
                         outcome.failures.retain(|step| {
                             !OF_THE_HOLDER.iter().any(|it| step.sent.starts_with(it))
                         });
+                    }
+                    if load == Load::Neighbour {
+                        outcome.failures.retain(|step| !is_about_all_keys(&step.sent));
                     }
                     results.lock().unwrap().push(outcome);
                 }

@@ -1,12 +1,13 @@
 //! Plays a transcript to a server, or to a substitute for one.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::notation::{Pattern, render};
 use super::quote::{Saved, expand, expand_args};
 use super::{Action, Expect, Player, Step, Transcript};
 use crate::client::{Client, REPLY_DEADLINE, Received};
+use crate::neighbour::without_its_keys;
 use crate::server::Server;
 use crate::wait::{TIME_LIMIT, is_true_within};
 use crate::wire::Reply;
@@ -277,7 +278,17 @@ impl Endpoint for Socket<'_> {
     }
 
     fn receive(&mut self, conn: &str, wait: Duration) -> Received {
-        self.conn(conn).receive(wait)
+        let deadline = Instant::now() + wait;
+        loop {
+            match self.conn(conn).receive(deadline.saturating_duration_since(Instant::now())) {
+                Received::Reply(reply) => match without_its_keys(reply) {
+                    Some(reply) => return Received::Reply(reply),
+                    None if Instant::now() >= deadline => return Received::Nothing,
+                    None => {}
+                },
+                other => return other,
+            }
+        }
     }
 
     fn receive_raw(&mut self, conn: &str, count: usize, wait: Duration) -> Vec<u8> {

@@ -13,6 +13,7 @@ mod events;
 mod faults;
 mod groups;
 mod migration;
+mod neighbours;
 mod operations;
 mod progress;
 mod requests;

@@ -195,3 +195,20 @@ fn a_hot_key_recovers_from_a_slow_command() {
     });
     assert_eq!(server.client().line("GET hot").text(), (CLIENTS * ROUNDS * PIPELINE).to_string());
 }
+
+#[test]
+fn commands_that_wake_the_server_together_run_in_the_order_of_their_arrival() {
+    const ROUNDS: usize = 20;
+    let server = Server::start(Kind::Ours, &[]);
+    let mut clients = [(); 4].map(|()| server.client());
+    let is_in_order = |_: &usize| {
+        clients.iter_mut().for_each(|client| _ = client.line("DEL order"));
+        server.signal("STOP");
+        clients.iter_mut().for_each(|client| client.send(&["INCR", "order"]).unwrap());
+        server.signal("CONT");
+        clients.each_mut().map(|client| client.read().int()) == [1, 2, 3, 4]
+    };
+    // A timer that fires at the same moment changes the order. A scheduler that prefers the last client always does.
+    let in_order = (0..ROUNDS).filter(is_in_order).count();
+    assert!(in_order >= ROUNDS / 5, "{in_order} of {ROUNDS} rounds");
+}

@@ -169,6 +169,26 @@ fn what_has_expired_goes_before_anything_is_evicted_or_refused() {
 }
 
 #[test]
+fn a_large_value_that_is_not_freed_yet_costs_no_key() {
+    const FILLS: &str =
+        "for i = 1, 3e4 do redis.call('hset', KEYS[1], i, string.rep('v', 200)) end";
+    in_both_modes(|connect| {
+        let client = &mut connect();
+        refused(client, 100, "SET kept:# $", 1000);
+        for policy in ["noeviction", "allkeys-lru"] {
+            assert!(client.line("CONFIG SET maxmemory 0").is_ok());
+            assert!(client.cmd(&["EVAL", FILLS, "1", "large"]).is_nil());
+            limit(client, 2 * MIB, policy);
+            let lines = ["DEL large", "SETRANGE next 3000000 x", "SET next 1"];
+            let commands = lines.map(|line| encode(&line.split(' ').collect::<Vec<_>>()));
+            client.send_raw(&commands.concat()).unwrap();
+            assert_eq!(lines.map(|_| client.read().text()), ["1", "3000001", "OK"], "{policy}");
+            assert_eq!(client.line("DBSIZE").int(), 101, "{policy}");
+        }
+    });
+}
+
+#[test]
 fn defragmentation_returns_the_pages_between_values_of_every_type() {
     /// Each value that stays is allocated among nine of its size that go.
     const FILLS: &str = "local v = string.rep('v', ARGV[1]) for i = 1, ARGV[2] do \
