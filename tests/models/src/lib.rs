@@ -32,4 +32,6 @@ mod tests;
 #[cfg(test)]
 mod timed;
 #[cfg(test)]
+mod unchanged;
+#[cfg(test)]
 mod waiters;

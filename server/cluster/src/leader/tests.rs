@@ -21,6 +21,7 @@ use super::log::{Confirmation, Log};
 use super::uncommitted::Uncommitted;
 use crate::entry::batch::{DecodedBatch, Items};
 use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
+use crate::entry::tickets::SequenceState;
 use crate::protocol::requests::Origin;
 use crate::state::applied::Applied;
 use crate::state::commits::Rest;
@@ -83,6 +84,14 @@ impl Rig {
     }
 
     fn try_run(&self, lines: &[&str]) -> Result<Uncommitted, WouldBlock> {
+        self.run_in(&mut None, lines)
+    }
+
+    fn run_in(
+        &self,
+        sequence: &mut Option<SequenceState>,
+        lines: &[&str],
+    ) -> Result<Uncommitted, WouldBlock> {
         let mut items = Items::default();
         for line in lines {
             items.command(
@@ -92,7 +101,10 @@ impl Rig {
             );
         }
         let mut batch = DecodedBatch::new(items.bytes(), None).expect("a batch");
-        self.leader.run(&mut batch, Origin::Client, None)
+        batch.sequence = sequence.take();
+        let ran = self.leader.run(&mut batch, Origin::Client, None);
+        *sequence = batch.sequence;
+        ran
     }
 
     fn run(&self, lines: &[&str]) -> Uncommitted {
@@ -153,6 +165,45 @@ async fn a_read_needs_what_it_has_seen_and_a_later_confirmation() {
     rig.run(&["set a 2"]);
     rig.commit(1);
     assert_eq!(released(unconfirmed).await, one());
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_changes_nothing_waits_for_its_keys_and_its_script() {
+    const SCRIPT: &str = "eval return(redis.call('exists',ARGV[1])) 0";
+    let rig = Rig::new();
+    rig.run(&[&format!("{SCRIPT} b")]);
+    rig.run(&["set a 1"]);
+    let [mut own, mut other] = ["a", "b"].map(|key| rig.run(&[&format!("{SCRIPT} {key}")]));
+    let unrelated = rig.run(&["del b"]);
+    rig.confirm();
+    assert_eq!(released(unrelated).await, Ok(vec![Reply::Integer(0).into()]));
+    assert!(is_held(&mut other).await, "other members lack the script");
+    rig.commit(1);
+    assert_eq!(released(other).await, Ok(vec![Reply::Integer(0).into()]));
+    assert!(is_held(&mut own).await);
+    rig.commit(1);
+    assert_eq!(released(own).await, Ok(vec![Reply::Integer(1).into()]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_changes_nothing_is_not_confirmed_by_an_older_record() {
+    let rig = Rig::new();
+    rig.run(&["set a 1"]);
+    let mut unconfirmed = rig.run(&["del b"]);
+    rig.commit(1);
+    assert!(is_held(&mut unconfirmed).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_changes_nothing_runs_again_with_a_lost_write_of_its_sequence() {
+    let rig = Rig::new();
+    let sequence = &mut Some(SequenceState::new(rig.leader.tenure.leader.term));
+    let batches = ["set a 1", "del b"].map(|line| rig.run_in(sequence, &[line]).expect("it runs"));
+    rig.confirm();
+    rig.leader.tenure.end(Rest::Lost);
+    for batch in batches {
+        assert_eq!(released(batch).await, Err(Refusal::NotLeader));
+    }
 }
 
 struct Patient;

@@ -3,6 +3,8 @@
 //!
 //! Commands are drawn from the syntax lines of the table, so a new row is covered without a change here.
 
+mod uncommitted;
+
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
@@ -100,6 +102,8 @@ impl Log for Records {
         self.0.lock().unwrap().push(record);
         1
     }
+
+    fn note_unmarked(&self, _: u64) {}
 
     fn spoil(&self) {
         panic!("no script strays in one group");
@@ -465,6 +469,7 @@ fn a_log_learns_of_a_read_before_a_write_can_follow_it() {
                 db,
             ));
         }
+        fn note_unmarked(&self, _: u64) {}
         fn spoil(&self) {}
         fn at_commit(&self, _: Box<dyn FnOnce() + Send>) {}
     }

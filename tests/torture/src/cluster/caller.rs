@@ -27,8 +27,12 @@ pub(super) enum Told {
 impl Told {
     /// An error that no fault explains is returned as it is.
     pub(super) fn of(reply: Reply) -> Result<Self, Reply> {
+        let is_refusal = |code: &&str| {
+            reply.is_error(code)
+                || reply.is_error(&format!("EXECABORT Transaction discarded because of: {code}"))
+        };
         match reply {
-            reply if REFUSALS.iter().any(|code| reply.is_error(code)) => Ok(Self::Refused),
+            _ if REFUSALS.iter().any(is_refusal) => Ok(Self::Refused),
             reply if reply.is_error("UNKNOWN") => Ok(Self::Unknown),
             reply if reply.is_any_error() => Err(reply),
             reply => Ok(Self::Reply(reply)),
@@ -63,17 +67,50 @@ impl<'a> Caller<'a> {
 
     /// Hangs up if no reply comes within `wait`. Changes the node after an error, and now and then.
     pub(super) fn command_within(&mut self, args: &[String], wait: Duration) -> Told {
+        self.pipeline(&[args], wait)
+    }
+
+    /// Sends a command on a key in any of the ways that give the same reply, and that take different paths in a node.
+    pub(super) fn command_in_any_way(&mut self, args: &[String]) -> Told {
+        let only_element = |told| match told {
+            Told::Reply(reply) => Told::Reply(reply.elements()[0].clone()),
+            other => other,
+        };
+        match self.random.below(6) {
+            0 => {
+                only_element(self.pipeline(&[&words("MULTI"), args, &words("EXEC")], REPLY_TIMEOUT))
+            }
+            1 => self.command(
+                &[&words("EVAL return(redis.call(unpack(ARGV))) 1"), &args[1..2], args].concat(),
+            ),
+            2 if args[0] == "GET" => {
+                only_element(self.command(&words(&format!("MGET {}", args[1]))))
+            }
+            _ => self.command(args),
+        }
+    }
+
+    /// Returns the outcome of the last command, or of the first that fails.
+    fn pipeline(&mut self, commands: &[&[String]], wait: Duration) -> Told {
         let kept = self.client.take().filter(|_| self.random.below(40) > 0);
         let Some(mut client) = kept.or_else(|| connect_any(self.addrs, &mut self.random)) else {
             return Told::Refused;
         };
-        let Ok(Received::Reply(reply)) = client.send(args).map(|()| client.receive(wait)) else {
+        let bytes: Vec<u8> = commands.iter().flat_map(|args| encode(args)).collect();
+        if client.send_raw(&bytes).is_err() {
             return Told::Unknown;
-        };
-        let told = Told::of(reply).unwrap_or_else(|error| {
-            self.timeline.fail(&format!("{args:?}: {}", error.text()));
-            Told::Unknown
-        });
+        }
+        let mut told = Told::Unknown;
+        for args in commands {
+            let Received::Reply(reply) = client.receive(wait) else { return Told::Unknown };
+            told = Told::of(reply).unwrap_or_else(|error| {
+                self.timeline.fail(&format!("{args:?}: {}", error.text()));
+                Told::Unknown
+            });
+            if !matches!(told, Told::Reply(_)) {
+                break;
+            }
+        }
         self.client = matches!(told, Told::Reply(_)).then_some(client);
         told
     }

@@ -265,7 +265,7 @@ impl Worker<'_> {
 
     fn perform(&mut self, key: &str, args: &[String], op: Op) -> Option<Reply> {
         let called = self.now();
-        let reply = match self.caller.command(args) {
+        let reply = match self.caller.command_in_any_way(args) {
             Told::Refused => {
                 locked(&self.shared.seen).refused += 1;
                 return None;

@@ -40,18 +40,27 @@ fn nothing_leaves_the_leader_before_its_commit() {
         let (leader, key, other) =
             (views[0].leader, key_in(&views[0], "a"), key_in(&views[0], "b"));
         insist(&cluster, &format!("mset {key} 1 {other} 7")).await;
+        // The first run of a script has a record, which brings it to the other members.
+        let read = "eval return(redis.call('get',KEYS[1])) 1";
+        insist(&cluster, &format!("{read} {key};get {key}")).await;
         let followers = cluster.ids().into_iter().filter(|id| *id != leader);
         followers.clone().for_each(|id| executor::slow_down_disk(id, Duration::MAX));
         let messages = MESSAGES.get();
         let script = "redis.call('publish','c','m')return(redis.call('incr',KEYS[1]))";
         let mut waiting = vec![begin(&cluster, leader, format!("eval {script} 1 {key}"))];
         sleep(SECOND / 10).await;
-        // A read, and a write that changes nothing.
-        waiting.extend(
-            [format!("get {key}"), format!("set {key} 9 nx get")]
-                .map(|of| begin(&cluster, leader, of)),
-        );
-        assert_eq!(begin(&cluster, leader, format!("get {other}")).await, Ok(Ok(vec![7])));
+        let looks = |key: &str| {
+            [
+                format!("get {key}"),
+                format!("set {key} 9 nx get"),
+                format!("get {key};type {key}"),
+                format!("{read} {key}"),
+            ]
+        };
+        waiting.extend(looks(&key).map(|look| begin(&cluster, leader, look)));
+        for look in looks(&other) {
+            assert_eq!(begin(&cluster, leader, look).await, Ok(Ok(vec![7])));
+        }
         sleep(SECOND).await;
         assert!(waiting.iter_mut().all(|answer| answer.try_recv().is_err()), "an early reply");
         assert_eq!(MESSAGES.get(), messages, "an early message");

@@ -2,7 +2,7 @@
 //! seeds can be played.
 //!
 //! Clients append unique numbers to one list, and look at its last one. The final list must explain
-//! every reply.
+//! every reply. A neighbour keeps records of other keys in flight, for which the looks do not wait.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use holdfast_engine::time::DbIndex;
 use holdfast_raft::sim::executor::{self, OUTSIDE, below, on, sleep_below};
 use holdfast_raft::sim::network;
 
-use super::clients::{insist, numbers};
+use super::clients::{insist, numbers, send};
 use super::cluster::{Counts, Nodes};
 use crate::entry::batch::Items;
 use crate::{Access, CommandResult, Completion, Position};
@@ -127,6 +127,8 @@ async fn play() -> Counts {
     let mut burst = async || {
         for _ in 0..4 {
             clients.push(on(OUTSIDE, send_pipeline(Arc::clone(&nodes), Arc::clone(&history))));
+            let neighbour = Arc::clone(&nodes);
+            on(OUTSIDE, async move { _ = send(&neighbour, "incr other;del other").await });
             sleep_below(4).await;
         }
     };

@@ -30,6 +30,7 @@ mod server;
 mod skew;
 mod time;
 mod waiters;
+mod watches;
 mod weather;
 
 use std::sync::Mutex;
