@@ -130,7 +130,7 @@ def roll(update: Callable[[], object]) -> None:
     patch(0, {"metadata": {"finalizers": None}})
     expect_replaced(before, {0, 2}, "a pod that was deleted comes back updated")
     report(0, "True")
-    # After so many refusals the controller would rest for minutes. docs/install.md has this shortcut.
+    # After so many refusals the controller would rest for minutes. The chart's README has this shortcut.
     time.sleep(SETTLE_S)
     run("kubectl", "annotate", "--overwrite", "statefulset/holdfast", f"retry={time.time():.0f}")
     expect_replaced(before, {0, 1, 2}, "pod 1 goes last")

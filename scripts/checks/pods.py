@@ -66,11 +66,9 @@ class Site:
         (directory / "hosts").touch()
 
     def apply(self, resources: list[Resource]) -> None:
-        """Pods that run are not affected. A Secret is kept, as the chart's `lookup` would keep it."""
+        """Pods that run are not affected."""
         for resource in resources:
-            key = resource["kind"], resource["metadata"]["name"]
-            if resource["kind"] != "Secret" or key not in self.resources:
-                self.resources[key] = resource
+            self.resources[resource["kind"], resource["metadata"]["name"]] = resource
 
     def create_secret(self, name: str, values: dict[str, str]) -> None:
         data = {key: base64.b64encode(value.encode()) for key, value in values.items()}
@@ -106,6 +104,8 @@ class Pod:
         self.address, self.netns = f"{SUBNET}.{serial}", f"pod{serial}"
         self.root, self.log = site.dir / self.netns, site.dir / f"{self.netns}.log"
         self.data = self._claim(f"data-{self.name}")
+        # A Secret that changes later does not reach a running container.
+        self.env = self.environment(self.container)
         self._connect()
         self._make_root()
         self.volumes = {it["name"]: self._volume(it) for it in self.spec["volumes"]} | {"data": self.data}
@@ -120,7 +120,7 @@ class Pod:
 
     def execute(self, *command: str) -> str:
         """As `kubectl exec`."""
-        return run(*self._enter(self.container, list(command))).strip()
+        return run(*self._enter(self.container, self.env, list(command))).strip()
 
     def delete(self, how: signal.Signals) -> None:
         """SIGTERM is an orderly deletion, and SIGKILL the loss of the machine."""
@@ -196,9 +196,9 @@ class Pod:
     def _start_line(self, container: Resource) -> str:
         env = self.environment(container)
         words = container.get("command", ["entrypoint"]) + container["args"]
-        return shlex.join(self._enter(container, [expand(word, env) for word in words]))
+        return shlex.join(self._enter(container, env, [expand(word, env) for word in words]))
 
-    def _enter(self, container: Resource, command: list[str]) -> list[str]:
+    def _enter(self, container: Resource, env: dict[str, str], command: list[str]) -> list[str]:
         """The command line that runs `command` in the container."""
         mounts = {path: Path(path) for path in SYSTEM_DIRS if Path(path).exists()}
         mounts |= {"/image": self.site.dir / "image", "/etc/hosts": self.site.dir / "hosts"}
@@ -206,7 +206,7 @@ class Pod:
         # Invariant: only the command sees these mounts, because `ip netns exec` makes a mount namespace.
         # So deleting the site's directory never reaches into them.
         steps = [["mount", "--bind", "--mkdir", str(source), f"{self.root}{at}"] for at, source in mounts.items()]
-        env = [f"{name}={value}" for name, value in self.environment(container).items()]
+        variables = [f"{name}={value}" for name, value in env.items()]
         chroot = ["chroot", f"--userspec={self.user}:{self.user}", str(self.root)]
-        steps.append(["exec", *chroot, "env", "-i", "--chdir=/data", *env, *command])
+        steps.append(["exec", *chroot, "env", "-i", "--chdir=/data", *variables, *command])
         return ["ip", "netns", "exec", self.netns, "sh", "-ec", "\n".join(map(shlex.join, steps))]

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import base64
 import http.client
 import json
 import os
@@ -21,6 +22,7 @@ from pathlib import Path
 from signal import SIGKILL, SIGTERM
 
 import yaml
+from charts import released_chart, render
 from pods import Pod, Resource, Site, run
 
 PACKAGING = Path("server/packaging")
@@ -30,6 +32,7 @@ RELEASE = "9840ad2b66df2bab7ae602f345d36bc357dc2911"
 TIMEOUT_S = 60
 # Long enough for nodes to found a cluster, if they were going to.
 FOUNDING_S = 3
+TLS: Resource = {"enabled": True, "existingSecret": "certificate", "requireClientCertificate": True}
 
 
 def apply(site: Site, text: str) -> None:
@@ -37,10 +40,14 @@ def apply(site: Site, text: str) -> None:
 
 
 def install(site: Site, name: str, values: Resource) -> None:
-    file = site.dir / "values.json"
-    file.write_text(json.dumps(values | {"fullnameOverride": name}))
-    chart = str(PACKAGING / "helm/holdfast")
-    apply(site, run("helm", "template", name, chart, "--namespace", "default", "--values", str(file)))
+    site.apply(render({"fullnameOverride": name, "auth": {"existingSecret": "complete"}} | values))
+
+
+def create_secrets(site: Site) -> None:
+    """Without an API server the chart generates none. The released chart does, and lends its certificate."""
+    site.create_secret("complete", {key: f"the {key}" for key in ["password", "raft-secret", "admin-token", "metrics-token"]})
+    resources = render({"tls": {"enabled": True}}, chart=released_chart(site.dir))
+    site.resources["Secret", TLS["existingSecret"]] = next(it for it in resources if it.get("type") == "kubernetes.io/tls")
 
 
 def start(site: Site, name: str, *numbers: int) -> list[Pod]:
@@ -48,9 +55,13 @@ def start(site: Site, name: str, *numbers: int) -> list[Pod]:
 
 
 def get(pod: Pod, path: str, token: str = "HOLDFAST_ADMIN_TOKEN") -> tuple[int, str]:
-    """The status is 0 if the admin port does not answer. Probes are sent without a token."""
+    """The status is 0 if the admin port does not answer. Probes are sent without a token. The password stands in for a missing one."""
     assert pod.process.poll() is None, f"{pod.name} has exited"
-    headers = {"Authorization": f"Bearer {pod.environment(pod.container)[token]}"} if token else {}
+    headers = {}
+    if token in pod.env:
+        headers["Authorization"] = f"Bearer {pod.env[token]}"
+    elif token:
+        headers["Authorization"] = "Basic " + base64.b64encode(f"default:{pod.env['HOLDFAST_PASSWORD']}".encode()).decode()
     port = next(it["containerPort"] for it in pod.container["ports"] if it["name"] == "admin")
     try:
         with closing(http.client.HTTPConnection(pod.address, port, timeout=3)) as connection:
@@ -206,11 +217,42 @@ def damage(site: Site) -> None:
     assert "NOAUTH" in pod.execute("env", "-u", "REDISCLI_AUTH", "redis-cli", "PING")
 
 
+def password(site: Site) -> None:
+    """A Secret with only a password. That changes, a volume is lost, and the user rotates to a raft-secret of their own."""
+    site.create_secret("mine", {"redis-password": "first"})
+    install(site, "own", {"auth": {"existingSecret": "mine", "existingSecretPasswordKey": "redis-password"}, "tls": TLS})
+    pod = start(site, "own", 0, 1, 2)[0]
+    settle(site, "founded", "")
+    ask(pod, "SET key kept")
+    derived = ask(pod, "CONFIG GET raft-secret").split()[1]
+    secret = {"redis-password": 'the "second" $one'}
+    site.create_secret("mine", secret)
+    roll(site)
+    lose_volume(site.pods["own-1"])
+    for pod in kill_all(site):
+        pod.recreate()
+    settle(site, "all have restarted at once")
+    for current, alternate in [(derived, "new"), ("new", derived), ("new", "")]:
+        site.create_secret("mine", secret | {"raft-secret": current, "raft-secret-alternate": alternate})
+        roll(site)
+
+
+def adopted(site: Site) -> None:
+    """The released chart has generated the Secret. A rendering with auth.password takes raft-secret out of it."""
+    site.apply(render({"fullnameOverride": "argo"}, chart=released_chart(site.dir)))
+    pod = start(site, "argo", 0, 1, 2)[0]
+    settle(site, "founded", "")
+    ask(pod, "SET key kept")
+    for value in site.secret("argo")["password"], "another":
+        install(site, "argo", {"auth": {"password": value}})
+        roll(site)
+
+
 def restore(site: Site) -> None:
     """TLS, metrics, an encrypted backup, and a second release from the moment before a FLUSHALL."""
     site.create_secret("backup-key", {"key": "0123456789abcdef" * 2})
     values: Resource = {
-        "tls": {"enabled": True, "requireClientCertificate": True},
+        "tls": TLS,
         "config": {"backup-lag": 1, "raft-groups": 2},
         "backup": {"url": "file:///store/old", "keySecret": "backup-key"},
         "extraVolumes": [{"name": "store", "persistentVolumeClaim": {"claimName": "store"}}],
@@ -279,12 +321,13 @@ def manifest(site: Site) -> None:
 
 
 def main() -> int:
-    scenarios = {it.__name__: it for it in [defaults, single, majority, damage, restore, manifest]}
+    scenarios = {it.__name__: it for it in [defaults, single, majority, damage, password, adopted, restore, manifest]}
     failed = 0
     # The pods' user reads what is written here.
     os.umask(0o022)
     with tempfile.TemporaryDirectory() as directory:
         site = Site(Path(directory), Path(sys.argv[1]))
+        create_secrets(site)
         for name in sys.argv[2:] or scenarios:
             print(name)
             try:

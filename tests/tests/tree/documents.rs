@@ -33,7 +33,7 @@ use machines::Machines;
 const LOAD: [&str; 2] = ["RAFT.CLUSTER INIT", "--restore"];
 
 /// The pages in the order in which they run: each finds the machines as the one before left them.
-const PAGES: [&str; 13] = [
+const PAGES: [&str; 14] = [
     "README.md",
     "docs/modes.md",
     "docs/locks.md",
@@ -41,6 +41,7 @@ const PAGES: [&str; 13] = [
     "docs/cluster.md",
     "docs/autopilot.md",
     "docs/install.md",
+    "server/packaging/helm/holdfast/README.md",
     "docs/monitoring.md",
     MEMBERS_PAGE,
     "docs/upgrade.md",

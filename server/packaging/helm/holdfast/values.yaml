@@ -6,6 +6,12 @@ replicas: 3
 # 1.30 on, and needs the right to create ValidatingAdmissionPolicies, which belong to no namespace.
 rolloutGuard: true
 
+global:
+  # Precedes image.repository, unless that names a registry itself.
+  imageRegistry: ""
+  # Added to image.pullSecrets. Each is a name, or {name: …}.
+  imagePullSecrets: []
+
 image:
   repository: holdfast
   # Empty for the chart's appVersion.
@@ -17,9 +23,10 @@ image:
 # Directives of the server, such as raft-groups or raft-split-size. They override those that the chart
 # sets. A list gives one line for each item. They show in the pods' annotations, so put no secret here.
 config:
-  # Below the container's limit, which must also cover snapshots and buffers.
-  maxmemory: 1536mb
+  # `auto` is three quarters of resources.limits.memory, and at least 64 MiB below it. Without a limit it is 1536mb.
+  maxmemory: auto
 
+# A request that exceeds its limit is lowered to that.
 resources:
   requests: {cpu: "1", memory: 2Gi}
   # No CPU limit: a throttled leader loses its leadership.
@@ -32,16 +39,19 @@ persistence:
   storageClass: ""
 
 auth:
-  # A Secret with the keys password, raft-secret, admin-token and metrics-token, and during a rotation
-  # raft-secret-alternate. If empty, the chart generates one. Set it if you deploy the output of
-  # `helm template`, as Argo CD does: that generates other values each time.
+  # With neither `password` nor `existingSecret`, the chart generates a password. `helm template` and
+  # Argo CD need one of the two.
+  password: ""
+  # A Secret with the password, which takes precedence. It may also have the keys raft-secret,
+  # raft-secret-alternate, admin-token and metrics-token.
   existingSecret: ""
+  existingSecretPasswordKey: password
 
 tls:
   # TLS only, for clients and between members.
   enabled: false
   # A Secret with tls.crt, tls.key and ca.crt, valid for both server and client authentication. If empty,
-  # the chart generates one that lasts ten years. Set it if you deploy the output of `helm template`.
+  # the chart generates one that lasts ten years. `helm template` and Argo CD need your own.
   existingSecret: ""
   # Whether clients need a certificate as well as the password.
   requireClientCertificate: false
@@ -83,11 +93,20 @@ spread:
   zones: preferred
 
 # The zone that should lead, usually the application's. It needs Holdfast 0.5 and Kubernetes 1.35.
+# The Service then keeps each client in its own zone.
 preferredZone: ""
 
 service:
   type: ClusterIP
   annotations: {}
+
+networkPolicy:
+  # Closes the members' port to all other pods.
+  enabled: false
+  # If false, the client and admin ports admit only pods of this namespace with the label FULLNAME-client: "true".
+  allowExternal: true
+  # Further ingress rules, for example for Prometheus at port 9121.
+  extraIngress: []
 
 serviceAccount:
   # For example the cloud role that may write the backup.
@@ -102,11 +121,15 @@ podSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 
 clusterDomain: cluster.local
+# Replaces "holdfast" in names and labels. Neither override can change after the installation.
+nameOverride: ""
 # Empty for RELEASE-holdfast, or the release's name if that contains "holdfast".
 fullnameOverride: ""
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}
+# For example nodeAffinity. The chart adds the anti-affinity of spread.machines.
+affinity: {}
 tolerations: []
 priorityClassName: ""
 extraEnv: []

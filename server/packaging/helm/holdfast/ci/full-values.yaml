@@ -7,8 +7,8 @@ config:
   raft-stale-reads: true
   client-output-buffer-limit: [normal 0 0 0, pubsub 64mb 16mb 60]
 persistence: {storageClass: fast}
-auth: {existingSecret: passwords}
-tls: {enabled: true, requireClientCertificate: true}
+auth: {existingSecret: passwords, existingSecretPasswordKey: redis-password}
+tls: {enabled: true, existingSecret: certificate, requireClientCertificate: true}
 backup:
   url: s3://bucket/new
   endpoint: http://127.0.0.1:9000
@@ -24,6 +24,13 @@ serviceAccount: {annotations: {example.com/role: backup}}
 podAnnotations: {example.com/owner: storage}
 podLabels: {team: storage}
 nodeSelector: {disk: ssd}
+affinity:
+  nodeAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution:
+      nodeSelectorTerms: [{matchExpressions: [{key: pool, operator: In, values: [storage]}]}]
+networkPolicy: {enabled: true, allowExternal: false, extraIngress: [{ports: [{port: 9121}]}]}
+nameOverride: queue
+global: {imageRegistry: registry.example, imagePullSecrets: [{name: mirror}]}
 tolerations: [{key: storage, operator: Exists}]
 priorityClassName: storage
 extraEnv: [{name: TZ, value: UTC}]

@@ -51,7 +51,9 @@ backup-url {{ quote . }}
 {{- end }}
 {{- end }}
 {{- range $name, $value := .Values.config }}
-{{- if kindIs "slice" $value }}
+{{- if and (eq $name "maxmemory") (eq (toString $value) "auto") }}
+maxmemory {{ include "holdfast.autoMaxmemory" $ }}
+{{- else if kindIs "slice" $value }}
 {{- range $value }}
 {{ $name }} {{ . }}
 {{- end }}

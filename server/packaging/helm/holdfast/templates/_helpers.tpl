@@ -1,12 +1,51 @@
+{{/* Not .Chart.Name, which an alias changes: installed releases must keep their names and volumes. */}}
+{{- define "holdfast.app" -}}
+{{ .Values.nameOverride | default "holdfast" | trunc 63 | trimSuffix "-" }}
+{{- end }}
+
 {{/* At most 52 characters: Kubernetes adds 11 to a StatefulSet's name for a label of its pods. */}}
 {{- define "holdfast.name" -}}
-{{- $name := ternary .Release.Name (printf "%s-holdfast" .Release.Name) (contains "holdfast" .Release.Name) -}}
+{{- $app := include "holdfast.app" . -}}
+{{- $name := ternary .Release.Name (printf "%s-%s" .Release.Name $app) (contains $app .Release.Name) -}}
 {{- .Values.fullnameOverride | default $name | trunc 52 | trimSuffix "-" -}}
 {{- end }}
 
+{{/* Invariant: the same values give the same labels in every release, because a StatefulSet's selector cannot change. */}}
 {{- define "holdfast.selector" -}}
-app.kubernetes.io/name: holdfast
+app.kubernetes.io/name: {{ include "holdfast.app" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* Empty unless another copy of this chart has the same selector. See copies/register.yaml. */}}
+{{- define "holdfast.sharesSelector" -}}
+{{- with .Release.holdfastCopies -}}
+{{- $app := include "holdfast.app" $ -}}
+{{- if has $app (omit . (include "holdfast.name" $) | values) -}}
+yes
+{{- else -}}
+{{- /* A copy that is nested less deeply registers only after this answer, and must not make it wrong. */ -}}
+{{- $_ := set $.Release "holdfastUnshared" (append ($.Release.holdfastUnshared | default list) $app) -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* Empty unless pods of a chart before 0.6.0 still run. A Service that demanded their missing label would drop them. */}}
+{{- define "holdfast.hasUnlabelledPods" -}}
+{{- range until (int .Values.replicas) -}}
+{{- with lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" (include "holdfast.name" $) .) -}}
+{{ if not (hasKey .metadata.labels "holdfast/cluster") }}yes{{ end }}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* Selects the pods of this copy only. The StatefulSet does not need that, because it knows its pods by name. */}}
+{{- define "holdfast.ownPods" -}}
+{{ include "holdfast.selector" . }}
+{{- if include "holdfast.sharesSelector" . }}
+{{- if not (include "holdfast.hasUnlabelledPods" .) }}
+holdfast/cluster: {{ include "holdfast.name" . | quote }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{/* Ends with the labels, so that a caller can add some. */}}
@@ -16,14 +55,6 @@ labels:
   {{- include "holdfast.selector" . | nindent 2 }}
   app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
   app.kubernetes.io/managed-by: {{ .Release.Service }}
-{{- end }}
-
-{{- define "holdfast.authSecret" -}}
-{{ .Values.auth.existingSecret | default (include "holdfast.name" .) }}
-{{- end }}
-
-{{- define "holdfast.tlsSecret" -}}
-{{ .Values.tls.existingSecret | default (printf "%s-tls" (include "holdfast.name" .)) }}
 {{- end }}
 
 {{/* Empty unless rollout-guard.yaml applies. */}}
@@ -43,11 +74,40 @@ labels:
 {{- end -}}
 {{- end }}
 
+{{/* A repository that names its registry keeps it, so that an upgrade never moves to an image that may not exist. */}}
+{{- define "holdfast.repository" -}}
+{{- if not (regexMatch "^([^/]*[.:][^/]*|localhost)/" .Values.image.repository) -}}
+{{ with (.Values.global).imageRegistry }}{{ trimSuffix "/" . }}/{{ end }}
+{{- end -}}
+{{ .Values.image.repository }}
+{{- end }}
+
+{{/* A YAML list. Parent charts give the global ones either as names or as references. */}}
+{{- define "holdfast.pullSecrets" -}}
+{{- range concat ((.Values.global).imagePullSecrets | default list) (.Values.image.pullSecrets | default list) }}
+- name: {{ if kindIs "map" . }}{{ quote .name }}{{ else }}{{ quote . }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* The user's affinity, with the term of spread.machines added. */}}
+{{- define "holdfast.affinity" -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "holdfast.ownPods" . | fromYaml)) -}}
+{{- $field := "requiredDuringSchedulingIgnoredDuringExecution" -}}
+{{- if ne .Values.spread.machines "required" -}}
+{{- $term = dict "weight" 100 "podAffinityTerm" $term -}}
+{{- $field = "preferredDuringSchedulingIgnoredDuringExecution" -}}
+{{- end -}}
+{{- $affinity := .Values.affinity | default dict | deepCopy -}}
+{{- $apart := $affinity.podAntiAffinity | default dict -}}
+{{- $_ := set $apart $field (append (get $apart $field | default list) $term) -}}
+{{ set $affinity "podAntiAffinity" $apart | toYaml }}
+{{- end }}
+
 {{/* What the server's container shares with the one that restores. Ends with `env`, so that a caller can add to it. */}}
 {{- define "holdfast.container" -}}
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+image: "{{ include "holdfast.repository" . }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-resources: {{- toYaml .Values.resources | nindent 2 }}
+resources: {{- include "holdfast.resources" . | nindent 2 }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
@@ -71,5 +131,7 @@ env:
   - name: POD_NAME
     valueFrom:
       fieldRef: {fieldPath: metadata.name}
+  - name: PEER_HOSTS
+    value: {{ include "holdfast.hosts" . }}
   {{- with .Values.extraEnv }}{{ toYaml . | nindent 2 }}{{ end }}
 {{- end }}

@@ -10,4 +10,4 @@ metadata:
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {{- include "holdfast.selector" . | nindent 6 }}
+    matchLabels: {{- include "holdfast.ownPods" . | nindent 6 }}

@@ -6,15 +6,13 @@ metadata:
   {{- include "holdfast.metadata" . | nindent 2 }}
     {{- with .Values.metrics.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  # The alerts expect job="holdfast".
-  jobLabel: app.kubernetes.io/name
   selector:
-    matchLabels: {{- include "holdfast.selector" . | nindent 6 }}
+    matchLabels: {{- include "holdfast.ownPods" . | nindent 6 }}
   podMetricsEndpoints:
     - port: admin
       interval: {{ .Values.metrics.interval }}
       authorization:
-        credentials: {name: {{ include "holdfast.authSecret" . }}, key: metrics-token}
+        credentials: {name: {{ include "holdfast.metricsSecret" . }}, key: metrics-token}
       {{- if .Values.tls.enabled }}
       scheme: https
       tlsConfig:
@@ -22,8 +20,10 @@ spec:
         ca:
           secret: {name: {{ include "holdfast.tlsSecret" . }}, key: ca.crt}
       {{- end }}
-      # A pod keeps its name, but not its address.
       relabelings:
+        # The alerts expect this job, whatever the nameOverride.
+        - {action: replace, replacement: holdfast, targetLabel: job}
+        # A pod keeps its name, but not its address.
         - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
 {{- end }}
 {{- if .Values.metrics.rules }}

@@ -27,7 +27,7 @@ spec:
     namespaceSelector:
       matchLabels: {kubernetes.io/metadata.name: {{ quote $.Release.Namespace }}}
     objectSelector:
-      matchLabels: {{- include "holdfast.selector" $ | nindent 8 }}
+      matchLabels: {{- include "holdfast.ownPods" $ | nindent 8 }}
     resourceRules:
       - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [DELETE]}
   matchConditions:

@@ -7,7 +7,11 @@ metadata:
   annotations: {{- toYaml .Values.service.annotations | nindent 4 }}
 spec:
   type: {{ .Values.service.type }}
-  selector: {{- include "holdfast.selector" . | nindent 4 }}
+  {{- if and .Values.preferredZone (semverCompare ">=1.31-0" .Capabilities.KubeVersion.Version) }}
+  # Clients stay in their own zone while it has a ready pod, so those in the preferred zone reach the leader.
+  trafficDistribution: PreferClose
+  {{- end }}
+  selector: {{- include "holdfast.ownPods" . | nindent 4 }}
   ports:
     - {name: redis, port: 6379, targetPort: redis}
 ---
@@ -20,7 +24,7 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {{- include "holdfast.selector" . | nindent 4 }}
+  selector: {{- include "holdfast.ownPods" . | nindent 4 }}
   ports:
     - {name: redis, port: 6379, targetPort: redis}
     - {name: raft, port: 16379, targetPort: raft}

@@ -1,5 +1,6 @@
 {{- $name := include "holdfast.name" . -}}
 {{- $secret := include "holdfast.authSecret" . -}}
+{{- $usersPassword := or .Values.auth.existingSecret .Values.auth.password | empty | not -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,6 +9,11 @@ metadata:
     {{- if include "holdfast.guardsRollouts" . }}
     holdfast/rollout-guard: {{ include "holdfast.name" . | quote }}
     {{- end }}
+  {{- with include "holdfast.warnings" . | fromYamlArray }}
+  # Neither Argo CD nor a parent chart shows this chart's notes.
+  annotations:
+    holdfast/warning: {{ join " " . | quote }}
+  {{- end }}
 spec:
   serviceName: {{ $name }}-members
   replicas: {{ .Values.replicas }}
@@ -21,11 +27,16 @@ spec:
     metadata:
       labels:
         {{- include "holdfast.selector" . | nindent 8 }}
+        holdfast/cluster: {{ quote $name }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
         # The file is a part of the pod, so that an old pod that restarts during an update keeps its own.
         holdfast/config: |
           {{- include "holdfast.config" . | nindent 10 }}
+        {{- if and .Values.auth.password (not .Values.auth.existingSecret) }}
+        # A pod reads the password when it starts, so a new one must replace the pods.
+        holdfast/password-digest: {{ include "holdfast.passwordDigest" (dict "context" . "purpose" "rollout") | trunc 8 | quote }}
+        {{- end }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       # Time to transfer leadership and to let clients go.
@@ -34,36 +45,19 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
+      {{- with include "holdfast.pullSecrets" . | fromYamlArray }}
+      imagePullSecrets: {{- uniq . | toYaml | nindent 8 }}
       {{- end }}
       {{- range $field, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
       {{- if $value }}{{ dict $field $value | toYaml | nindent 6 }}{{ end }}
       {{- end }}
-      affinity:
-        podAntiAffinity:
-          {{- if eq .Values.spread.machines "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "holdfast.selector" . | nindent 18 }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: {{- include "holdfast.selector" . | nindent 20 }}
-          {{- end }}
+      affinity: {{- include "holdfast.affinity" . | nindent 8 }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" (eq .Values.spread.zones "required") }}
           labelSelector:
-            matchLabels: {{- include "holdfast.selector" . | nindent 14 }}
+            matchLabels: {{- include "holdfast.ownPods" . | nindent 14 }}
       {{- if .Values.restore.url }}
       initContainers:
         - name: restore
@@ -82,11 +76,12 @@ spec:
             - {{ quote $value }}
             {{- end }}
           {{- include "holdfast.container" . | nindent 10 }}
-            - name: PEER_HOSTS
-              value: {{ include "holdfast.hosts" . }}
       {{- end }}
       containers:
         - name: holdfast
+          {{- if $usersPassword }}
+          command: [sh, -c, {{ .Files.Get "files/start.sh" | quote }}, start]
+          {{- end }}
           args:
             - /etc/holdfast/holdfast.conf
             - --raft-announce
@@ -98,10 +93,16 @@ spec:
             - name: ZONE
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
-            {{- range list "password" "raft-secret" "raft-secret-alternate" "admin-token" "metrics-token" }}
+            - name: HOLDFAST_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: {{ quote $secret }}, key: {{ include "holdfast.passwordKey" . | quote }}}
+            {{- range list "raft-secret" "raft-secret-alternate" "admin-token" "metrics-token" }}
             - name: HOLDFAST_{{ upper . | replace "-" "_" }}
               valueFrom:
-                secretKeyRef: {name: {{ $secret }}, key: {{ . }}, optional: {{ eq . "raft-secret-alternate" }}}
+                secretKeyRef:
+                  name: {{ eq . "metrics-token" | ternary (include "holdfast.metricsSecret" $) $secret | quote }}
+                  key: {{ . }}
+                  optional: {{ or $usersPassword (eq . "raft-secret-alternate") }}
             {{- end }}
             # For redis-cli in the container.
             - name: REDISCLI_AUTH

@@ -1,0 +1,54 @@
+"""Prepares and renders the Helm chart for its checks: as it is, as it was released, and inside a parent chart."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import yaml
+from pods import Resource, run
+
+CHART = Path("server/packaging/helm/holdfast")
+# The chart of 0.5.0, the last whose pods lack the label holdfast/cluster.
+RELEASE = "23478b3b3cef0f51cdb2350d375a85345a6df947"
+
+
+class Refused(Exception):
+    """Holds Helm's message."""
+
+
+def helm(values: Resource, *arguments: str) -> str:
+    command = ["helm", *arguments, "--values=-"]
+    done = subprocess.run(command, input=json.dumps(values), text=True, capture_output=True, check=False)
+    if done.returncode:
+        raise Refused(done.stderr)
+    return done.stdout
+
+
+def render(values: Resource, *options: str, chart: Path = CHART) -> list[Resource]:
+    """The resources of the release `shop`, without an API server."""
+    text = helm(values, "template", "shop", str(chart), "--namespace=default", "--kube-version=1.35.0", *options)
+    return [resource for resource in yaml.safe_load_all(text) if resource]
+
+
+def released_chart(scratch: Path) -> Path:
+    place = Path(tempfile.mkdtemp(dir=scratch))
+    run("git", "archive", "--prefix=holdfast/", f"--output={place}/chart.tar", f"{RELEASE}:{CHART}")
+    shutil.unpack_archive(place / "chart.tar", place)
+    return place / "holdfast"
+
+
+def parent_chart(scratch: Path, charts: dict[str, Path]) -> Path:
+    """A chart that has each of `charts` under its alias."""
+    place = Path(tempfile.mkdtemp(dir=scratch))
+    dependencies = []
+    for alias, chart in charts.items():
+        name = yaml.safe_load((chart / "Chart.yaml").read_text())["name"]
+        shutil.copytree(chart, place / "charts" / name, dirs_exist_ok=True)
+        dependencies.append({"name": name, "version": "*", "alias": alias})
+    about = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": dependencies}
+    (place / "Chart.yaml").write_text(json.dumps(about))
+    return place
