@@ -277,6 +277,7 @@ def restore(site: Site) -> None:
     kill_all(site)
 
     values["backup"]["url"] = "file:///store/new"
+    values["auth"] = {"password": "another"}
     install(site, "new", values | {"restore": {"url": "file:///store/old", "until": moment}})
     pod = start(site, "new", 0)[0]
     expect_no_cluster([pod])
