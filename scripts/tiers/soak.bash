@@ -2,7 +2,7 @@
 # The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
 # scales the number of seeds.
 
-soak_parts=(slow mutants torture porcupine locks seeds compat fuzz packages dist windows kubernetes engines large upgrades)
+soak_parts=(slow mutants torture porcupine locks seeds compat fuzz packages dist windows kubernetes reconnects engines large upgrades)
 minutes=${HOLDFAST_SOAK_MINUTES:-10}
 seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
 
@@ -111,7 +111,13 @@ soak_dist() {
     return $status
 }
 
-soak_kubernetes() { scripts/checks/chart --controller; }
+soak_kubernetes() { scripts/checks/chart --controller && scripts/checks/chart --upgrades; }
+
+soak_reconnects() {
+    unshare --net true 2>/dev/null || { unsupported "clients of a dead machine" "network namespaces need root"; return 0; }
+    have_programs "clients of a dead machine" nft:nftables ip:iproute2 redis-cli:redis-tools || return 0
+    build && scripts/clients prepare && python3 -B -u tests/clients/connect_recovery.py "$HOLDFAST_SERVER_BIN"
+}
 
 soak_engines() {
     have_programs "real engines" mmdebstrap:mmdebstrap mke2fs:e2fsprogs qemu-system-x86_64:qemu-system-x86 || return 0
