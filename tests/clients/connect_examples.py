@@ -112,7 +112,8 @@ app.worker_main(["worker", "--concurrency", "1"])""")]
 def rq(write: Write) -> list[str]:
     write("jobs.py", PYTHON_JOBS)
     connection, worker = example("RQ", "python").rstrip().rsplit("\n", 1)
-    return [PYTHON, write("worker.py", f"""
+    # RQ gives each job a process group of its own, which would outlive the test and retry forever.
+    return ["unshare", "--pid", "--kill-child", PYTHON, write("worker.py", f"""
 import jobs, os, socket
 from redis import Redis
 from redis.backoff import ConstantBackoff
