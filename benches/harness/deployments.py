@@ -54,6 +54,7 @@ class Node:
     def __init__(self, site: Site, host: Host, command: Sequence[str], port: str = "", directory: str = "") -> None:
         self.stack, self.host, self.clients = site.stack, host, site.network.clients
         self.port = port or free_port()
+        self.credentials = site.credentials
         # The arguments with which redis-cli and redis-benchmark reach it.
         self.target = ["-h", host.address, "-p", self.port]
         ports = ["--port", self.port]

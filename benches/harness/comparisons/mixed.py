@@ -1,0 +1,178 @@
+"""Commands and applications in three zones while other clients write, beside Redis with `everysec` and `always`."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from .. import charts, libraries
+from ..deployments import Deployment, Node, primary_with_replicas
+from ..loads import Program, turn
+from ..network import Host
+from ..processes import TIMEOUT_S, Failure, output
+from ..production import ProductionCluster
+from ..suite import Bench, Results, Row, Suite
+from ..table import middle, ratio, value_of
+from ..writers import BesideWriters, Writers, raw_client
+from .fixed_rate import percentile
+from .zones import LINK_DELAY_MS, Client, in_zones, shared
+
+EVERYSEC = "Redis, `everysec`"
+ALWAYS = "Redis, `always`"
+WAITAOF = "… and WAITAOF"
+OURS = "Holdfast"
+FOLLOWER = "at a follower"
+SIDES = (EVERYSEC, ALWAYS, OURS, FOLLOWER)
+COLUMNS = ("p50 / p99, ms", "other writes a second", *SIDES, "p50 ÷ `everysec`", "waited for a commit")
+APPLICATION_COLUMNS = ("beside 2,000 writes a second", EVERYSEC, ALWAYS, WAITAOF, OURS)
+CHART = "mixed.png"
+
+# The operations of `clients/latency.py`, with their titles.
+UNCHANGING = {"get": "GET", "mget": "MGET of 100", "multi": "MULTI with two reads", "lock": "SET NX of a held lock",
+              "watch": "WATCH, UNWATCH"}
+WRITING = {"behind": "GET behind a SET", "writes": "10 SETs, one by one", "pipeline": "10 SETs in a pipeline"}
+MODERATE = Writers(2_000)
+BUSY = Writers(10_000)
+BUSY_TITLE = "10,000"
+# Among so many, nearly each write makes a new key.
+NEW_KEYS = 10**12
+# The writers fill this room within a second.
+CACHE_BYTES = 1 << 20
+# Only the writers' keys have an expiry, so only those are evicted.
+POLICY = ["--maxmemory-policy", "volatile-lru"]
+
+
+@dataclass(frozen=True)
+class Scenario:
+    writers: Writers
+    operations: Mapping[str, str]
+    sides: Sequence[str] = (EVERYSEC, OURS)
+    # The field of INFO that counts how the writers' keys go.
+    removals: str = ""
+
+
+class Latency(NamedTuple):
+    p50_ms: float
+    p99_ms: float
+    operations: int
+    waited: int
+
+
+def start_ours(bench: Bench) -> ProductionCluster:
+    ours = ProductionCluster(bench.site, bench.options.ours, bench.disk, [*POLICY, *shlex.split(bench.options.ours_args)])
+    ours.delayed_round_trip_ms(LINK_DELAY_MS)
+    return ours
+
+
+def start_redis(bench: Bench, appendfsync: str) -> Deployment:
+    redis = primary_with_replicas(bench.site, bench.peer(*POLICY))
+    for node in redis.nodes:
+        node.ask("CONFIG", "SET", "appendfsync", appendfsync)
+    return redis
+
+
+def limit_memory(deployment: Deployment) -> None:
+    memory = deployment.leader().info("memory")
+    counted = int(memory["used_memory"]) - int(memory["mem_not_counted_for_evict"])
+    for node in deployment.nodes:
+        node.ask("CONFIG", "SET", "maxmemory", str(counted + CACHE_BYTES))
+
+
+def time_operation(leader: Node, node: Node, host: Host, operation: str, seconds: float) -> Latency:
+    def waited() -> int:
+        return int(leader.info("raft").get("raft_unchanged_replies_waited", 0))
+
+    before = waited()
+    said = output(raw_client("latency.py", host, node, operation, seconds), timeout_s=seconds + TIMEOUT_S)
+    latencies = [float(line) for line in said.split()]
+    return Latency(percentile(latencies, 0.5), percentile(latencies, 0.99), len(latencies), waited() - before)
+
+
+def measure_commands(scenario: Scenario, bench: Bench) -> None:
+    bench = in_zones(bench)
+    ours = start_ours(bench)
+    deployments = {EVERYSEC: start_redis(bench, "everysec"), OURS: ours, FOLLOWER: ours}
+    if ALWAYS in scenario.sides:
+        deployments[ALWAYS] = start_redis(bench, "always")
+    leaders = {side: deployment.leader() for side, deployment in deployments.items()}
+    follower = ours.follower()
+
+    def take_turn(side: str, operation: str) -> Latency:
+        leader = leaders[side]
+        node, host = (follower, follower.host) if side == FOLLOWER else (leader, leader.clients)
+        with scenario.writers.writing(leader):
+            return time_operation(leader, node, host, operation, bench.options.seconds)
+
+    for side in scenario.sides:
+        take_turn(side, "get")
+        if scenario.removals == "evicted_keys":
+            with scenario.writers.writing(leaders[side]):
+                limit_memory(deployments[side])
+            take_turn(side, "get")
+    for operation, title in scenario.operations.items():
+        with ours.without_elections():
+            taken = bench.rounds({side: partial(take_turn, side, operation) for side in scenario.sides})
+        p50s = {side: [each.p50_ms for each in turns] for side, turns in taken.items()}
+        cells = {side: f"{middle(p50s[side])} / {middle(each.p99_ms for each in turns)}" for side, turns in taken.items()}
+        waited = f"{sum(each.waited for each in taken[OURS]):,} of {sum(each.operations for each in taken[OURS]):,}"
+        verdict = [ratio(p50s[OURS], p50s[EVERYSEC]), waited] if operation in UNCHANGING else []
+        bench.report(COLUMNS, title, bench.row.title, *(cells.get(side, "") for side in SIDES), *verdict)
+    if scenario.removals and not all(int(leaders[side].info("stats")[scenario.removals]) for side in scenario.sides):
+        raise Failure(f"a server has no {scenario.removals}")
+
+
+def measure_application(client: Client, sides: Sequence[str], bench: Bench) -> None:
+    bench = in_zones(bench)
+    ours = start_ours(bench)
+    always = start_redis(bench, "always")
+    # Each side has its variant of `clients/turns.js`.
+    set_ups = {EVERYSEC: (start_redis(bench, "everysec"), ""), ALWAYS: (always, ""), WAITAOF: (always, "waitaof"),
+               OURS: (ours, "native")}
+    program = Program(bench.site.stack, bench.site.network.clients, [*ours.credentials.environment(), *client()])
+    turns = {side: partial(turn, BesideWriters(program.in_variant(variant), MODERATE), deployment, deployment.leader)
+             for side, (deployment, variant) in set_ups.items() if side in sides}
+    with ours.without_elections():
+        samples = bench.alternate(turns)
+    cells = {side: middle((sample.rate for sample in taken), "/s") for side, taken in samples.items()}
+    bench.report(APPLICATION_COLUMNS, bench.row.title, *(cells.get(side, "") for side in APPLICATION_COLUMNS[1:]))
+
+
+def illustrate(results: Results, directory: Path) -> str:
+    sides = [side.replace("`", "") for side in (EVERYSEC, ALWAYS, OURS)]
+    panels = {title: {side: 1000 * value_of(cell.split()[0]) for side, cell in zip(sides, cells, strict=False)}
+              for title, writes, *cells in results.tables[COLUMNS] if writes == BUSY_TITLE}
+    charts.draw(directory / CHART, panels=panels, sides=sides,
+                title="Beside 10,000 writes a second of other keys: median latency in µs")
+    return f"![The latency of commands that change nothing, beside other writers]({CHART})"
+
+
+def commands(name: str, title: str, scenario: Scenario) -> Row:
+    return Row(name, title, partial(measure_commands, scenario))
+
+
+def application(name: str, title: str, client: Client, *more_sides: str) -> Row:
+    return Row(name, title, partial(measure_application, client, (EVERYSEC, ALWAYS, OURS, *more_sides)), [client])
+
+
+def rq(workers: int) -> Client:
+    return lambda: [*libraries.python("rq_workers.py"), str(workers)]
+
+
+SUITE = Suite("mixed", "commands and applications beside other writers, and beside Redis with everysec; needs root", [
+    commands("BUSY", BUSY_TITLE, Scenario(BUSY, UNCHANGING, SIDES)),
+    commands("EXPIRING", "10,000 that expire",
+             Scenario(Writers(BUSY.rate, NEW_KEYS, ["PX", "200"]), UNCHANGING, removals="expired_keys")),
+    commands("EVICTED", "10,000 that are evicted",
+             Scenario(Writers(BUSY.rate, NEW_KEYS, ["EX", "3600"]), UNCHANGING, removals="evicted_keys")),
+    commands("WRITES", "2,000", Scenario(MODERATE, WRITING)),
+    application("GET_1", "GET, one task", shared("get", tasks=1)),
+    application("LOCK_1", "lock, one task", shared("lock", tasks=1), WAITAOF),
+    application("LOCK", "lock", shared("lock"), WAITAOF),
+    application("BULLMQ", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), WAITAOF),
+    application("RQ_1", "RQ, one worker", rq(1)),
+    application("RQ_8", "RQ, eight workers", rq(8)),
+], rounds=3, seconds=1.5, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
