@@ -16,10 +16,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::attempt::{Terms, attempt, take_turn};
 use crate::claim::Held;
-use crate::error::{Error, NodeCause};
+use crate::error::Error;
 use crate::gather::Gathering;
 use crate::guard::Guard;
 use crate::local_queue::{First, LocalQueue};
+use crate::net::cause::Cause;
 use crate::net::claim::{Claim, Mode};
 use crate::net::command::Dialect;
 use crate::net::wait::SLICE;
@@ -314,7 +315,7 @@ impl<'a> Acquisition<'a> {
         self.asked_at = Instant::now();
         let slot = match self.nodes.window(quorum).enter(quorum, timeout, self.deadline).await {
             Ok(slot) => Ok(slot),
-            Err(NoSlot::Deadline) => Err(self.unanswered(&NodeCause::Overloaded)),
+            Err(NoSlot::Deadline) => Err(self.unanswered(&Cause::Overloaded)),
             Err(NoSlot::Stalled(why)) => return Err(why.unwrap_or_else(|| self.silence())),
         };
         let waited = self.asked_at.elapsed();
@@ -556,10 +557,10 @@ impl<'a> Acquisition<'a> {
 
     /// The error if no node had time to answer.
     fn silence(&self) -> Error {
-        self.unanswered(&NodeCause::Timeout)
+        self.unanswered(&Cause::Timeout)
     }
 
-    fn unanswered(&self, cause: &NodeCause) -> Error {
+    fn unanswered(&self, cause: &Cause) -> Error {
         let mut tally = Tally::new(self.nodes.count(), self.quorum());
         tally.give_up_on_open(cause);
         tally.unreachable(&self.nodes.labels())

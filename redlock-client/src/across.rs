@@ -7,8 +7,8 @@
 use tokio::time::{Instant, timeout_at};
 
 use crate::claim::Held;
-use crate::error::NodeCause;
 use crate::lease::Ttl;
+use crate::net::cause::Cause;
 use crate::net::command::{Answer, Outcome};
 use crate::net::verb::{Across, Verb};
 
@@ -26,12 +26,12 @@ pub(crate) fn is_needed(held: &Held, outcome: &Outcome) -> bool {
 /// # Cancel safety
 /// Safe to drop: `held` releases what was granted.
 pub(crate) async fn take(held: &Held, ttl: Ttl, deadline: Instant) -> Outcome {
-    let unsupported = |why: &str| Err(NodeCause::Unsupported(format!("{why}: use a hash tag")));
+    let unsupported = |why: &str| Err(Cause::Unsupported(format!("{why}: use a hash tag")));
     if held.claim().keys.len() > KEYS_MAX {
         return unsupported(&format!("a lock across Raft groups has at most {KEYS_MAX} resources"));
     }
     let taken = timeout_at(deadline, take_if_free(held, ttl, deadline)).await;
-    match taken.unwrap_or(Err(NodeCause::Timeout)) {
+    match taken.unwrap_or(Err(Cause::Timeout)) {
         Ok(Answer::Granted(token)) => match ask(held, Verb::Fence { ttl, token }, deadline).await {
             Ok(Answer::Done) => Ok(Answer::Granted(token)),
             failed => failed,
@@ -69,13 +69,13 @@ async fn ask(held: &Held, verb: Verb, deadline: Instant) -> Outcome {
     let timeout = deadline.saturating_duration_since(Instant::now());
     let mut round = held.nodes().ask(verb, held.claim(), timeout);
     round.complete().await;
-    round.tally.outcomes()[0].clone().unwrap_or(Err(NodeCause::Timeout))
+    round.tally.outcomes()[0].clone().unwrap_or(Err(Cause::Timeout))
 }
 
 fn is_forbidden(outcome: &Outcome) -> bool {
-    matches!(outcome, Err(NodeCause::Refused(text)) if text.starts_with("NOPERM"))
+    matches!(outcome, Err(Cause::Refused(text)) if text.starts_with("NOPERM"))
 }
 
 fn is_cross_slot(outcome: &Outcome) -> bool {
-    matches!(outcome, Err(NodeCause::Refused(text)) if text.starts_with("CROSSSLOT"))
+    matches!(outcome, Err(Cause::Refused(text)) if text.starts_with("CROSSSLOT"))
 }

@@ -11,9 +11,10 @@
 //! Nodes without tokens (Redis, Valkey) count only for a plain RedLock, which is a lease without a
 //! token.
 
-use crate::error::{Error, NodeCause};
+use crate::error::Error;
 use crate::guarantee::Guarantee;
 use crate::lease::quorum;
+use crate::net::cause::Cause;
 use crate::net::command::{Answer, Dialect, Outcome};
 use crate::round::Tally;
 
@@ -111,10 +112,10 @@ impl Ballot {
 
     /// Counts the nodes that have not answered as failed.
     pub(crate) fn time_is_up(&mut self) {
-        self.tally.give_up_on_open(&NodeCause::Timeout);
+        self.tally.give_up_on_open(&Cause::Timeout);
         for node in 0..self.phases.len() {
             if self.is_fencing(node) {
-                self.record(node, Err(NodeCause::Timeout));
+                self.record(node, Err(Cause::Timeout));
             }
         }
     }
@@ -245,7 +246,7 @@ mod tests {
 
     const OK: Outcome = Ok(Answer::Done);
     const HELD: Outcome = Ok(Answer::Foreign);
-    const DOWN: Outcome = Err(NodeCause::Timeout);
+    const DOWN: Outcome = Err(Cause::Timeout);
 
     fn grant(token: u64) -> Outcome {
         Ok(Answer::Granted(token))

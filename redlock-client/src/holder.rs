@@ -8,8 +8,9 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::client::RedLock;
-use crate::error::{Error, NodeCause};
+use crate::error::Error;
 use crate::lease::quorum;
+use crate::net::cause::Cause;
 use crate::net::claim::Claim;
 use crate::net::command::Answer;
 use crate::net::race::all_but_stragglers;
@@ -141,7 +142,7 @@ impl RedLock {
         for (node, outcome) in join_all(executions).await {
             tally.record(node, outcome);
         }
-        tally.give_up_on_open(&NodeCause::Timeout);
+        tally.give_up_on_open(&Cause::Timeout);
         let answers = tally.outcomes().iter().flatten().filter(|outcome| outcome.is_ok());
         if answers.count() < tally.quorum() {
             return Err(tally.unreachable(&nodes.labels()));

@@ -8,6 +8,7 @@ pub(crate) mod actor;
 pub(crate) mod address;
 pub(crate) mod bell;
 mod by_key;
+pub(crate) mod cause;
 pub(crate) mod claim;
 mod closing;
 pub(crate) mod codec;

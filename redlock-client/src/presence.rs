@@ -6,7 +6,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::error::{Error, NodeCause};
+use crate::error::Error;
+use crate::net::cause::Cause;
 use crate::net::claim::Claim;
 use crate::net::command::{Answer, Outcome, Outcomes};
 use crate::net::verb::Verb;
@@ -25,7 +26,7 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_millis(250);
 struct Known {
     /// Since when it owes an answer.
     asked_at: Option<Instant>,
-    failure: Option<NodeCause>,
+    failure: Option<Cause>,
 }
 
 /// The nodes' answers to one waiting client.
@@ -101,7 +102,7 @@ impl Presence {
             let is_silent = known.asked_at.is_some_and(|at| at.elapsed() >= self.silence);
             let outcome = match &known.failure {
                 Some(cause) => Err(cause.clone()),
-                None if is_silent => Err(NodeCause::Timeout),
+                None if is_silent => Err(Cause::Timeout),
                 None if granted[node] => Ok(Answer::Done),
                 None => Ok(Answer::Foreign),
             };

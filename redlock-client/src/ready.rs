@@ -45,7 +45,7 @@ impl RedLock {
         let status = |((node, dialect), outcome): ((&str, Option<Dialect>), &Option<Outcome>)| {
             let failure = match outcome {
                 Some(Ok(_)) => None,
-                Some(Err(cause)) => Some(cause.clone()),
+                Some(Err(cause)) => Some(cause.to_public()),
                 None => Some(NodeCause::Timeout),
             };
             let native = dialect.map(|dialect| dialect == Dialect::Native);

@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use crate::error::{Error, NodeCause, NodeFailure};
+use crate::net::cause::Cause;
 use crate::net::command::{Answer, Outcome};
-use crate::net::denial::is_denied;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
@@ -90,12 +90,12 @@ impl Tally {
 
     /// Number of nodes that refuse this client's credentials or commands.
     fn denied(&self) -> usize {
-        self.outcomes.iter().flatten().filter(|o| o.as_ref().is_err_and(is_denied)).count()
+        self.outcomes.iter().flatten().filter(|o| o.as_ref().is_err_and(Cause::is_denial)).count()
     }
 
     /// Whether too many nodes cannot do what was asked, now or later.
     fn is_never_possible(&self) -> bool {
-        let is_unable = |o: &&Outcome| matches!(o, Err(NodeCause::Unsupported(_)));
+        let is_unable = |o: &&Outcome| matches!(o, Err(Cause::Unsupported(_)));
         let unable = self.outcomes.iter().flatten().filter(is_unable).count();
         self.outcomes.len() - unable < self.quorum
     }
@@ -107,7 +107,7 @@ impl Tally {
             .collect()
     }
 
-    pub(crate) fn give_up_on_open(&mut self, cause: &NodeCause) {
+    pub(crate) fn give_up_on_open(&mut self, cause: &Cause) {
         for outcome in self.outcomes.iter_mut().filter(|o| o.is_none()) {
             *outcome = Some(Err(cause.clone()));
         }
@@ -153,9 +153,9 @@ impl Tally {
     /// The nodes that cannot do what was asked, now or later.
     fn unable(&self, labels: &[&str]) -> impl Iterator<Item = NodeFailure> {
         self.outcomes.iter().zip(labels).filter_map(|(outcome, label)| match outcome {
-            Some(Err(cause @ NodeCause::Unsupported(_))) => Some(NodeFailure {
+            Some(Err(cause @ Cause::Unsupported(_))) => Some(NodeFailure {
                 node: (*label).to_owned(),
-                cause: cause.clone(),
+                cause: cause.to_public(),
                 is_final: true,
             }),
             _ => None,
@@ -183,7 +183,7 @@ impl Tally {
                     ) => return None,
                     Ok(Answer::Missing | Answer::Foreign) => NodeCause::NotHeld,
                     Ok(Answer::Quarantined(left)) => NodeCause::Quarantined(*left),
-                    Err(cause) => cause.clone(),
+                    Err(cause) => cause.to_public(),
                 };
                 Some(NodeFailure { node: (*label).to_owned(), cause, is_final })
             })
@@ -244,10 +244,10 @@ impl Round {
         match answer {
             Ok(Some((node, outcome))) => self.tally.record(node, outcome),
             // Every request was dropped without an outcome, because its task ended with a runtime.
-            Ok(None) => self
-                .tally
-                .give_up_on_open(&NodeCause::Disconnected("its task has ended".to_owned())),
-            Err(_) => self.tally.give_up_on_open(&NodeCause::Timeout),
+            Ok(None) => {
+                self.tally.give_up_on_open(&Cause::Disconnected("its task has ended".to_owned()))
+            }
+            Err(_) => self.tally.give_up_on_open(&Cause::Timeout),
         }
     }
 }
@@ -257,7 +257,7 @@ mod tests {
     use super::*;
     use crate::lease::quorum;
 
-    const DOWN: Outcome = Err(NodeCause::Timeout);
+    const DOWN: Outcome = Err(Cause::Timeout);
     const OK: Outcome = Ok(Answer::Done);
     const HELD: Outcome = Ok(Answer::Foreign);
 
@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn what_a_majority_cannot_do_is_no_matter_of_time() {
-        let unable: Outcome = Err(NodeCause::Unsupported("no".to_owned()));
+        let unable: Outcome = Err(Cause::Unsupported("no".to_owned()));
         let error = |outcomes: &[Outcome]| tally(outcomes, 0).acquire_error(&["a", "b", "c"]);
         let never = error(&[unable.clone(), OK, unable.clone()]);
         assert!(matches!(&never, Error::Unsupported { failures } if failures.len() == 2));

@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::time::Instant;
 
-use crate::error::{Error, NodeCause};
+use crate::error::Error;
+use crate::net::cause::Cause;
 use crate::net::command::Outcome;
 use crate::round::{Round, Tally};
 
@@ -60,7 +61,7 @@ impl Check {
     pub(crate) fn silence(&self, labels: &[&str], quorum: usize) -> Option<Error> {
         let mut tally = Tally::new(labels.len(), quorum);
         for (node, outcome) in lock(&self.outcomes).iter().enumerate() {
-            tally.record(node, outcome.clone().unwrap_or(Err(NodeCause::Timeout)));
+            tally.record(node, outcome.clone().unwrap_or(Err(Cause::Timeout)));
         }
         (tally.done() < quorum).then(|| tally.unreachable(labels))
     }

@@ -24,12 +24,13 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use crate::error::NodeCause;
 use crate::net::by_key;
+use crate::net::cause::Cause;
 use crate::net::claim::{Claim, Mode};
 use crate::net::closing::{Unanswered, undo_and_reset};
 use crate::net::codec::{Reply, decode};
 use crate::net::command::{Answer, Dialect, Request};
+use crate::net::denial::LinkError;
 use crate::net::kind::NodeKind;
 use crate::net::link::Link;
 use crate::net::locate::{self, failover};
@@ -244,12 +245,12 @@ impl Actor {
 
     /// Waits before the next attempt to connect. Meanwhile it refuses requests at once and keeps
     /// releases.
-    async fn back_off(&mut self, why: &str) {
+    async fn back_off(&mut self, why: &LinkError) {
         let refuse = |waiting: &mut VecDeque<Request>, mut request: Request| {
             if request.is_release() {
                 waiting.push_back(request);
             } else {
-                request.report(Err(NodeCause::Connect(why.to_owned())));
+                request.report(Err(Cause::Connect(why.clone())));
             }
         };
         for request in mem::take(&mut self.waiting) {
@@ -525,14 +526,14 @@ impl Actor {
             if request.is_release() || self.may_repeat(&request) {
                 self.waiting.push_back(request);
             } else {
-                request.report(Err(NodeCause::Disconnected(why.to_owned())));
+                request.report(Err(Cause::Disconnected(why.to_owned())));
             }
         }
     }
 }
 
 /// Opens a main connection, unless it leads to a server that counts as another node.
-async fn connect(config: &NodeConfig) -> Result<Link, String> {
+async fn connect(config: &NodeConfig) -> Result<Link, LinkError> {
     let link = locate::connect(config).await.inspect_err(|_| config.peers.miss(config.place))?;
     config.peers.meet(config.place, link.identity)?;
     Ok(link)
@@ -562,7 +563,7 @@ pub(crate) fn report_dead(request: &mut Request) {
         // The claim was never sent to this node, or has expired there by now.
         Ok(Answer::Missing)
     } else {
-        Err(NodeCause::Timeout)
+        Err(Cause::Timeout)
     };
     request.report(outcome);
 }

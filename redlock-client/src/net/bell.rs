@@ -14,6 +14,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::net::codec::Reply;
+use crate::net::denial::LinkError;
 use crate::net::lane::Lane;
 use crate::net::line::{CHANNEL, Line, Notice};
 use crate::net::node::Node;
@@ -151,9 +152,8 @@ impl Bells {
         &self,
         node: &Node,
         keys: &mut mpsc::UnboundedReceiver<Bytes>,
-    ) -> Result<(), String> {
-        let lane = node.lanes().take(node.config()).await;
-        let mut lane = lane.map_err(|cause| cause.to_string())?;
+    ) -> Result<(), LinkError> {
+        let mut lane = node.lanes().take(node.config()).await?;
         let present: Vec<Bytes> = self.lock().by_key.keys().cloned().collect();
         send(&mut lane, b"SUBSCRIBE", &present).await?;
         let mut sweep_at = Instant::now() + SWEEP_INTERVAL;
@@ -172,7 +172,7 @@ impl Bells {
                 () = sleep_until(sweep_at) => {
                     let Some(unused) = self.sweep() else { return Ok(()) };
                     if !std::mem::take(&mut is_alive) {
-                        return Err("silent".to_owned());
+                        return Err("silent".into());
                     }
                     send(&mut lane, b"UNSUBSCRIBE", &unused).await?;
                     lane.send(&[b"PING"]).await?;
@@ -183,9 +183,9 @@ impl Bells {
     }
 
     /// Rings the bell that a message is for.
-    fn hear(&self, node: usize, message: &Reply) -> Result<(), String> {
+    fn hear(&self, node: usize, message: &Reply) -> Result<(), LinkError> {
         let fields = match message {
-            Reply::Error(text) => return Err(text.clone()),
+            Reply::Error(text) => return Err(text.as_str().into()),
             Reply::List(fields) | Reply::Push(fields) => fields,
             _ => return Ok(()),
         };
@@ -231,7 +231,7 @@ impl Bells {
 }
 
 /// Subscribes to the channels of these keys, or leaves them.
-async fn send(lane: &mut Lane, command: &[u8], keys: &[Bytes]) -> Result<(), String> {
+async fn send(lane: &mut Lane, command: &[u8], keys: &[Bytes]) -> Result<(), LinkError> {
     if keys.is_empty() {
         return Ok(());
     }

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use crate::clock::BootInstant;
 use crate::net::claim::Claim;
 use crate::net::command::Request;
+use crate::net::denial::LinkError;
 use crate::net::link::Link;
 use crate::net::settings::NodeConfig;
 use crate::net::stream::Closing;
@@ -76,7 +77,11 @@ pub(crate) fn undo_and_reset(mut link: Link, config: Arc<NodeConfig>, claims: Ve
 }
 
 /// Returns only if the connection breaks. The caller must bound the time.
-async fn undo(link: &mut Link, config: &NodeConfig, claims: Vec<Arc<Claim>>) -> Result<(), String> {
+async fn undo(
+    link: &mut Link,
+    config: &NodeConfig,
+    claims: Vec<Arc<Claim>>,
+) -> Result<(), LinkError> {
     let abandonment = |claim: Arc<Claim>| async move {
         claim.abandoned().await;
         claim

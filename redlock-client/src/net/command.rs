@@ -11,8 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 
 use crate::clock::BootInstant;
-use crate::error::NodeCause;
 use crate::net::by_key;
+use crate::net::cause::Cause;
 use crate::net::claim::{Claim, Mode};
 use crate::net::codec::{Reply, encode};
 use crate::net::line::CHANNEL;
@@ -47,7 +47,7 @@ pub(crate) enum Answer {
     Arrived(Vec<Bytes>),
 }
 
-pub(crate) type Outcome = Result<Answer, NodeCause>;
+pub(crate) type Outcome = Result<Answer, Cause>;
 /// Sends node number and outcome. The receiver may be gone.
 pub(crate) type Outcomes = mpsc::UnboundedSender<(usize, Outcome)>;
 
@@ -125,23 +125,19 @@ impl Request {
     }
 
     /// Why this node cannot serve the request at all. `server` is the process at the other end.
-    pub(crate) fn unsupported(
-        &self,
-        dialect: Dialect,
-        server: Option<ServerId>,
-    ) -> Option<NodeCause> {
+    pub(crate) fn unsupported(&self, dialect: Dialect, server: Option<ServerId>) -> Option<Cause> {
         if let Verb::Unblock { server: meant, .. } = self.verb
             && server != Some(meant)
         {
             // The id belongs to some other client there.
-            return Some(NodeCause::Unsupported("is another server process".to_owned()));
+            return Some(Cause::Unsupported("is another server process".to_owned()));
         }
         if self.verb == Verb::Tie && self.claim.lease(self.node).is_none() {
-            return Some(NodeCause::Refused("the session has no lease there now".to_owned()));
+            return Some(Cause::Refused("the session has no lease there now".to_owned()));
         }
         if self.verb == Verb::Tie && self.claim.has_stray(self.node) {
             let why = "an earlier request may still arrive there, and untie the lock";
-            return Some(NodeCause::Disconnected(why.to_owned()));
+            return Some(Cause::Disconnected(why.to_owned()));
         }
         let is_special = match self.verb {
             Verb::Acquire(_) | Verb::Reserve { .. } => {
@@ -152,7 +148,7 @@ impl Request {
             _ => false,
         };
         (is_special && dialect == Dialect::Plain).then(|| {
-            NodeCause::Unsupported(
+            Cause::Unsupported(
                 "shared locks, semaphores, delays and sessions need a Holdfast server".to_owned(),
             )
         })
@@ -347,7 +343,7 @@ impl Request {
             }
             (Verb::Extend(ttl) | Verb::Fence { ttl, .. }, Reply::Int(1..)) => {
                 if dialect == Dialect::Native && self.claim.may_be_cut_short(self.node, ttl) {
-                    return Err(NodeCause::Disconnected(
+                    return Err(Cause::Disconnected(
                         "an earlier and shorter extension may still arrive there".to_owned(),
                     ));
                 }
@@ -363,7 +359,7 @@ impl Request {
                 Ok(Answer::Seen(vec![Sighting { owner, token, data, since, waiters: 0 }]))
             }
             (Verb::Look, Reply::List(fields)) => Ok(Answer::Seen(sightings(fields))),
-            (_, other) => Err(NodeCause::Protocol(format!("{other:?}"))),
+            (_, other) => Err(Cause::Protocol(format!("{other:?}"))),
         }
     }
 
@@ -382,7 +378,7 @@ impl Request {
             }
             (Verb::Release { .. }, Reply::Int(0)) => Ok(Answer::Missing),
             (_, Reply::Int(_)) => Ok(Answer::Done),
-            (_, other) => Err(NodeCause::Protocol(format!("{other:?}"))),
+            (_, other) => Err(Cause::Protocol(format!("{other:?}"))),
         }
     }
 }

@@ -1,55 +1,65 @@
 //! Tells the refusals that only a change of settings can end from those that pass by themselves.
-//!
-//! The public [`NodeCause::Connect`] holds only a text, so a denial is recognised by the words that
-//! introduce its remedy.
 
-use crate::error::NodeCause;
+use std::fmt;
 
-const BEFORE_REMEDY: &str = "; retrying cannot help: ";
 const ONLY_TLS: &str = "ERR this port accepts only TLS";
 
-/// Why one route led to no connection.
-pub(crate) struct RouteError {
+/// Why a connection could not be opened or used. It never holds a password.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LinkError {
     pub(crate) why: String,
+    /// What somebody must change, if this is a denial.
+    pub(crate) remedy: Option<&'static str>,
     /// Whether this is the denial of a member that serves, and so that of its cluster.
     pub(crate) is_confirmed: bool,
 }
 
-impl From<String> for RouteError {
+impl LinkError {
+    /// A failure that will repeat itself until somebody applies the `remedy`.
+    pub(crate) fn denial(why: &str, remedy: &'static str) -> Self {
+        Self { remedy: Some(remedy), ..why.trim_end_matches('.').into() }
+    }
+
+    pub(crate) fn is_denial(&self) -> bool {
+        self.remedy.is_some()
+    }
+
+    /// The same cause, as one that may pass by itself.
+    pub(crate) fn without_remedy(self) -> Self {
+        self.why.into()
+    }
+
+    /// Names the place or the step that has failed.
+    pub(crate) fn at(self, place: impl fmt::Display) -> Self {
+        Self { why: format!("{place}: {}", self.why), ..self }
+    }
+
+    /// Lists all causes. If there are denials, they come last, and the last one gives the remedy.
+    pub(crate) fn join(mut errors: Vec<Self>) -> Self {
+        errors.sort_by_key(Self::is_denial);
+        let causes: Vec<_> = errors.iter().map(|error| error.why.as_str()).collect();
+        Self { remedy: errors.last().and_then(|error| error.remedy), ..causes.join(", ").into() }
+    }
+}
+
+impl From<String> for LinkError {
     fn from(why: String) -> Self {
-        Self { why, is_confirmed: false }
+        Self { why, remedy: None, is_confirmed: false }
     }
 }
 
-impl From<RouteError> for String {
-    fn from(error: RouteError) -> Self {
-        error.why
+impl From<&str> for LinkError {
+    fn from(why: &str) -> Self {
+        why.to_owned().into()
     }
 }
 
-/// Describes a failure to connect that will repeat itself until somebody applies the `remedy`.
-pub(crate) fn denial(why: &str, remedy: &str) -> String {
-    format!("{}{BEFORE_REMEDY}{remedy}", why.trim_end_matches('.'))
-}
-
-pub(crate) fn is_denial(why: &str) -> bool {
-    why.contains(BEFORE_REMEDY)
-}
-
-/// The cause without its remedy, which no longer counts as a denial.
-pub(crate) fn without_remedy(why: &str) -> &str {
-    why.split_once(BEFORE_REMEDY).map_or(why, |(cause, _)| cause)
-}
-
-/// Whether the node will answer the next attempt in the same way.
-pub(crate) fn is_denied(cause: &NodeCause) -> bool {
-    // Redis has had several texts for a command that a script may not run.
-    const ERRORS: [&str; 4] =
-        ["NOPERM", "NOAUTH", "ERR ACL failure", "ERR The user executing the script"];
-    match cause {
-        NodeCause::Connect(why) => is_denial(why),
-        NodeCause::Refused(text) => ERRORS.iter().any(|error| text.starts_with(error)),
-        _ => false,
+impl fmt::Display for LinkError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.remedy {
+            Some(remedy) => write!(f, "{}; retrying cannot help: {remedy}", self.why),
+            None => f.write_str(&self.why),
+        }
     }
 }
 
@@ -59,7 +69,7 @@ pub(crate) fn refuses_connection(error: &str) -> bool {
 }
 
 /// Describes a refused set-up command.
-pub(crate) fn refused(command: &str, error: &str) -> String {
+pub(crate) fn refused(command: &str, error: &str) -> LinkError {
     // A server that lacks AUTH or HELLO repeats the arguments, and so the password.
     let cause = error.split_once(", with args").map_or(error, |(cause, _)| cause);
     let why = format!("{command} refused: {cause}");
@@ -75,7 +85,7 @@ pub(crate) fn refused(command: &str, error: &str) -> String {
     } else if begins(&["NOPERM", "NOPROTO", "DENIED", "ERR unknown command"]) {
         "change the URL or the server's settings"
     } else {
-        return why;
+        return why.into();
     };
-    denial(&why, remedy)
+    LinkError::denial(&why, remedy)
 }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use crate::net::address::{Address, Protocol};
 use crate::net::codec::{Reply, encode};
 use crate::net::command::Dialect;
-use crate::net::denial::{RouteError, is_denial, refused, refuses_connection, without_remedy};
+use crate::net::denial::{LinkError, refused, refuses_connection};
 use crate::net::link::Link;
 use crate::net::peers::RaftState;
 use crate::net::route::Route;
@@ -22,15 +22,14 @@ enum Questions {
 
 enum Failure {
     /// The connection ended instead of an answer.
-    Closed(String),
-    Refused(RouteError),
+    Closed(LinkError),
+    Refused(LinkError),
 }
 
-impl From<Failure> for RouteError {
+impl From<Failure> for LinkError {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::Closed(why) => why.into(),
-            Failure::Refused(error) => error,
+            Failure::Closed(error) | Failure::Refused(error) => error,
         }
     }
 }
@@ -40,7 +39,7 @@ impl From<Failure> for RouteError {
 ///
 /// The PING detects a server that accepts connections but does not answer. Requests written to it
 /// could take effect much later.
-pub(crate) async fn greet(route: &Route, tls: Option<&Tls>) -> Result<Link, RouteError> {
+pub(crate) async fn greet(route: &Route, tls: Option<&Tls>) -> Result<Link, LinkError> {
     let mut link = Link::open(route, tls).await?;
     exchange(&mut link, Questions::DialectAndIdentity).await?;
     Ok(link)
@@ -51,7 +50,7 @@ pub(crate) async fn greet(route: &Route, tls: Option<&Tls>) -> Result<Link, Rout
 pub(crate) async fn greet_server_or_proxy(
     route: &Route,
     tls: Option<&Tls>,
-) -> Result<Link, RouteError> {
+) -> Result<Link, LinkError> {
     let mut link = Link::open(route, tls).await?;
     let mut asked = exchange(&mut link, Questions::DialectAndIdentity).await;
     if matches!(asked, Err(Failure::Closed(_))) {
@@ -71,7 +70,7 @@ pub(crate) async fn greet_server_or_proxy(
 }
 
 /// Connects without any question about the server.
-async fn log_in(route: &Route, tls: Option<&Tls>) -> Result<Link, RouteError> {
+async fn log_in(route: &Route, tls: Option<&Tls>) -> Result<Link, LinkError> {
     let mut link = Link::open(route, tls).await?;
     let address = &route.address;
     let has_extras =
@@ -94,15 +93,15 @@ async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> 
     let mut knows_dialect = true;
     for (at, name) in names.iter().copied().enumerate() {
         let reply = link.reply().await.map_err(|why| {
-            if is_denial(&why) {
-                Failure::Refused(why.into())
+            if why.is_denial() {
+                Failure::Refused(why)
             } else {
-                Failure::Closed(format!("{why} at {name}"))
+                Failure::Closed(format!("{why} at {name}").into())
             }
         })?;
         match (name, reply) {
             (_, Reply::Error(text)) if refuses_connection(&text) => {
-                return Err(Failure::Refused(refused(name, &text).into()));
+                return Err(Failure::Refused(refused(name, &text)));
             }
             ("COMMAND", Reply::Error(_)) => knows_dialect = false,
             // A server that does not say who it is cannot be compared with the others.
@@ -112,7 +111,7 @@ async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> 
             ("PING", Reply::Error(text)) if text.starts_with("NOPERM") => {}
             (_, Reply::Error(text)) => {
                 let why = refused(name, &text);
-                let state = if is_denial(&why) && questions == Questions::DialectAndIdentity {
+                let state = if why.is_denial() && questions == Questions::DialectAndIdentity {
                     state_after(link, names.len() - at - 1).await
                 } else {
                     None
@@ -138,7 +137,7 @@ async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> 
 
 /// Asks Holdfast who it is, in the one way that is open to every user. Redis and older releases
 /// answer with an error, and stay unknown.
-async fn identify(link: &mut Link) -> Result<(), String> {
+async fn identify(link: &mut Link) -> Result<(), LinkError> {
     if let Reply::Text(fields) = link.ask(&[b"RAFT.CLUSTER", b"IDENTIFY"]).await? {
         link.identity.read(&String::from_utf8_lossy(&fields));
     }
@@ -156,19 +155,19 @@ async fn state_after(link: &mut Link, unread: usize) -> Option<RaftState> {
 
 /// What a denial means if it comes from a server in this state. One that does not serve may know
 /// only the users of its own files.
-fn weigh(why: String, state: Option<RaftState>) -> RouteError {
+fn weigh(error: LinkError, state: Option<RaftState>) -> LinkError {
     match state {
         Some(RaftState::Unjoined | RaftState::Waiting) => {
-            format!("{} (it does not serve yet, and may lack users)", without_remedy(&why)).into()
+            format!("{} (it does not serve yet, and may lack users)", error.why).into()
         }
-        Some(RaftState::Serving) => RouteError { why, is_confirmed: true },
-        Some(RaftState::Off) | None => why.into(),
+        Some(RaftState::Serving) => LinkError { is_confirmed: true, ..error },
+        Some(RaftState::Off) | None => error,
     }
 }
 
 /// Finds the dialect for a user who may not run COMMAND. A server looks a command up before it
 /// checks arguments and permissions, so the error tells whether it has it.
-async fn probe_dialect(link: &mut Link) -> Result<Dialect, String> {
+async fn probe_dialect(link: &mut Link) -> Result<Dialect, LinkError> {
     Ok(match link.ask(&[b"LOCK.INFO"]).await? {
         Reply::Error(text) if text.contains("nknown command") => Dialect::Plain,
         _ => Dialect::Native,
@@ -226,7 +225,7 @@ mod tests {
         ] {
             let error = weigh(refused("AUTH", "WRONGPASS"), state);
             assert!(error.why.contains("WRONGPASS"));
-            let weight = (is_denial(&error.why), error.is_confirmed);
+            let weight = (error.is_denial(), error.is_confirmed);
             assert_eq!(weight, (is_final, is_confirmed), "{state:?}");
         }
     }

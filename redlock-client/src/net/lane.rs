@@ -14,12 +14,13 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use crate::error::NodeCause;
 use crate::lease::Ttl;
+use crate::net::cause::Cause;
 use crate::net::claim::Claim;
 use crate::net::closing::undo_and_reset;
 use crate::net::codec::{Reply, encode};
 use crate::net::command::{Answer, Dialect, Outcome};
+use crate::net::denial::LinkError;
 use crate::net::link::Link;
 use crate::net::locate;
 use crate::net::peers::Identity;
@@ -73,11 +74,11 @@ pub(crate) enum WaitError {
     /// The server has the request, and only closing the connection ends it.
     MustClose,
     /// The request may be anywhere on its way.
-    Lost(String),
+    Lost(LinkError),
 }
 
-impl From<String> for WaitError {
-    fn from(why: String) -> Self {
+impl From<LinkError> for WaitError {
+    fn from(why: LinkError) -> Self {
         Self::Lost(why)
     }
 }
@@ -91,7 +92,7 @@ impl Lanes {
     ///
     /// # Cancel safety
     /// Safe to drop.
-    pub(crate) async fn take(&self, config: &NodeConfig) -> Result<Lane, NodeCause> {
+    pub(crate) async fn take(&self, config: &NodeConfig) -> Result<Lane, LinkError> {
         // The semaphore is never closed.
         let place = Arc::clone(&self.places).acquire_owned().await.ok();
         loop {
@@ -105,8 +106,8 @@ impl Lanes {
             }
         }
         let moves = config.routes.moves();
-        let link = locate::connect(config).await.map_err(NodeCause::Connect)?;
-        config.peers.check(config.place, link.identity).map_err(NodeCause::Connect)?;
+        let link = locate::connect(config).await?;
+        config.peers.check(config.place, link.identity)?;
         config.counters.count(Event::connected);
         Ok(Lane { link, client_id: None, place, is_stale: false, moves })
     }
@@ -147,7 +148,7 @@ impl Lane {
     }
 
     /// Sends a command. Its reply comes with the [messages](Self::message).
-    pub(crate) async fn send(&mut self, command: &[&[u8]]) -> Result<(), String> {
+    pub(crate) async fn send(&mut self, command: &[&[u8]]) -> Result<(), LinkError> {
         let mut output = BytesMut::new();
         encode(&mut output, command);
         self.link.send(&mut output).await
@@ -157,7 +158,7 @@ impl Lane {
     ///
     /// # Cancel safety
     /// Safe to drop and to call again.
-    pub(crate) async fn message(&mut self) -> Result<Reply, String> {
+    pub(crate) async fn message(&mut self) -> Result<Reply, LinkError> {
         self.link.message().await
     }
 
@@ -187,7 +188,7 @@ impl Lane {
         write_acquire_one(&mut output, claim, wait.key, wait.ttl, &options);
         claim.mark_asked(node);
         self.link.set_closing(Closing::Reset);
-        let late = || "no answer in time".to_owned();
+        let late = || LinkError::from("no answer in time");
         let answered_by = Instant::now() + wait.block + silence_timeout;
         let sent = timeout_at(answered_by, self.link.send(&mut output)).await;
         sent.map_err(|_| late())??;
@@ -208,7 +209,7 @@ impl Lane {
                     reply => break reply,
                 },
                 _ = self.moves.changed() => {
-                    return Err(WaitError::Lost("the server has stopped serving".to_owned()));
+                    return Err(WaitError::Lost("the server has stopped serving".into()));
                 }
                 () = claim.abandoned(), if unblock_at.is_none() => {
                     close_at = close_at.min(Instant::now() + UNBLOCK_PATIENCE);
@@ -235,7 +236,7 @@ impl Lane {
         self.link.set_closing(Closing::Deliver);
         if matches!(&reply, Reply::Error(text) if text.starts_with("UNKNOWN")) {
             // The old leader may have logged the grant, so the mark stays.
-            return Err(WaitError::Lost("the leader was lost".to_owned()));
+            return Err(WaitError::Lost("the leader was lost".into()));
         }
         if has_released || claim.is_abandoned() && granted(&reply).is_some() {
             let released = async {
@@ -256,14 +257,14 @@ impl Lane {
             }),
             reply => Some(match granted(&reply) {
                 Some(token) => Ok(Answer::Granted(token)),
-                None => Err(NodeCause::Protocol(format!("{reply:?}"))),
+                None => Err(Cause::Protocol(format!("{reply:?}"))),
             }),
         })
     }
 
     /// Sends the release of an abandoned wait. The one over the main connection may come before the
     /// grant. It may also come after this one, and find nothing.
-    async fn send_release(&mut self, wait: &Wait<'_>) -> Result<(), String> {
+    async fn send_release(&mut self, wait: &Wait<'_>) -> Result<(), LinkError> {
         let Wait { claim, node, key, .. } = *wait;
         claim.mark_freed(node);
         self.send(&[b"LOCK.RELEASE", &claim.keys[key], claim.owner.as_str().as_bytes()]).await
@@ -275,8 +276,8 @@ impl Lane {
         config: &Arc<NodeConfig>,
         claim: &Arc<Claim>,
         error: WaitError,
-    ) -> NodeCause {
-        NodeCause::Disconnected(match error {
+    ) -> Cause {
+        Cause::Disconnected(match error {
             WaitError::MustClose => {
                 self.link.set_closing(Closing::Deliver);
                 "the wait cannot be ended otherwise".to_owned()
@@ -284,7 +285,7 @@ impl Lane {
             WaitError::Lost(why) => {
                 claim.mark_stray(config.place);
                 undo_and_reset(self.link, Arc::clone(config), vec![Arc::clone(claim)]);
-                why
+                why.to_string()
             }
         })
     }

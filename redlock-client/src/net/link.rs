@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::net::codec::{Reply, decode, encode};
 use crate::net::command::{Dialect, Request};
-use crate::net::denial::denial;
+use crate::net::denial::LinkError;
 use crate::net::kind::NodeKind;
 use crate::net::peers::Identity;
 use crate::net::route::Route;
@@ -50,7 +50,7 @@ impl Link {
     }
 
     /// Connects, and sends nothing yet. The caller must bound the time.
-    pub(crate) async fn open(route: &Route, tls: Option<&Tls>) -> Result<Self, String> {
+    pub(crate) async fn open(route: &Route, tls: Option<&Tls>) -> Result<Self, LinkError> {
         Ok(Self {
             stream: stream::open(route, tls).await?,
             input: BytesMut::new(),
@@ -77,7 +77,7 @@ impl Link {
     ///
     /// # Cancel safety
     /// Not safe to drop: the connection must then be closed.
-    pub(crate) async fn ask(&mut self, command: &[&[u8]]) -> Result<Reply, String> {
+    pub(crate) async fn ask(&mut self, command: &[&[u8]]) -> Result<Reply, LinkError> {
         let mut out = BytesMut::new();
         encode(&mut out, command);
         self.send(&mut out).await?;
@@ -88,16 +88,16 @@ impl Link {
     ///
     /// # Cancel safety
     /// Not safe to drop: the connection must then be closed.
-    pub(crate) async fn send(&mut self, output: &mut BytesMut) -> Result<(), String> {
+    pub(crate) async fn send(&mut self, output: &mut BytesMut) -> Result<(), LinkError> {
         self.stream.write_all_buf(output).await.map_err(|e| e.to_string())?;
-        self.stream.flush().await.map_err(|e| e.to_string())
+        self.stream.flush().await.map_err(|e| e.to_string().into())
     }
 
     /// Waits for the next reply. Skips push messages.
     ///
     /// # Cancel safety
     /// Safe to drop and to call again: what was received is kept.
-    pub(crate) async fn reply(&mut self) -> Result<Reply, String> {
+    pub(crate) async fn reply(&mut self) -> Result<Reply, LinkError> {
         loop {
             match self.message().await? {
                 Reply::Push(_) => {}
@@ -110,17 +110,18 @@ impl Link {
     ///
     /// # Cancel safety
     /// As [`reply`](Self::reply).
-    pub(crate) async fn message(&mut self) -> Result<Reply, String> {
+    pub(crate) async fn message(&mut self) -> Result<Reply, LinkError> {
         loop {
             match decode(&mut self.input)? {
                 Some(reply) => return Ok(reply),
                 None if self.input.starts_with(TLS_ALERT) => {
-                    return Err(denial("the server expects TLS", "write rediss:// in the URL"));
+                    let remedy = "write rediss:// in the URL";
+                    return Err(LinkError::denial("the server expects TLS", remedy));
                 }
                 None => {
                     let read = self.stream.read_buf(&mut self.input).await;
                     if read.map_err(|e| tls::explain(&e))? == 0 {
-                        return Err("closed by the server".to_owned());
+                        return Err("closed by the server".into());
                     }
                 }
             }

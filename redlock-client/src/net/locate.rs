@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::net::command::Dialect;
-use crate::net::denial::RouteError;
+use crate::net::denial::LinkError;
 use crate::net::handshake::{greet, greet_server_or_proxy};
 use crate::net::kind::NodeKind;
 use crate::net::link::Link;
@@ -24,12 +24,9 @@ use crate::owner::random_fraction;
 /// timeout. That begins when the addresses are known. The future is boxed, because it is large and
 /// those that contain it seldom need it.
 ///
-/// # Errors
-/// A text for people that says what went wrong. It never holds a password.
-///
 /// # Cancel safety
 /// Dropping the future closes its connections.
-pub(crate) fn connect(config: &NodeConfig) -> BoxFuture<'_, Result<Link, String>> {
+pub(crate) fn connect(config: &NodeConfig) -> BoxFuture<'_, Result<Link, LinkError>> {
     Box::pin(async move {
         let link = match config.kind {
             NodeKind::Cluster => connect_to_cluster(config).await?,
@@ -40,10 +37,10 @@ pub(crate) fn connect(config: &NodeConfig) -> BoxFuture<'_, Result<Link, String>
     })
 }
 
-async fn open(config: &NodeConfig, route: Route) -> Result<Link, RouteError> {
+async fn open(config: &NodeConfig, route: Route) -> Result<Link, LinkError> {
     match config.kind {
-        NodeKind::Sentinel => Ok(replicated::master(config, &route).await?),
-        NodeKind::RedisCluster => Ok(replicated::owner_of_slot(config, &route).await?),
+        NodeKind::Sentinel => replicated::master(config, &route).await,
+        NodeKind::RedisCluster => replicated::owner_of_slot(config, &route).await,
         // Taken for a proxy, a Holdfast server would get commands that deny its native locks.
         _ if config.dialect.get() == Some(Dialect::Native) => {
             greet(&route, config.tls.as_ref()).await
@@ -52,7 +49,7 @@ async fn open(config: &NodeConfig, route: Route) -> Result<Link, RouteError> {
     }
 }
 
-async fn connect_to_cluster(config: &NodeConfig) -> Result<Link, String> {
+async fn connect_to_cluster(config: &NodeConfig) -> Result<Link, LinkError> {
     if let Some(route) = config.routes.current().filter(|_| config.reach.get() == Reached::Open) {
         // A lane joins the main connection, which watches that member and can end waits there.
         let deadline = Instant::now() + config.connect_timeout;
@@ -99,10 +96,10 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the first success of `open` on any route.
-    async fn race<T, F: Future<Output = Result<T, RouteError>>>(
+    async fn race<T, F: Future<Output = Result<T, LinkError>>>(
         self,
         open: impl Fn(Route) -> F,
-    ) -> Result<T, String> {
+    ) -> Result<T, LinkError> {
         let Self { config, routes, mut failures, deadline } = self;
         // Even the last route must have time left.
         let share = config.connect_timeout / u32::try_from(routes.len() + 1).unwrap_or(u32::MAX);

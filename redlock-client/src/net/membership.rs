@@ -5,7 +5,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::net::denial::{denial, without_remedy};
+use crate::net::denial::LinkError;
 use crate::net::peers::ServerId;
 use crate::net::route::Route;
 
@@ -18,7 +18,7 @@ struct State {
     /// The routes that have led to that cluster.
     members: Vec<Route>,
     is_verified: bool,
-    conflict: Option<String>,
+    conflict: Option<LinkError>,
     has_warned: bool,
     /// The warning, until a binding has taken it.
     warning: Option<String>,
@@ -36,7 +36,7 @@ impl Membership {
 
     /// Why the latest comparison failed.
     pub(crate) fn conflict(&self) -> Option<String> {
-        self.state().conflict.clone()
+        self.state().conflict.as_ref().map(LinkError::to_string)
     }
 
     /// Records that nobody answered, so that nothing is known about a conflict.
@@ -45,7 +45,7 @@ impl Membership {
     }
 
     /// Records that two routes lead to different clusters, and returns the error.
-    pub(crate) fn reject(&self, one: &Route, other: &Route) -> String {
+    pub(crate) fn reject(&self, one: &Route, other: &Route) -> LinkError {
         self.state().conflict.insert(mixed(one, other)).clone()
     }
 
@@ -64,7 +64,7 @@ impl Membership {
         cluster: Option<ServerId>,
         answered: Vec<Route>,
         named: &[Route],
-    ) -> Result<(), String> {
+    ) -> Result<(), LinkError> {
         let mut state = self.state();
         if state.is_foreign(cluster)
             && !answered.iter().any(|route| state.members.contains(route))
@@ -80,11 +80,11 @@ impl Membership {
     }
 
     /// Refuses a member of another cluster. The next main connection then compares all again.
-    pub(crate) fn admit(&self, route: &Route, cluster: Option<ServerId>) -> Result<(), String> {
+    pub(crate) fn admit(&self, route: &Route, cluster: Option<ServerId>) -> Result<(), LinkError> {
         let mut state = self.state();
         if state.is_foreign(cluster) {
             state.is_verified = false;
-            return Err(without_remedy(&mixed(&state.members[0], route)).to_owned());
+            return Err(mixed(&state.members[0], route).without_remedy());
         }
         if !state.members.contains(route) {
             if state.cluster.zip(cluster).is_none()
@@ -117,7 +117,7 @@ impl State {
     }
 }
 
-fn mixed(one: &Route, other: &Route) -> String {
+fn mixed(one: &Route, other: &Route) -> LinkError {
     let why = format!("{one} and {other} belong to different clusters, which share no locks");
-    denial(&why, "name members of one cluster only")
+    LinkError::denial(&why, "name members of one cluster only")
 }

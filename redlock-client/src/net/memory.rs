@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 
 use crate::clock::BootInstant;
-use crate::error::NodeCause;
+use crate::net::cause::Cause;
 use crate::net::claim::{Claim, Mode};
 use crate::net::command::{Answer, Outcome, Request};
 use crate::net::replies::Sighting;
@@ -204,14 +204,14 @@ impl Table {
 }
 
 /// Whether the claim can have a lock that these have.
-fn is_free(holders: &[Holder], claim: &Claim) -> Result<bool, NodeCause> {
+fn is_free(holders: &[Holder], claim: &Claim) -> Result<bool, Cause> {
     let is_other = |holder: &&Holder| holder.owner != claim.owner;
     let others: Vec<&Holder> = holders.iter().filter(is_other).collect();
     let Some(other) = others.first() else { return Ok(true) };
     match (other.mode, claim.mode) {
         (Mode::Shared, Mode::Shared) => Ok(true),
         (Mode::Permits { limit: used, .. }, Mode::Permits { limit, .. }) if used != limit => {
-            Err(NodeCause::Unsupported(format!(
+            Err(Cause::Unsupported(format!(
                 "the semaphore is in use with a limit of {used}: every client must name the same limit"
             )))
         }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::net::address::{Address, Endpoint};
-use crate::net::denial::RouteError;
+use crate::net::denial::LinkError;
 use crate::net::race::first_success;
 use crate::net::route::{HEAD_START, Route};
 
@@ -164,14 +164,13 @@ impl Names {
 }
 
 /// Returns the first success of `open` on any route to `address`. The caller must bound the time.
-pub(crate) async fn on_any<T, F: Future<Output = Result<T, RouteError>>>(
+pub(crate) async fn on_any<T, F: Future<Output = Result<T, LinkError>>>(
     names: &Names,
     address: &Address,
     open: impl Fn(Route) -> F,
-) -> Result<T, String> {
+) -> Result<T, LinkError> {
     let attempts = names.resolve(address).await?.into_iter().map(open).collect();
-    let causes = |errors: Vec<RouteError>| errors.into_iter().map(String::from).collect::<Vec<_>>();
-    first_success(attempts, HEAD_START).await.map_err(|errors| causes(errors).join(", "))
+    first_success(attempts, HEAD_START).await.map_err(LinkError::join)
 }
 
 /// Waits until no look-up is running.

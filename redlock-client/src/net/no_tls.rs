@@ -1,6 +1,7 @@
 //! Stands in for `tls` if this crate is built without it.
 
 use crate::error::Error;
+use crate::net::denial::LinkError;
 
 /// Which certificates to accept from `rediss://` nodes.
 ///
@@ -10,8 +11,8 @@ use crate::error::Error;
 pub struct Tls(());
 
 /// Describes an error of a connection.
-pub(crate) fn explain(error: &std::io::Error) -> String {
-    error.to_string()
+pub(crate) fn explain(error: &std::io::Error) -> LinkError {
+    error.to_string().into()
 }
 
 impl Tls {
@@ -45,7 +46,7 @@ impl Tls {
     }
 
     /// Invariant: a connection that must be encrypted is never used in plain text.
-    pub(crate) async fn connect<S>(&self, _host: &str, _stream: S) -> Result<S, String> {
-        Err("this build has no TLS".to_owned())
+    pub(crate) async fn connect<S>(&self, _host: &str, _stream: S) -> Result<S, LinkError> {
+        Err("this build has no TLS".into())
     }
 }

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::error::NodeCause;
 use crate::net::actor::{Actor, report_dead};
+use crate::net::cause::Cause;
 use crate::net::claim::Mode;
 use crate::net::command::Request;
 use crate::net::lane::Lanes;
@@ -72,7 +72,7 @@ impl Node {
             let permits = if is_acquisition { &self.acquisitions } else { &self.others };
             match Arc::clone(permits).try_acquire_owned() {
                 Ok(permit) => request.permit = Some(permit),
-                Err(_) => return request.report(Err(NodeCause::Overloaded)),
+                Err(_) => return request.report(Err(Cause::Overloaded)),
             }
         }
         let Err(mut request) = self.enqueue(request) else {
@@ -81,7 +81,7 @@ impl Node {
         if request.is_release() {
             rescue::spawn(Arc::clone(&self.config), vec![request]);
         } else {
-            request.report(Err(NodeCause::Connect("no tokio runtime is running here".to_owned())));
+            request.report(Err(Cause::Connect("no tokio runtime is running here".into())));
         }
     }
 

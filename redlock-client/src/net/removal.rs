@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::time::timeout;
 
-use crate::error::NodeCause;
+use crate::net::cause::Cause;
 use crate::net::codec::{Reply, encode};
 use crate::net::command::{Answer, Dialect, Outcome};
-use crate::net::denial::is_denied;
+use crate::net::denial::LinkError;
 use crate::net::link::Link;
 use crate::net::locate;
 use crate::net::replies::sightings;
@@ -33,7 +33,7 @@ enum Found {
 
 impl Found {
     /// Interprets the reply to LOCK.INFO or GET.
-    fn of(reply: Reply) -> Result<Self, NodeCause> {
+    fn of(reply: Reply) -> Result<Self, Cause> {
         Ok(match reply {
             Reply::Nil => Self::Nothing,
             Reply::Text(value) => Self::Value(value),
@@ -67,9 +67,12 @@ impl<'a> Removal<'a> {
         config: &'a NodeConfig,
         key: &[u8],
         timeout: Duration,
-    ) -> Result<Self, NodeCause> {
-        let link = locate::connect(config).await.map_err(NodeCause::Connect)?;
-        config.peers.check(config.place, link.identity).map_err(NodeCause::Connect)?;
+    ) -> Result<Self, Cause> {
+        let link = locate::connect(config).await.map_err(Cause::Connect)?;
+        config
+            .peers
+            .check(config.place, link.identity)
+            .map_err(|why| Cause::Connect(why.into()))?;
         let key = Bytes::from([config.kind.key_tag().as_bytes(), key].concat());
         let found = Found::Unknown;
         let mut this =
@@ -105,10 +108,10 @@ impl<'a> Removal<'a> {
             }
         }
         match self.release_by_owner().await {
-            Some(Err(cause)) if is_denied(&cause) && !self.is_in_transaction => {}
+            Some(Err(cause)) if cause.is_denial() && !self.is_in_transaction => {}
             Some(outcome) => return outcome,
             None if self.is_in_transaction => {
-                return Err(NodeCause::Refused("the key has changed meanwhile".to_owned()));
+                return Err(Cause::Refused("the key has changed meanwhile".to_owned()));
             }
             None => {}
         }
@@ -139,18 +142,14 @@ impl<'a> Removal<'a> {
         Some(self.exchange(output, count).await.and_then(outcome_of))
     }
 
-    async fn ask(&mut self, command: &[&[u8]]) -> Result<Reply, NodeCause> {
+    async fn ask(&mut self, command: &[&[u8]]) -> Result<Reply, Cause> {
         let mut output = BytesMut::new();
         encode(&mut output, command);
         Ok(self.exchange(output, 1).await?.remove(0))
     }
 
     /// Sends `count` commands, and returns their replies.
-    async fn exchange(
-        &mut self,
-        mut output: BytesMut,
-        count: usize,
-    ) -> Result<Vec<Reply>, NodeCause> {
+    async fn exchange(&mut self, mut output: BytesMut, count: usize) -> Result<Vec<Reply>, Cause> {
         let link = &mut self.link;
         let exchange = async {
             link.set_closing(Closing::Reset);
@@ -162,8 +161,8 @@ impl<'a> Removal<'a> {
             link.set_closing(Closing::Deliver);
             Ok(replies)
         };
-        let answered = timeout(self.timeout, exchange).await.map_err(|_| NodeCause::Timeout)?;
-        answered.map_err(NodeCause::Disconnected)
+        let answered = timeout(self.timeout, exchange).await.map_err(|_| Cause::Timeout)?;
+        answered.map_err(|error: LinkError| Cause::Disconnected(error.to_string()))
     }
 }
 
@@ -184,9 +183,9 @@ fn outcome_of(replies: Vec<Reply>) -> Outcome {
     Ok(answer)
 }
 
-fn failure(reply: Reply) -> NodeCause {
+fn failure(reply: Reply) -> Cause {
     match reply {
-        Reply::Error(text) => NodeCause::Refused(text),
-        other => NodeCause::Protocol(format!("{other:?}")),
+        Reply::Error(text) => Cause::Refused(text),
+        other => Cause::Protocol(format!("{other:?}")),
     }
 }

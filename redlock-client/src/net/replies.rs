@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
-use crate::error::NodeCause;
+use crate::net::cause::Cause;
 use crate::net::codec::Reply;
 
 /// A lock's holder, as one node reports it.
@@ -65,13 +65,13 @@ fn sighting(holder: &Reply, waiters: usize) -> Option<Sighting> {
 }
 
 /// The cause for which a node answered with this error.
-pub(crate) fn refusal(text: &str) -> NodeCause {
+pub(crate) fn refusal(text: &str) -> Cause {
     // Another client uses the semaphore with another limit: trying again does not help.
     match text.strip_prefix("ERR the semaphore has LIMIT ") {
-        Some(limit) => NodeCause::Unsupported(format!(
+        Some(limit) => Cause::Unsupported(format!(
             "the semaphore is in use with a limit of {limit}: every client must name the same limit"
         )),
-        None => NodeCause::Refused(text.to_owned()),
+        None => Cause::Refused(text.to_owned()),
     }
 }
 

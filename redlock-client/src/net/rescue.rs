@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use crate::error::NodeCause;
 use crate::net::by_key;
+use crate::net::cause::Cause;
 use crate::net::command::Request;
+use crate::net::denial::LinkError;
 use crate::net::locate;
 use crate::net::settings::NodeConfig;
 
@@ -32,13 +33,13 @@ pub(crate) fn spawn(config: Arc<NodeConfig>, mut requests: Vec<Request>) {
                 .block_on(async {
                     tokio::time::timeout(timeout, release(&config, &mut requests)).await
                 })
-                .unwrap_or_else(|_| Err("no answer in time".to_owned())),
-            Err(e) => Err(e.to_string()),
+                .unwrap_or_else(|_| Err("no answer in time".into())),
+            Err(e) => Err(e.to_string().into()),
         };
         if let Err(why) = result {
             tracing::warn!(node = %config.label, %why, "release failed; the lock expires by its TTL");
             for request in &mut requests {
-                request.report(Err(NodeCause::Disconnected(why.clone())));
+                request.report(Err(Cause::Disconnected(why.to_string())));
             }
         }
     };
@@ -48,7 +49,7 @@ pub(crate) fn spawn(config: Arc<NodeConfig>, mut requests: Vec<Request>) {
     }
 }
 
-async fn release(config: &NodeConfig, requests: &mut [Request]) -> Result<(), String> {
+async fn release(config: &NodeConfig, requests: &mut [Request]) -> Result<(), LinkError> {
     let mut link = locate::connect(config).await?;
     let mut out = BytesMut::new();
     let mut counts = Vec::new();

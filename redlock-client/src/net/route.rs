@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::net::address::{Address, Endpoint};
-use crate::net::denial::{RouteError, is_denial, without_remedy};
+use crate::net::denial::LinkError;
 use crate::net::kind::NodeKind;
 
 /// How long one route is tried before the next is tried too. RFC 8305 recommends no less.
@@ -36,7 +36,7 @@ impl fmt::Display for Route {
 pub(crate) struct Failure {
     endpoint: Endpoint,
     is_ipv6: bool,
-    error: RouteError,
+    error: LinkError,
 }
 
 impl Failure {
@@ -44,7 +44,7 @@ impl Failure {
         Self { endpoint: address.endpoint.clone(), is_ipv6: false, error: why.into() }
     }
 
-    pub(crate) fn of_route(route: &Route, error: RouteError) -> Self {
+    pub(crate) fn of_route(route: &Route, error: LinkError) -> Self {
         let is_ipv6 = route.socket.is_some_and(|socket| socket.is_ipv6());
         Self { endpoint: route.address.endpoint.clone(), is_ipv6, error }
     }
@@ -52,22 +52,23 @@ impl Failure {
 
 /// Names one cause for each URL. The result is a denial only if at least half of them are, because
 /// one misconfigured member says nothing about those that are down.
-pub(crate) fn explain(kind: NodeKind, addresses: &[Address], failures: &[Failure]) -> String {
+pub(crate) fn explain(kind: NodeKind, addresses: &[Address], failures: &[Failure]) -> LinkError {
     let cause_at = |address: &Address| {
         let own: Vec<_> = failures.iter().filter(|it| it.endpoint == address.endpoint).collect();
-        let worst = own.iter().max_by_key(|failure| is_denial(&failure.error.why));
-        let mut why = worst.map_or("its name was not resolved", |failure| &failure.error.why);
+        let worst = own.iter().max_by_key(|failure| failure.error.is_denial());
+        let mut error = match worst {
+            Some(failure) => failure.error.clone(),
+            None => "its name was not resolved".into(),
+        };
         if kind == NodeKind::Cluster && !speaks_for_cluster(&own) {
-            why = without_remedy(why);
+            error = error.without_remedy();
         }
-        if addresses.len() == 1 { why.to_owned() } else { format!("{address}: {why}") }
+        if addresses.len() == 1 { error } else { error.at(address) }
     };
-    let mut causes: Vec<String> = addresses.iter().map(cause_at).collect();
-    causes.sort_by_key(|why| is_denial(why));
-    let denials = causes.iter().filter(|why| is_denial(why)).count();
-    let with_remedy = causes.pop_if(|_| 2 * denials >= addresses.len());
-    let causes = causes.iter().map(|why| without_remedy(why)).chain(with_remedy.as_deref());
-    causes.collect::<Vec<_>>().join(", ")
+    let causes: Vec<_> = addresses.iter().map(cause_at).collect();
+    let denials = causes.iter().filter(|error| error.is_denial()).count();
+    let error = LinkError::join(causes);
+    if 2 * denials >= addresses.len() { error } else { error.without_remedy() }
 }
 
 /// Whether the denials among the `failures` of one name are those of the cluster behind it. Each
@@ -75,7 +76,7 @@ pub(crate) fn explain(kind: NodeKind, addresses: &[Address], failures: &[Failure
 fn speaks_for_cluster(failures: &[&Failure]) -> bool {
     let half_deny = |is_ipv6| {
         let family = failures.iter().filter(|failure| failure.is_ipv6 == is_ipv6);
-        let denials = family.clone().filter(|failure| is_denial(&failure.error.why)).count();
+        let denials = family.clone().filter(|failure| failure.error.is_denial()).count();
         denials > 0 && 2 * denials >= family.count()
     };
     failures.iter().any(|failure| failure.error.is_confirmed) || half_deny(false) || half_deny(true)
@@ -146,7 +147,6 @@ impl Routes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::denial::denial;
 
     #[test]
     fn one_address_of_a_name_does_not_speak_for_a_cluster_unless_it_serves() {
@@ -162,17 +162,18 @@ mod tests {
             (NodeKind::Server, "rdd", true),
         ] {
             let failure = |letter: char| {
-                let why = match letter {
-                    'd' | 'D' => "down".to_owned(),
-                    _ => denial("WRONGPASS", "correct it"),
+                let error = match letter {
+                    'd' | 'D' => "down".into(),
+                    _ => LinkError::denial("WRONGPASS", "correct it"),
                 };
-                let error = RouteError { why, is_confirmed: letter == 's' };
+                let error = LinkError { is_confirmed: letter == 's', ..error };
                 let is_ipv6 = letter.is_uppercase();
                 Failure { endpoint: address.endpoint.clone(), is_ipv6, error }
             };
             let failures: Vec<_> = letters.chars().map(failure).collect();
-            let why = explain(kind, std::slice::from_ref(&address), &failures);
-            assert!(why.contains("WRONGPASS") && is_denial(&why) == is_final, "{letters}: {why}");
+            let error = explain(kind, std::slice::from_ref(&address), &failures);
+            assert!(error.why.contains("WRONGPASS"), "{letters}: {error}");
+            assert_eq!(error.is_denial(), is_final, "{letters}: {error}");
         }
     }
 }

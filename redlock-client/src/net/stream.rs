@@ -6,6 +6,7 @@ use socket2::SockRef;
 use tokio::net::TcpStream;
 
 use crate::net::address::Endpoint;
+use crate::net::denial::LinkError;
 use crate::net::duplex::Duplex;
 use crate::net::route::Route;
 use crate::net::socket;
@@ -32,7 +33,7 @@ impl Closing {
 pub(crate) type Stream = Box<dyn Duplex>;
 
 /// Connects over `route`. The caller must bound the time.
-pub(crate) async fn open(route: &Route, tls: Option<&Tls>) -> Result<Stream, String> {
+pub(crate) async fn open(route: &Route, tls: Option<&Tls>) -> Result<Stream, LinkError> {
     let text = |error: std::io::Error| error.to_string();
     let ip = route.socket.ok_or("the name has no address");
     match &route.address.endpoint {

@@ -20,7 +20,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 use crate::error::Error;
-use crate::net::denial::denial;
+use crate::net::denial::LinkError;
 use crate::net::duplex::Duplex;
 
 /// Which certificates to accept from `rediss://` nodes.
@@ -129,10 +129,10 @@ impl Tls {
         &self,
         host: &str,
         stream: S,
-    ) -> Result<TlsStream<S>, String> {
+    ) -> Result<TlsStream<S>, LinkError> {
         let name = self.server_name.clone().map_or_else(|| server_name(host), Ok)?;
         let connector = TlsConnector::from(Arc::clone(&self.config));
-        connector.connect(name, stream).await.map_err(|e| format!("TLS: {}", explain(&e)))
+        connector.connect(name, stream).await.map_err(|e| explain(&e).at("TLS"))
     }
 }
 
@@ -147,7 +147,7 @@ fn server_name(host: &str) -> Result<ServerName<'static>, String> {
 }
 
 /// Describes an error of a connection, with the remedy if the settings for TLS are at fault.
-pub(crate) fn explain(error: &std::io::Error) -> String {
+pub(crate) fn explain(error: &std::io::Error) -> LinkError {
     use rustls::AlertDescription as Alert;
     use rustls::CertificateError as Certificate;
     use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
@@ -163,7 +163,7 @@ pub(crate) fn explain(error: &std::io::Error) -> String {
         // The clock of one side may just be a little behind.
         Some(InvalidCertificate(
             Certificate::NotValidYet | Certificate::NotValidYetContext { .. },
-        )) => return error.to_string(),
+        )) => return error.to_string().into(),
         Some(InvalidCertificate(_)) => "replace the server's certificate",
         Some(AlertReceived(
             Alert::CertificateRequired
@@ -177,9 +177,9 @@ pub(crate) fn explain(error: &std::io::Error) -> String {
              Tls::with_client_cert; Python and Node.js: pass a client of redis-py or ioredis)"
         }
         Some(InvalidMessage(_)) => "name the server's TLS port, or write redis:// in the URL",
-        _ => return error.to_string(),
+        _ => return error.to_string().into(),
     };
-    denial(&error.to_string(), remedy)
+    LinkError::denial(&error.to_string(), remedy)
 }
 
 impl fmt::Debug for Tls {

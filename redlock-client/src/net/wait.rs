@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::error::NodeCause;
 use crate::lease::Ttl;
+use crate::net::cause::Cause;
 use crate::net::claim::Claim;
 use crate::net::command::{Answer, Outcome, Outcomes, Request};
 use crate::net::lane::Wait;
@@ -77,7 +77,7 @@ async fn wait_for_grant(
             lane = node.lanes().take(config) => match lane {
                 Ok(lane) => lane,
                 // The acquisition was decided without this node.
-                Err(cause) if outcomes.is_closed() => return Err(cause),
+                Err(error) if outcomes.is_closed() => return Err(Cause::Connect(error)),
                 Err(_) => {
                     let _ = timeout(CONNECT_DELAY, claim.abandoned()).await;
                     continue;
@@ -85,7 +85,7 @@ async fn wait_for_grant(
             },
         };
         if !lane.has_queues() {
-            return Err(NodeCause::Unsupported("has no queue to wait in".to_owned()));
+            return Err(Cause::Unsupported("has no queue to wait in".to_owned()));
         }
         if outcomes.is_closed() {
             // The lock may be held and extended by now. This request would set its TTL back, or

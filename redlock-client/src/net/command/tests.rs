@@ -95,9 +95,9 @@ fn replies_are_read_by_what_was_asked() {
     );
     assert_eq!(
         read(&acquire, &Reply::Error("READONLY You can't write".into())),
-        Err(NodeCause::Refused("READONLY You can't write".into()))
+        Err(Cause::Refused("READONLY You can't write".into()))
     );
-    assert!(matches!(read(&acquire, &Reply::List(vec![])), Err(NodeCause::Protocol(_))));
+    assert!(matches!(read(&acquire, &Reply::List(vec![])), Err(Cause::Protocol(_))));
 
     let extend = request(Verb::Extend(ttl()), &["k"]);
     assert_eq!(read(&extend, &Reply::Int(-1)), Ok(Answer::Foreign));

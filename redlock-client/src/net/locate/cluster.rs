@@ -4,7 +4,7 @@
 use tokio::time::{Instant, sleep};
 
 use crate::net::codec::Reply;
-use crate::net::denial::{RouteError, denial, refused};
+use crate::net::denial::{LinkError, refused};
 use crate::net::handshake::greet;
 use crate::net::link::Link;
 use crate::net::names::on_any;
@@ -38,17 +38,17 @@ struct Marker {
 }
 
 impl Member {
-    async fn greet(config: &NodeConfig, route: &Route) -> Result<Self, RouteError> {
+    async fn greet(config: &NodeConfig, route: &Route) -> Result<Self, LinkError> {
         let mut link = greet(route, config.tls.as_ref()).await?;
         let status = match link.ask(&[b"RAFT.STATUS"]).await? {
             Reply::List(fields) => fields,
             Reply::Error(text) if text.starts_with("ERR") => {
                 let why = format!("not a member of a Raft cluster: {text}");
                 let remedy = "name independent servers without the setting `cluster`";
-                return Err(denial(&why, remedy).into());
+                return Err(LinkError::denial(&why, remedy));
             }
             Reply::Error(text) if !text.starts_with("NOPERM") => {
-                return Err(refused("RAFT.STATUS", &text).into());
+                return Err(refused("RAFT.STATUS", &text));
             }
             _ => Vec::new(),
         };
@@ -58,7 +58,7 @@ impl Member {
         };
         if text("role") == "none" || link.identity.state == Some(RaftState::Unjoined) {
             // It has neither the cluster's permissions nor an id to compare.
-            return Err("it belongs to no cluster yet".to_owned().into());
+            return Err("it belongs to no cluster yet".into());
         }
         link.identity.read_cluster(&text("cluster_id"));
         if link.identity.state == Some(RaftState::Off) {
@@ -75,7 +75,7 @@ impl Member {
     }
 
     /// Connects to a member of the cluster that the client has adopted.
-    pub(crate) async fn connect(config: &NodeConfig, route: &Route) -> Result<Self, RouteError> {
+    pub(crate) async fn connect(config: &NodeConfig, route: &Route) -> Result<Self, LinkError> {
         let member = Self::greet(config, route).await?;
         config.membership.admit(route, member.link.identity.cluster)?;
         Ok(member)
@@ -102,7 +102,7 @@ impl Member {
         let timeout = 2 * HEAD_START + 4 * self.link.round_trip;
         let connect = |route: Route| async move {
             if config.routes.was_left(&route) {
-                return Err("it did not serve".to_owned().into());
+                return Err("it did not serve".into());
             }
             Self::connect(config, &route).await
         };
@@ -113,7 +113,7 @@ impl Member {
         }
     }
 
-    async fn leave_marker(&mut self) -> Result<(), String> {
+    async fn leave_marker(&mut self) -> Result<(), LinkError> {
         let ttl_ms = (MARKER_TTL_MS * (1.0 + random_fraction())) as i64;
         match self.link.ask(&[b"LEASE.GRANT", ttl_ms.to_string().as_bytes()]).await? {
             Reply::Int(id) => self.marker = Some(Marker { id, ttl_ms }),
@@ -126,7 +126,7 @@ impl Member {
     }
 
     /// Whether this member knows the marker. `None` if the user may not find out.
-    async fn knows(&mut self, marker: Marker) -> Result<Option<bool>, String> {
+    async fn knows(&mut self, marker: Marker) -> Result<Option<bool>, LinkError> {
         let ttl = Reply::Int(marker.ttl_ms);
         let mut knows = None;
         // A follower may be set to serve stale reads, so a write has the last word.
@@ -152,7 +152,7 @@ pub(crate) async fn compare_members(
     routes: &[Route],
     mut failures: Vec<Failure>,
     deadline: Instant,
-) -> Result<Member, String> {
+) -> Result<Member, LinkError> {
     let mut attempts = Vec::new();
     for route in routes {
         let greeting = before(deadline, async move {

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::net::claim::Mode;
 use crate::net::codec::{Reply, encode};
 use crate::net::command::Request;
+use crate::net::denial::LinkError;
 use crate::net::link::Link;
 use crate::net::locate::cluster::Member;
 use crate::net::race::first_success;
@@ -76,7 +77,7 @@ pub(crate) async fn find_serving(
                 let mut link = Member::connect(config, route).await?.into_link();
                 link.send(&mut probe).await?;
                 match link.reply().await? {
-                    Reply::Error(text) if is_not_here(&text) => Err(text),
+                    Reply::Error(text) if is_not_here(&text) => Err(LinkError::from(text)),
                     _ => Ok(link),
                 }
             });

@@ -3,7 +3,7 @@
 use crate::net::address::Address;
 use crate::net::codec::Reply;
 use crate::net::command::Dialect;
-use crate::net::denial::{denial, is_denial, refused, without_remedy};
+use crate::net::denial::{LinkError, refused};
 use crate::net::handshake::greet;
 use crate::net::link::Link;
 use crate::net::names::on_any;
@@ -14,18 +14,18 @@ use crate::net::settings::NodeConfig;
 const MOVES_MAX: usize = 3;
 
 /// Connects to the master that the Sentinel names.
-pub(crate) async fn master(config: &NodeConfig, sentinel: &Route) -> Result<Link, String> {
+pub(crate) async fn master(config: &NodeConfig, sentinel: &Route) -> Result<Link, LinkError> {
     let address = master_address(config, sentinel).await?;
     let mut link = greet_at(config, &address).await?;
     if let Reply::List(role) = link.ask(&[b"ROLE"]).await?
         && role.first() != Some(&Reply::Text("master".into()))
     {
-        return Err(format!("{address} is not the master any more, or not yet"));
+        return Err(format!("{address} is not the master any more, or not yet").into());
     }
     Ok(without_tokens(link))
 }
 
-async fn master_address(config: &NodeConfig, sentinel: &Route) -> Result<Address, String> {
+async fn master_address(config: &NodeConfig, sentinel: &Route) -> Result<Address, LinkError> {
     let service = config.service.as_ref().ok_or("no master is named")?;
     let mut link = Link::open(sentinel, config.tls.as_ref()).await?;
     if let Some(password) = &service.password {
@@ -41,26 +41,29 @@ async fn master_address(config: &NodeConfig, sentinel: &Route) -> Result<Address
             [Reply::Text(host), Reply::Text(port)] => {
                 let [host, port] = [host, port].map(|part| String::from_utf8_lossy(part));
                 let place = format!("{host}:{port}");
-                sentinel.address.at(&place).ok_or_else(|| format!("names the master {place}"))
+                sentinel
+                    .address
+                    .at(&place)
+                    .ok_or_else(|| format!("names the master {place}").into())
             }
-            _ => Err("names no master".to_owned()),
+            _ => Err("names no master".into()),
         },
         Reply::Error(text) => Err(refused_by_sentinel("SENTINEL", &text)),
-        _ => Err(format!("knows no master with the name {:?}", service.name)),
+        _ => Err(format!("knows no master with the name {:?}", service.name).into()),
     }
 }
 
 /// Sentinels have credentials of their own, so the usual remedy would mislead.
-fn refused_by_sentinel(command: &str, error: &str) -> String {
-    let why = refused(command, error);
-    if !is_denial(&why) {
-        return why;
+fn refused_by_sentinel(command: &str, error: &str) -> LinkError {
+    let mut error = refused(command, error);
+    if error.is_denial() {
+        error.remedy = Some("check the hosts, sentinel_user and sentinel_pass in the URL");
     }
-    denial(without_remedy(&why), "check the hosts, sentinel_user and sentinel_pass in the URL")
+    error
 }
 
 /// Connects to the master that has the slot of the locks.
-pub(crate) async fn owner_of_slot(config: &NodeConfig, member: &Route) -> Result<Link, String> {
+pub(crate) async fn owner_of_slot(config: &NodeConfig, member: &Route) -> Result<Link, LinkError> {
     let mut link = greet(member, config.tls.as_ref()).await?;
     for _ in 0..MOVES_MAX {
         match link.ask(&[b"GET", config.kind.key_tag().as_bytes()]).await? {
@@ -74,10 +77,10 @@ pub(crate) async fn owner_of_slot(config: &NodeConfig, member: &Route) -> Result
             _ => return Ok(without_tokens(link)),
         }
     }
-    Err("redirected too often".to_owned())
+    Err("redirected too often".into())
 }
 
-async fn greet_at(config: &NodeConfig, address: &Address) -> Result<Link, String> {
+async fn greet_at(config: &NodeConfig, address: &Address) -> Result<Link, LinkError> {
     let open = |route| async move { greet(&route, config.tls.as_ref()).await };
     on_any(&config.names, address, open).await
 }
