@@ -6,6 +6,9 @@
 //! Invariant: a lock is held until the end that the leases of a quorum reach, counting only nodes
 //! on which it is tied to the present lease. A node that has lost its lease gets a new one, but has
 //! lost the earlier locks too. It gets back those that a quorum of the others still holds.
+//!
+//! Invariant: where a late acquisition could untie a lock, the node counts for no longer than that
+//! acquisition's TTL from the latest tie. Each renewal repeats the tie until the danger is over.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -138,7 +141,8 @@ impl Session {
             claim.set_lease(node, leases.claim.lease(node));
         }
         let timeout = leases.nodes.round_timeout(leases.ttl);
-        let mut round = leases.nodes.ask(Verb::Tie, &claim, timeout);
+        let tie = Verb::Tie { asked_at: BootInstant::now() };
+        let mut round = leases.nodes.ask(tie, &claim, timeout);
         if round.decide().await != Verdict::Reached {
             return Err(round.tally.unreachable(&leases.nodes.labels()));
         }
@@ -315,8 +319,9 @@ impl Leases {
     }
 
     /// Ties locks to the leases of nodes that do not have them: the lease came late, or the node
-    /// has lost the lock.
+    /// has lost the lock. Also repeats the ties that a late request may have undone.
     fn tie_missing(&self) {
+        let tie = Verb::Tie { asked_at: BootInstant::now() };
         let deadline = Instant::now() + self.nodes.round_timeout(self.ttl);
         let state = self.lock();
         for node in 0..self.nodes.count() {
@@ -324,12 +329,14 @@ impl Leases {
             // Invariant: a node gets the lock back only while a majority holds it without
             // interruption.
             let is_missing = |(claim, term): &&(Arc<Claim>, watch::Sender<Term>)| {
-                !claim.is_kept_by(&self.claim, node) && !term.borrow().left().is_zero()
+                let is_tied =
+                    claim.is_kept_by(&self.claim, node) && claim.end_if_untied(node).is_none();
+                !is_tied && !term.borrow().left().is_zero()
             };
             let missing = state.locks.values().filter(|_| lease.is_some()).filter(is_missing);
             for (claim, _) in missing.take(TIES_MAX) {
                 claim.set_lease(node, lease);
-                self.nodes.tell(node, Verb::Tie, claim, deadline, None);
+                self.nodes.tell(node, tie, claim, deadline, None);
             }
         }
     }
@@ -346,7 +353,8 @@ impl Leases {
 impl State {
     fn end_of(&self, claim: &Claim, leases: &Claim, quorum: usize) -> Option<BootInstant> {
         let kept = self.ends.iter().filter(|(node, _)| claim.is_kept_by(leases, **node));
-        let mut ends: Vec<BootInstant> = kept.map(|(_, end)| *end).collect();
+        let mut ends: Vec<BootInstant> =
+            kept.map(|(&node, &end)| end.min(claim.end_if_untied(node).unwrap_or(end))).collect();
         ends.sort_unstable_by(|one, other| other.cmp(one));
         ends.get(quorum - 1).copied()
     }
@@ -368,8 +376,9 @@ async fn keep_alive(
             _ = &mut stopped => break,
             () = sleep_until(renew_at) => {
                 start = BootInstant::now();
-                round = leases.renew();
+                // The ties go first, so that they count when the renewal is answered.
                 leases.tie_missing();
+                round = leases.renew();
                 renew_at = Instant::now() + ttl / RENEW_DIVISOR;
             }
             // Use each answer at once: a silent node must not delay the others'.
@@ -389,4 +398,34 @@ async fn keep_alive(
     }
     leases.end(&term);
     held
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tie_that_a_late_request_could_undo_counts_only_for_the_ttl_of_that_request() {
+        let claim = || {
+            let claim = Claim::new(Vec::new(), Owner::random().unwrap(), 1);
+            claim.set_lease(0, Some(7));
+            claim
+        };
+        let leases = claim();
+        let lock = claim();
+        let now = BootInstant::now();
+        let lease_end = now.after(Duration::from_secs(600));
+        let state = State { ends: HashMap::from([(0, lease_end)]), ..State::default() };
+        lock.mark_tied(0, now);
+        // A late copy of the tie has no TTL, and does no harm.
+        lock.mark_stray(0, None);
+        assert_eq!(state.end_of(&lock, &leases, 1), Some(lease_end));
+
+        let ttl = Ttl::new(Duration::from_secs(1)).unwrap();
+        lock.mark_stray(0, Some(ttl));
+        assert_eq!(state.end_of(&lock, &leases, 1), Some(now.after(ttl.usable())));
+
+        lock.mark_tied(0, now.after(Duration::from_secs(300)));
+        assert_eq!(state.end_of(&lock, &leases, 1), Some(lease_end));
+    }
 }

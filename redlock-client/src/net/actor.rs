@@ -485,7 +485,7 @@ impl Actor {
         if let Some(text) = not_here.filter(|_| request.takes_keys()) {
             // The old leader may or may not have committed the request.
             if text.starts_with("UNKNOWN") {
-                request.claim.mark_stray(request.node);
+                request.claim.mark_stray(request.node, request.verb.ttl());
             } else {
                 request.claim.mark_suspect(request.node);
             }

@@ -1,13 +1,13 @@
 //! A claim: what one acquisition asks of the nodes, and what is known about each node.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
+use crate::clock::BootInstant;
 use crate::error::Error;
 use crate::lease::{Ttl, quorum, semaphore_quorum};
 use crate::owner::Owner;
@@ -78,7 +78,7 @@ pub(crate) struct Claim {
 
 /// The state of the claim on one node.
 struct Part {
-    /// A set of [`SENT`], [`SUSPECT`], [`TIED`] and [`FREED`].
+    /// A set of [`SENT`], [`SUSPECT`] and [`FREED`].
     marks: AtomicU8,
     /// Number of requests that were written to wait in the node's queues, each over a lane.
     waits: AtomicU32,
@@ -88,18 +88,26 @@ struct Part {
     lease: AtomicU64,
     /// Shortest TTL in ms of an extension that was written to a connection which then broke.
     stray_extend_ms: AtomicU64,
+    times: Mutex<Times>,
+}
+
+/// The times that decide whether a late request can still take the keys, or untie them.
+#[derive(Default)]
+struct Times {
     /// Until when an unanswered request may still take the keys.
-    stray_until: Mutex<Option<Instant>>,
+    stray_until: Option<BootInstant>,
+    /// The least time for which the client could rely on the TTL of such a request.
+    stray_lifetime: Option<Duration>,
+    /// When the client sent the latest request that has tied the lock to the present lease.
+    tied_at: Option<BootInstant>,
 }
 
 /// A request that takes the keys was written, so the node may hold them.
 const SENT: u8 = 1;
 /// Such a request was written to a connection that then broke, so it may take effect later.
 const SUSPECT: u8 = 2;
-/// The node has tied the lock to the lease.
-const TIED: u8 = 4;
 /// A release was written whose answer the caller does not get. It may have deleted the keys.
-const FREED: u8 = 8;
+const FREED: u8 = 4;
 
 impl Claim {
     pub(crate) fn new(keys: Vec<Bytes>, owner: Owner, nodes: usize) -> Self {
@@ -109,7 +117,7 @@ impl Claim {
             open_waits: AtomicU32::new(0),
             lease: AtomicU64::new(0),
             stray_extend_ms: AtomicU64::new(u64::MAX),
-            stray_until: Mutex::new(None),
+            times: Mutex::default(),
         };
         Self {
             keys,
@@ -169,6 +177,10 @@ impl Claim {
         self.nodes[node].marks.fetch_or(mark, Ordering::SeqCst);
     }
 
+    fn times(&self, node: usize) -> MutexGuard<'_, Times> {
+        self.nodes[node].times.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn mark_sent(&self, node: usize) {
         self.mark(node, SENT);
     }
@@ -187,19 +199,16 @@ impl Claim {
     }
 
     /// Records that a request which takes the keys will get no answer, and may still arrive.
-    pub(crate) fn mark_stray(&self, node: usize) {
+    pub(crate) fn mark_stray(&self, node: usize, ttl: Option<Ttl>) {
         self.mark_suspect(node);
-        let part = &self.nodes[node];
-        // It would replace the lease by a TTL.
-        part.marks.fetch_and(!TIED, Ordering::SeqCst);
-        *part.stray_until.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Instant::now() + STRAY_TIME);
+        let mut times = self.times(node);
+        times.stray_until = Some(BootInstant::now().after(STRAY_TIME));
+        times.stray_lifetime = ttl.map(Ttl::usable).into_iter().chain(times.stray_lifetime).min();
     }
 
     /// Whether such a request may still arrive.
     pub(crate) fn has_stray(&self, node: usize) -> bool {
-        let until = *self.nodes[node].stray_until.lock().unwrap_or_else(PoisonError::into_inner);
-        until.is_some_and(|until| Instant::now() < until)
+        self.times(node).stray_until.is_some_and(|until| BootInstant::now() < until)
     }
 
     /// Records that a request is about to wait in the node's queue, over its own connection.
@@ -248,20 +257,27 @@ impl Claim {
     /// Sets the session's lease on this node. The lock is not tied to a new one yet.
     pub(crate) fn set_lease(&self, node: usize, lease: Option<u64>) {
         if self.lease(node) != lease {
-            self.nodes[node].marks.fetch_and(!TIED, Ordering::SeqCst);
+            self.times(node).tied_at = None;
             self.nodes[node].lease.store(lease.unwrap_or(0), Ordering::SeqCst);
         }
     }
 
     /// Records that the node has tied the lock to its lease.
-    pub(crate) fn mark_tied(&self, node: usize) {
-        self.mark(node, TIED);
+    pub(crate) fn mark_tied(&self, node: usize, asked_at: BootInstant) {
+        self.times(node).tied_at = Some(asked_at);
+    }
+
+    /// The earliest end of the lock if a stray request arrives after the latest tie, and replaces
+    /// the lease by its own TTL. `None` if that cannot happen.
+    pub(crate) fn end_if_untied(&self, node: usize) -> Option<BootInstant> {
+        let times = self.times(node);
+        let tied_at = times.tied_at?;
+        (tied_at < times.stray_until?).then_some(tied_at.after(times.stray_lifetime?))
     }
 
     /// Whether this claim on the node ends with the lease that `session` has there.
     pub(crate) fn is_kept_by(&self, session: &Self, node: usize) -> bool {
-        let is_tied =
-            self.mode == Mode::Session || self.nodes[node].marks.load(Ordering::SeqCst) & TIED != 0;
+        let is_tied = self.mode == Mode::Session || self.times(node).tied_at.is_some();
         is_tied && self.lease(node).is_some() && self.lease(node) == session.lease(node)
     }
 

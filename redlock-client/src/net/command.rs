@@ -71,7 +71,8 @@ impl Request {
     /// Whether the node may hold the keys after this request.
     pub(crate) fn takes_keys(&self) -> bool {
         let takes_across = matches!(self.verb, Verb::Across(Across::Take(_) | Across::Retake(_)));
-        takes_across || matches!(self.verb, Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Tie)
+        takes_across
+            || matches!(self.verb, Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Tie { .. })
     }
 
     /// Whether it may be sent again although the first copy can still arrive. A late copy of an
@@ -88,7 +89,7 @@ impl Request {
             self.claim.mark_freed(self.node);
         }
         if self.takes_keys() {
-            self.claim.mark_stray(self.node);
+            self.claim.mark_stray(self.node, self.verb.ttl());
         }
         if let Some(ttl) = self.verb.ttl() {
             self.claim.mark_stray_extend(self.node, ttl);
@@ -113,9 +114,9 @@ impl Request {
         if matches!((&self.verb, &outcome), (Verb::Acquire(_), Ok(Answer::Foreign))) {
             self.claim.mark_refused();
         }
-        if matches!((&self.verb, &outcome), (Verb::Tie, Ok(Answer::Granted(_)))) {
+        if let (Verb::Tie { asked_at }, Ok(Answer::Granted(_))) = (self.verb, &outcome) {
             // Here, because the session does not wait for every answer.
-            self.claim.mark_tied(self.node);
+            self.claim.mark_tied(self.node, asked_at);
         }
         if let Some(outcomes) = self.outcomes.take() {
             // Without a receiver the round was decided or cancelled, and the release is on its way.
@@ -132,18 +133,14 @@ impl Request {
             // The id belongs to some other client there.
             return Some(Cause::Unsupported("is another server process".to_owned()));
         }
-        if self.verb == Verb::Tie && self.claim.lease(self.node).is_none() {
+        if matches!(self.verb, Verb::Tie { .. }) && self.claim.lease(self.node).is_none() {
             return Some(Cause::Refused("the session has no lease there now".to_owned()));
-        }
-        if self.verb == Verb::Tie && self.claim.has_stray(self.node) {
-            let why = "an earlier request may still arrive there, and untie the lock";
-            return Some(Cause::Disconnected(why.to_owned()));
         }
         let is_special = match self.verb {
             Verb::Acquire(_) | Verb::Reserve { .. } => {
                 self.claim.mode != Mode::Exclusive || self.claim.delay.is_some()
             }
-            Verb::Tie => true,
+            Verb::Tie { .. } => true,
             Verb::Extend(_) => self.claim.mode == Mode::Session,
             _ => false,
         };
@@ -229,7 +226,7 @@ impl Request {
         match self.verb {
             Verb::Acquire(ttl) => write_acquire(out, form, claim, Lifetime::Ttl(ttl)),
             Verb::Reserve { ttl, key } => write_acquire_one(out, claim, key, ttl, &[]),
-            Verb::Tie => {
+            Verb::Tie { .. } => {
                 let lease = claim.lease(self.node).unwrap_or(0);
                 write_acquire(out, form, claim, Lifetime::Lease(lease));
             }
@@ -338,9 +335,10 @@ impl Request {
             (Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Release { .. }, Reply::Int(1)) => {
                 Ok(Answer::Done)
             }
-            (Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Tie, Reply::Nil | Reply::Int(0)) => {
-                Ok(Answer::Foreign)
-            }
+            (
+                Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Tie { .. },
+                Reply::Nil | Reply::Int(0),
+            ) => Ok(Answer::Foreign),
             (Verb::Extend(ttl) | Verb::Fence { ttl, .. }, Reply::Int(1..)) => {
                 if dialect == Dialect::Native && self.claim.may_be_cut_short(self.node, ttl) {
                     return Err(Cause::Disconnected(

@@ -275,6 +275,7 @@ impl Lane {
         mut self,
         config: &Arc<NodeConfig>,
         claim: &Arc<Claim>,
+        ttl: Ttl,
         error: WaitError,
     ) -> Cause {
         Cause::Disconnected(match error {
@@ -283,7 +284,7 @@ impl Lane {
                 "the wait cannot be ended otherwise".to_owned()
             }
             WaitError::Lost(why) => {
-                claim.mark_stray(config.place);
+                claim.mark_stray(config.place, Some(ttl));
                 undo_and_reset(self.link, Arc::clone(config), vec![Arc::clone(claim)]);
                 why.to_string()
             }

@@ -63,7 +63,7 @@ impl Memory {
                 claim.mark_sent(request.node);
                 table.acquire(claim, now.after(ttl.as_duration()))
             }
-            Verb::Tie => Ok(table.tie(claim, claim.lease(request.node).unwrap_or(0))),
+            Verb::Tie { .. } => Ok(table.tie(claim, claim.lease(request.node).unwrap_or(0))),
             Verb::Meet(_) => {
                 let parties = table.latches.entry(claim.keys[0].clone()).or_default();
                 parties.extend(claim.parties.iter().cloned());

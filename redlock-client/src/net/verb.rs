@@ -27,8 +27,10 @@ pub(crate) enum Verb {
     },
     Extend(Ttl),
     Across(Across),
-    /// Tie the lock to the session's lease on this node.
-    Tie,
+    /// Tie the lock to the session's lease on this node. The request is not sent before `asked_at`.
+    Tie {
+        asked_at: BootInstant,
+    },
     /// Add the claim's parties to the set at the first key, and report all that are in it.
     Meet(Ttl),
     /// Delete the keys if this claim owns them. Sent only before `not_after`, when they must have

@@ -120,7 +120,7 @@ async fn wait_for_grant(
             Err(error) => {
                 // The request may still arrive, and set the TTL back.
                 claim.mark_stray_extend(place, patience.ttl);
-                return Err(lane.give_up(config, claim, error));
+                return Err(lane.give_up(config, claim, patience.ttl, error));
             }
         }
     }

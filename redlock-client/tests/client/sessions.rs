@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redlock_client::{Builder, Error, RedLock, Retry};
 
-use crate::common::server::{Server, nowhere, our_binary, ours};
+use crate::common::server::{Server, everywhere, nowhere, our_binary, ours};
 use crate::common::{BOUND, LONG, eventually, eventually_async, patient};
 
 const TTL: Duration = Duration::from_secs(3);
@@ -110,6 +110,38 @@ async fn servers_that_restart_empty_get_the_locks_of_a_session_again() {
     assert!(lock.is_held());
     lock.release().await.unwrap();
     nowhere(&servers, "k").await;
+}
+
+#[tokio::test]
+async fn a_waiter_keeps_its_lock_although_one_server_restarts_and_the_next_stops() {
+    let mut servers = forgetful().await;
+    for server in &servers {
+        server.call("LOCK.ACQUIRE k other 600000").await;
+    }
+    let redlock = client(&servers).build().unwrap();
+    redlock.ready().await.unwrap();
+    let lock = redlock.lock("k", LONG);
+    let waiting = tokio::spawn(async move { lock.acquire_for(BOUND).await });
+    let is_queued = async || servers[0].call("LOCK.INFO k").await.contains("waited");
+    eventually_async("it waits", is_queued).await;
+    servers[0].kill();
+    servers[0].start_again().await;
+    let is_connected = async || redlock.ready().await.unwrap()[0].is_ready();
+    eventually_async("it has reconnected", is_connected).await;
+    for server in &servers[1..] {
+        server.call("LOCK.RELEASE k other").await;
+    }
+    let guard = waiting.await.unwrap().unwrap();
+    everywhere(&servers, "k").await;
+    servers[1].kill();
+
+    let session = redlock.session(TTL).await.unwrap();
+    let lock = session.keep(guard).await.unwrap();
+    // This is what the unanswered request would do if it arrived now.
+    let late = format!("LOCK.ACQUIRE k {} 600000", lock.owner());
+    assert!(servers[0].call(&late).await.starts_with("*2"));
+    tied(&servers[..1]).await;
+    lock.release().await.unwrap();
 }
 
 /// Restarts a server, and gives `k` to another owner there. Blocks the only thread of the test's
