@@ -137,8 +137,9 @@ impl Builder {
     /// Sets the time limit for connecting to a node. Default: 1 s.
     ///
     /// It comes on top of the node timeout. A client waits for connections only if fewer than a
-    /// majority of the nodes are connected. The first look-up of a name comes before it, and may take
-    /// 12 s, or this time if that is longer.
+    /// majority of the nodes are connected. Looking up a name comes before it, and may take as long
+    /// again. After that, the name's previous addresses are used. If there are none, the look-up
+    /// gets at least 12 s.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self

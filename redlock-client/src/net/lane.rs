@@ -106,7 +106,11 @@ impl Lanes {
             }
         }
         let moves = config.routes.moves();
-        let link = locate::connect(config).await?;
+        // The main connection watches its server, and can end waits there.
+        let link = match locate::join_main(config).await {
+            Some(joined) => joined?,
+            None => locate::connect(config).await?,
+        };
         config.peers.check(config.place, link.identity)?;
         config.counters.count(Event::connected);
         Ok(Lane { link, client_id: None, place, is_stale: false, moves })

@@ -37,6 +37,25 @@ pub(crate) fn connect(config: &NodeConfig) -> BoxFuture<'_, Result<Link, LinkErr
     })
 }
 
+/// Opens a further connection to the server of the main connection, which needs no look-up.
+/// Returns `None` unless the main connection is open.
+pub(crate) async fn join_main(config: &NodeConfig) -> Option<Result<Link, LinkError>> {
+    if config.reach.get() != Reached::Open {
+        return None;
+    }
+    let route = config.routes.current()?;
+    let opening = Box::pin(async {
+        match config.kind {
+            NodeKind::Cluster => Member::connect(config, &route).await.map(Member::into_link),
+            NodeKind::Sentinel | NodeKind::RedisCluster => {
+                greet(&route, config.tls.as_ref()).await.map(replicated::without_tokens)
+            }
+            NodeKind::Server => open(config, route).await,
+        }
+    });
+    Some(before(Instant::now() + config.connect_timeout, opening).await)
+}
+
 async fn open(config: &NodeConfig, route: Route) -> Result<Link, LinkError> {
     match config.kind {
         NodeKind::Sentinel => replicated::master(config, &route).await,
@@ -50,11 +69,6 @@ async fn open(config: &NodeConfig, route: Route) -> Result<Link, LinkError> {
 }
 
 async fn connect_to_cluster(config: &NodeConfig) -> Result<Link, LinkError> {
-    if let Some(route) = config.routes.current().filter(|_| config.reach.get() == Reached::Open) {
-        // A lane joins the main connection, which watches that member and can end waits there.
-        let deadline = Instant::now() + config.connect_timeout;
-        return Ok(before(deadline, Member::connect(config, &route)).await?.into_link());
-    }
     let search = Search::resolve(config).await;
     let deadline = search.deadline;
     let member = if config.membership.is_verified() {
@@ -82,7 +96,8 @@ impl<'a> Search<'a> {
         let mut lookups = Vec::new();
         for address in &config.addresses {
             lookups.push(async move {
-                config.names.resolve(address).await.map_err(|why| Failure::of_name(address, why))
+                let routes = config.names.resolve(address, config.connect_timeout).await;
+                routes.map_err(|why| Failure::of_name(address, why))
             });
         }
         let cutoff = || Instant::now() + config.connect_timeout / 4;

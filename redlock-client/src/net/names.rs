@@ -1,7 +1,8 @@
 //! Looks up host names, and remembers the answers.
 //!
-//! A slow name server must neither prevent a connection nor delay a failover. So a look-up outlasts
-//! the attempt that began it, and the previous answer serves until the next one is there.
+//! A name may have moved while its old server still grants locks, so a new connection waits for a
+//! fresh answer. But a slow name server must not prevent connections. So a look-up outlasts the
+//! attempt that began it, and the previous answer serves once the connect timeout has passed.
 
 use std::collections::HashMap;
 use std::future::pending;
@@ -20,8 +21,6 @@ use crate::net::route::{HEAD_START, Route};
 
 /// Least time for a look-up without a previous answer. Resolvers try their next server after 5 s.
 const LOOK_UP_TIMEOUT_MIN: Duration = Duration::from_secs(12);
-/// A name server that answers within this time is waited for, so that a changed address is used at once.
-const PROMPT: Duration = Duration::from_millis(100);
 
 type LookUp = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
 
@@ -29,45 +28,39 @@ type LookUp = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
 pub(crate) struct Names {
     entries: Mutex<HashMap<(String, u16), watch::Sender<Entry>>>,
     look_up: LookUp,
-    timeout: Duration,
+    connect_timeout: Duration,
 }
 
 #[derive(Default)]
 struct Entry {
-    latest: Option<Answer>,
+    /// What the latest successful look-up found.
+    sockets: Vec<SocketAddr>,
+    /// Why the latest look-up failed, if it did.
+    failure: Option<String>,
     /// Since when a look-up has been running.
     running_since: Option<Instant>,
-}
-
-struct Answer {
-    sockets: Result<Vec<SocketAddr>, String>,
-    received_at: Instant,
-    took: Duration,
+    /// No look-up begins before this time.
+    current_until: Option<Instant>,
 }
 
 impl Entry {
-    /// The addresses of the latest answer, unless that was a failure.
-    fn sockets(&self) -> Option<&Vec<SocketAddr>> {
-        self.latest.as_ref()?.sockets.as_ref().ok()
+    fn is_usable(&self) -> bool {
+        self.failure.is_none() && !self.sockets.is_empty()
     }
 
-    /// Whether to begin a look-up. A slow answer stays current for as long as it took. Otherwise a
-    /// name whose answers vary would make every connection outdated.
     fn is_due(&self, now: Instant) -> bool {
-        let is_current = |answer: &Answer| {
-            answer.sockets.is_ok() && answer.took > PROMPT && now < answer.received_at + answer.took
-        };
-        self.running_since.is_none() && !self.latest.as_ref().is_some_and(is_current)
+        self.running_since.is_none() && self.current_until.is_none_or(|until| until <= now)
     }
 
-    /// How long to wait for the running look-up before using the latest answer. `None` if there is
-    /// no usable one.
-    fn grace(&self, now: Instant) -> Option<Duration> {
-        let latest = self.latest.as_ref().filter(|answer| answer.sockets.is_ok())?;
-        Some(match self.running_since {
-            Some(since) if latest.took <= PROMPT => (since + PROMPT).saturating_duration_since(now),
-            _ => Duration::ZERO,
-        })
+    /// Ends the running look-up. An answer that came too late for its own attempt is kept for the
+    /// next one. Otherwise a name whose answers vary would make every connection outdated.
+    fn record(&mut self, answer: io::Result<Vec<SocketAddr>>, connect_timeout: Duration) {
+        let took = self.running_since.take().map_or(Duration::ZERO, |since| since.elapsed());
+        self.failure = answer.as_ref().err().map(io::Error::to_string);
+        if let Ok(sockets) = answer {
+            self.sockets = sockets;
+            self.current_until = (took > connect_timeout).then(|| Instant::now() + connect_timeout);
+        }
     }
 }
 
@@ -76,8 +69,13 @@ impl Names {
         Self {
             entries: Mutex::default(),
             look_up: |host, port| Ok((host, port).to_socket_addrs()?.collect()),
-            timeout: connect_timeout.max(LOOK_UP_TIMEOUT_MIN),
+            connect_timeout,
         }
+    }
+
+    /// The time limit for a look-up whose previous answer is missing, or was a failure.
+    fn first_timeout(&self) -> Duration {
+        self.connect_timeout.max(LOOK_UP_TIMEOUT_MIN)
     }
 
     fn entry(&self, host: &str, port: u16) -> watch::Sender<Entry> {
@@ -85,21 +83,29 @@ impl Names {
         entries.entry((host.to_owned(), port)).or_default().clone()
     }
 
-    /// The routes to `address`.
+    /// The routes to `address`. They come from the previous answer if the look-up outlasts `grace`.
     ///
     /// # Cancel safety
     /// Safe to drop: the look-up goes on, and its answer is kept.
-    pub(crate) async fn resolve(&self, address: &Address) -> Result<Vec<Route>, String> {
+    pub(crate) async fn resolve(
+        &self,
+        address: &Address,
+        grace: Duration,
+    ) -> Result<Vec<Route>, String> {
         let Some((host, port)) = name_in(address) else { return Ok(self.known(address)) };
         let entry = self.entry(host, port);
         self.refresh(&entry, host, port)?;
-        let grace = entry.borrow().grace(Instant::now());
-        let _ = timeout(grace.unwrap_or(self.timeout), settled(&entry)).await;
+        let limit = match &*entry.borrow() {
+            Entry { running_since: None, .. } => Duration::ZERO,
+            entry if !entry.is_usable() => self.first_timeout(),
+            Entry { running_since: Some(since), .. } => grace.saturating_sub(since.elapsed()),
+        };
+        let _ = timeout(limit, settled(&entry)).await;
         let entry = entry.borrow();
-        match &entry.latest {
-            Some(Answer { sockets: Ok(sockets), .. }) => Ok(routes(address, sockets)),
-            Some(Answer { sockets: Err(why), .. }) => Err(why.clone()),
-            None => Err(format!("its name was not resolved within {:?}", self.timeout)),
+        match &entry.failure {
+            Some(why) => Err(why.clone()),
+            None if entry.is_usable() => Ok(routes(address, &entry.sockets)),
+            None => Err(format!("its name was not resolved within {limit:?}")),
         }
     }
 
@@ -117,11 +123,12 @@ impl Names {
         if !begins {
             return Ok(());
         }
-        let (look_up, host, shared) = (self.look_up, host.to_owned(), entry.clone());
+        let Self { look_up, connect_timeout, .. } = *self;
+        let host = host.to_owned();
+        let shared = entry.clone();
         let work = move || {
-            let sockets = look_up(&host, port).map_err(|error| error.to_string());
-            let answer = Answer { sockets, received_at: Instant::now(), took: began.elapsed() };
-            shared.send_replace(Entry { latest: Some(answer), running_since: None });
+            let answer = look_up(&host, port);
+            shared.send_modify(|entry| entry.record(answer, connect_timeout));
         };
         if let Err(error) = std::thread::Builder::new().name("redlock-names".to_owned()).spawn(work)
         {
@@ -140,14 +147,16 @@ impl Names {
         if let Ok(ip) = host.parse() {
             return routes(address, &[SocketAddr::new(ip, *port)]);
         }
-        let entry = self.entry(host, *port);
-        entry.borrow().sockets().map(|sockets| routes(address, sockets)).unwrap_or_default()
+        routes(address, &self.entry(host, *port).borrow().sockets)
     }
 
     /// The time that resolving `addresses` may add to connecting.
     pub(crate) fn allowance(&self, addresses: &[Address]) -> Duration {
-        let is_unknown = addresses.iter().any(|address| self.known(address).is_empty());
-        if is_unknown { self.timeout } else { Duration::ZERO }
+        let limit = |(host, port)| {
+            let is_usable = self.entry(host, port).borrow().is_usable();
+            if is_usable { self.connect_timeout } else { self.first_timeout() }
+        };
+        addresses.iter().filter_map(name_in).map(limit).max().unwrap_or_default()
     }
 
     /// Completes if `route` came from an old answer, and the new one no longer has it.
@@ -155,7 +164,7 @@ impl Names {
         if let Some(((host, port), socket)) = name_in(&route.address).zip(route.socket) {
             let entry = self.entry(host, port);
             settled(&entry).await;
-            if entry.borrow().sockets().is_some_and(|sockets| !sockets.contains(&socket)) {
+            if !entry.borrow().sockets.contains(&socket) {
                 return;
             }
         }
@@ -163,13 +172,16 @@ impl Names {
     }
 }
 
-/// Returns the first success of `open` on any route to `address`. The caller must bound the time.
+/// Returns the first success of `open` on any route to `address`, which a server has named.
+/// The caller must bound the time.
 pub(crate) async fn on_any<T, F: Future<Output = Result<T, LinkError>>>(
     names: &Names,
     address: &Address,
     open: impl Fn(Route) -> F,
 ) -> Result<T, LinkError> {
-    let attempts = names.resolve(address).await?.into_iter().map(open).collect();
+    // The connect timeout is already running, and the handshake needs a part of it.
+    let grace = names.connect_timeout * 3 / 4;
+    let attempts = names.resolve(address, grace).await?.into_iter().map(open).collect();
     first_success(attempts, HEAD_START).await.map_err(LinkError::join)
 }
 
@@ -200,34 +212,41 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn only_a_prompt_name_server_is_waited_for() {
-        let ms = Duration::from_millis;
-        let start = Instant::now();
-        let found = |took_ms| Some((Ok(Vec::new()), took_ms));
-        let failed = |took_ms| Some((Err(String::new()), took_ms));
-        // The latest answer came at the start. A running look-up began then.
-        for (latest, is_running, now_ms, is_due, grace_ms) in [
-            (None, false, 0, true, None),
-            (None, true, 0, false, None),
-            (failed(2000), false, 0, true, None),
-            (found(5), false, 0, true, Some(0)),
-            (found(5), true, 30, false, Some(70)),
-            (found(5), true, 500, false, Some(0)),
-            (found(2000), false, 1999, false, Some(0)),
-            (found(2000), false, 2000, true, Some(0)),
-            (found(2000), true, 0, false, Some(0)),
-        ] {
-            let case = format!("{latest:?} {is_running} {now_ms}");
-            let latest = latest.map(|(sockets, took_ms)| Answer {
-                sockets,
-                received_at: start,
-                took: ms(took_ms),
-            });
-            let entry = Entry { latest, running_since: is_running.then_some(start) };
-            let now = start + ms(now_ms);
-            assert_eq!((entry.is_due(now), entry.grace(now)), (is_due, grace_ms.map(ms)), "{case}");
+    #[tokio::test]
+    async fn a_fresh_answer_wins_if_it_comes_within_the_connect_timeout() {
+        static NEXT: AtomicU8 = AtomicU8::new(1);
+        let look_up: LookUp = |_, port| {
+            std::thread::sleep(Duration::from_millis(150));
+            Ok(vec![([127, 0, 0, NEXT.fetch_add(1, SeqCst)], port).into()])
+        };
+        let names = Names { look_up, ..Names::new(Duration::from_secs(20)) };
+        let address = Address::parse("redis://name:1").unwrap();
+        for last in 1..=3 {
+            let routes = names.resolve(&address, names.connect_timeout).await.unwrap();
+            assert_eq!(routes[0].socket, Some(([127, 0, 0, last], 1).into()));
         }
+    }
+
+    #[test]
+    fn a_late_answer_is_kept_for_the_next_attempt() {
+        let connect_timeout = Duration::from_secs(1);
+        let now = Instant::now();
+        let running_since = now.checked_sub(2 * connect_timeout);
+        let mut entry = Entry { running_since, ..Entry::default() };
+        entry.record(Ok(vec![([127, 0, 0, 1], 1).into()]), connect_timeout);
+        assert!(!entry.is_due(now));
+        assert!(entry.is_due(Instant::now() + connect_timeout));
+    }
+
+    #[tokio::test]
+    async fn a_failed_look_up_leaves_the_addresses_for_a_failover() {
+        let address = Address::parse("redis://name:1").unwrap();
+        let mut names = Names::new(Duration::from_secs(20));
+        names.look_up = |_, port| Ok(vec![([127, 0, 0, 1], port).into()]);
+        let old = names.resolve(&address, names.connect_timeout).await.unwrap();
+        names.look_up = |_, _| Err(io::Error::other("no name server"));
+        assert!(names.resolve(&address, names.connect_timeout).await.is_err());
+        assert!(names.known(&address) == old);
     }
 
     #[tokio::test]
@@ -242,9 +261,9 @@ mod tests {
         };
         let names = Names { look_up, ..Names::new(Duration::ZERO) };
         let address = Address::parse("redis://name:1").unwrap();
-        let old = names.resolve(&address).await.unwrap();
+        let old = names.resolve(&address, Duration::ZERO).await.unwrap();
         while names.entry("name", 1).borrow().running_since.is_none() {
-            assert!(names.resolve(&address).await.unwrap() == old);
+            assert!(names.resolve(&address, Duration::ZERO).await.unwrap() == old);
         }
         NEXT.store(2, SeqCst);
         timeout(LOOK_UP_TIMEOUT_MIN, names.outdated(&old[0])).await.unwrap();

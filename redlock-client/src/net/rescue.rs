@@ -26,7 +26,8 @@ pub(crate) fn spawn(config: Arc<NodeConfig>, mut requests: Vec<Request>) {
         return;
     }
     let work = move || {
-        let timeout = config.connect_timeout + ANSWER_TIMEOUT;
+        let resolving = config.names.allowance(&config.addresses);
+        let timeout = resolving + config.connect_timeout + ANSWER_TIMEOUT;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let result = match runtime {
             Ok(runtime) => runtime

@@ -87,7 +87,7 @@ async fn greet_at(config: &NodeConfig, address: &Address) -> Result<Link, LinkEr
 
 /// Such a node can lose its latest writes when a replica takes over. Then its counter would go
 /// back, so it must not give tokens, whatever the server is.
-fn without_tokens(mut link: Link) -> Link {
+pub(crate) fn without_tokens(mut link: Link) -> Link {
     link.dialect = Dialect::Plain;
     link
 }

@@ -6,7 +6,8 @@ use holdfast_tests::{skip, slow_names};
 use tokio::net::TcpSocket;
 use tokio::process::Command;
 
-use crate::common::server::{Server, cluster, our_binary};
+use crate::common::eventually_async;
+use crate::common::server::{Server, cluster, our_binary, ours};
 
 #[tokio::test]
 async fn a_slow_look_up_is_not_part_of_the_connect_timeout() {
@@ -27,6 +28,25 @@ async fn a_slow_look_up_is_not_part_of_the_connect_timeout() {
     for output in <[_; 2]>::from(outputs).map(Result::unwrap) {
         assert!(output.status.success(), "{output:?}");
     }
+}
+
+#[tokio::test]
+async fn a_slow_look_up_does_not_keep_a_waiter_out_of_the_queue() {
+    let server = ours(1).await.remove(0);
+    let environment = match slow_names::environment(server.dir()) {
+        Ok(environment) => environment,
+        Err(why) => return skip::unsupported(&format!("slow look-ups: {why}")),
+    };
+    slow_names::set_delay(server.dir(), 150);
+    server.call("LOCK.ACQUIRE k other 600000").await;
+    let url = format!("redis://{}:{}", slow_names::name_of(Ipv4Addr::LOCALHOST), server.port);
+    let mut program = Command::new(env!("CARGO_BIN_EXE_holdfast-lock"));
+    program.envs(environment).args(["--nodes", &url, "--wait", "30s", "k", "--", "true"]);
+    let mut waiter = program.kill_on_drop(true).spawn().unwrap();
+    let is_queued = async || server.call("INFO clients").await.contains("blocked_clients:1");
+    eventually_async("it waits in the queue", is_queued).await;
+    server.call("LOCK.RELEASE k other").await;
+    assert!(waiter.wait().await.unwrap().success());
 }
 
 /// The program gets its own `/etc/hosts` in a mount namespace.
