@@ -5,20 +5,16 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use futures_util::future::join_all;
-use tokio::time::Instant;
 
 use crate::client::RedLock;
 use crate::error::Error;
-use crate::lease::quorum;
 use crate::net::cause::Cause;
 use crate::net::claim::Claim;
 use crate::net::command::Answer;
-use crate::net::race::all_but_stragglers;
 use crate::net::removal::Removal;
 use crate::net::replies::Sighting;
 use crate::net::verb::Verb;
 use crate::owner::Owner;
-use crate::round::Tally;
 
 /// The holder of a lock, as a majority of the nodes reports it. Returned by [`RedLock::holder`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,7 +105,7 @@ impl RedLock {
     /// [fencing tokens](crate::fence) is safe from it.**
     ///
     /// A request that arrives late spares later holders, provided that the user may either run WATCH,
-    /// MULTI and EXEC, or see and release the lock.
+    /// MULTI and EXEC, or see and release the lock. The call opens one more connection to each node.
     ///
     /// # Errors
     /// [`Error::Unreachable`] if fewer than a majority answered: the lock may still be held.
@@ -124,25 +120,25 @@ impl RedLock {
         if let Some(memory) = &nodes.node(0).config().memory {
             return Ok(memory.remove(&key));
         }
-        // Every node is looked at before any is changed, or a slow one could show the next holder.
-        let prepare = |node| {
-            let prepared = Removal::prepare(nodes.node(node).config(), &key, nodes.timeout());
-            async move { prepared.await.map(|it| (node, it)).map_err(|cause| (node, cause)) }
-        };
-        let limit = nodes.node(0).config().connect_timeout + nodes.timeout();
-        let attempts = (0..nodes.count()).map(prepare).collect();
-        let (removals, failures) = all_but_stragglers(attempts, || Instant::now() + limit).await;
-        let mut tally = Tally::new(nodes.count(), quorum(nodes.count()));
-        for (node, cause) in failures {
-            tally.record(node, Err(cause));
+        // Asking over the main connections shows which nodes are silent, and outlasts a failover.
+        let claim = Arc::new(Claim::new(vec![key.clone()], Owner::random()?, nodes.count()));
+        let mut round = nodes.ask(Verb::Look, &claim, nodes.timeout());
+        round.complete().await;
+        let mut tally = round.tally;
+        let mut targets: Vec<_> = (0..nodes.count())
+            .filter(|node| matches!(tally.outcomes()[*node], Some(Ok(_) | Err(Cause::Refused(_)))))
+            .collect();
+        if targets.len() < tally.quorum() {
+            // The silent nodes are needed, and may answer on a new connection.
+            targets = (0..nodes.count()).collect();
         }
-        let executions = removals
-            .into_iter()
-            .map(|(node, removal)| async move { (node, removal.execute().await) });
-        for (node, outcome) in join_all(executions).await {
+        // Every node is looked at before any is changed, or a slow one could show the next holder.
+        let prepare = |&node| Removal::prepare(nodes.node(node).config(), &key, nodes.timeout());
+        let removals = join_all(targets.iter().map(prepare)).await;
+        let executions = removals.into_iter().map(|removal| async { removal?.execute().await });
+        for (node, outcome) in targets.into_iter().zip(join_all(executions).await) {
             tally.record(node, outcome);
         }
-        tally.give_up_on_open(&Cause::Timeout);
         let answers = tally.outcomes().iter().flatten().filter(|outcome| outcome.is_ok());
         if answers.count() < tally.quorum() {
             return Err(tally.unreachable(&nodes.labels()));

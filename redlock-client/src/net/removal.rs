@@ -68,7 +68,14 @@ impl<'a> Removal<'a> {
         key: &[u8],
         timeout: Duration,
     ) -> Result<Self, Cause> {
-        let link = locate::connect(config).await.map_err(Cause::Connect)?;
+        // The main connection's server comes second, because it may no longer accept writes. But it
+        // can be reached while the name server or the Sentinels are down.
+        let link = match locate::connect(config).await {
+            Ok(link) => link,
+            Err(error) => {
+                locate::join_main(config).await.and_then(Result::ok).ok_or(Cause::Connect(error))?
+            }
+        };
         config
             .peers
             .check(config.place, link.identity)
@@ -96,24 +103,30 @@ impl<'a> Removal<'a> {
             return Ok(Answer::Missing);
         }
         let key = self.key.clone();
+        let mut has_changed = false;
         if self.is_in_transaction {
-            if let refusal @ Reply::Error(_) = self.ask(&[b"DEL", &key]).await? {
-                return Err(failure(refusal));
-            }
+            // With full memory Redis queues no command, although it would run DEL by itself.
+            let is_queued = match self.ask(&[b"DEL", &key]).await? {
+                Reply::Error(text) if text.starts_with("OOM") => false,
+                Reply::Error(text) => return Err(Cause::Refused(text)),
+                _ => true,
+            };
             match self.ask(&[b"EXEC"]).await? {
                 Reply::List(replies) => return outcome_of(replies),
                 // A renewal counts as a change too, so the holders may still be there.
-                Reply::Nil => {}
+                Reply::Nil => has_changed = true,
+                // The transaction is discarded. `@fast` permits WATCH and MULTI, but not EXEC.
+                Reply::Error(text) if !is_queued || text.contains("NOPERM") => {}
                 other => return Err(failure(other)),
             }
         }
-        match self.release_by_owner().await {
-            Some(Err(cause)) if cause.is_denial() && !self.is_in_transaction => {}
-            Some(outcome) => return outcome,
-            None if self.is_in_transaction => {
-                return Err(Cause::Refused("the key has changed meanwhile".to_owned()));
-            }
-            None => {}
+        if let Some(outcome) = self.release_by_owner().await
+            && !outcome.as_ref().is_err_and(Cause::is_denial)
+        {
+            return outcome;
+        }
+        if has_changed {
+            return Err(Cause::Refused("the key has changed meanwhile".to_owned()));
         }
         tracing::warn!(
             node = %self.config.label,

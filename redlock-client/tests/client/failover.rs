@@ -97,6 +97,26 @@ async fn a_release_reaches_the_new_leader() {
     assert!(!survivor.holds("k").await);
 }
 
+#[tokio::test]
+async fn an_idle_client_breaks_a_lock_although_its_member_is_silent() {
+    let servers = cluster(3, 1).await;
+    let old = leader(&servers).await;
+    let survivor = &servers[(old + 1) % 3];
+    let balancer = Relay::start(servers[old].port, Duration::ZERO).await;
+    let clients = [defaults(&servers), RedLock::builder().node(balancer.url())]
+        .map(|builder| builder.cluster().build().unwrap());
+    for redlock in &clients {
+        redlock.ready().await.unwrap();
+    }
+    servers[old].signal("STOP");
+    balancer.move_to(survivor.port);
+    for redlock in &clients {
+        operate(survivor, "LOCK.ACQUIRE k owner 600000").await;
+        assert!(redlock.break_lock("k").await.unwrap());
+        assert!(!survivor.holds("k").await);
+    }
+}
+
 /// A server whose connection turns out to be dead at the first release.
 async fn deaf_to_one_release() -> FakeNode {
     let node = FakeNode::native(1).await.remove(0);

@@ -81,8 +81,11 @@ async fn a_late_break_spares_the_next_holder() {
     for (name, binary) in binaries() {
         let server = Server::start(&binary, &[]).await;
         operate(&server, "ACL SETUSER plain on >secret ~* +@all -watch").await;
+        operate(&server, "ACL SETUSER fast on >secret ~* +@all -exec").await;
         let by_owner = if name == "holdfast-server" { "LOCK.RELEASE" } else { "EVAL" };
-        for (login, word) in [("", "DEL"), ("", "EXEC"), ("plain:secret@", by_owner)] {
+        for (login, word) in
+            [("", "DEL"), ("", "EXEC"), ("plain:secret@", by_owner), ("fast:secret@", by_owner)]
+        {
             let lock = direct("", server.port).lock("k", LONG);
             let first = lock.acquire_for(BOUND).await.unwrap();
             let mut proxy = StallingProxy::start(server.port, word).await;
@@ -99,7 +102,14 @@ async fn a_late_break_spares_the_next_holder() {
 #[tokio::test]
 async fn every_user_who_may_delete_can_break_a_lock() {
     let server = cluster(1, 1).await.remove(0);
-    for rules in ["+@all", "+del +@lock", "+del +lock.info", "+del"] {
+    for rules in [
+        "+@all",
+        "+del +@lock",
+        "+del +@lock +@fast",
+        "+del +watch +multi",
+        "+del +lock.info",
+        "+del",
+    ] {
         operate(&server, &format!("ACL SETUSER operator reset on >secret ~* {rules}")).await;
         let operator = direct("operator:secret@", server.port);
         for commands in [

@@ -11,6 +11,7 @@ mod access;
 mod acquire;
 #[cfg(feature = "blocking")]
 mod blocking;
+mod breaking;
 mod bursts;
 mod cancellation;
 #[cfg(feature = "cli")]

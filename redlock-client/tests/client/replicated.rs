@@ -99,6 +99,18 @@ async fn the_master_that_sentinels_name_is_one_node() {
 }
 
 #[tokio::test]
+async fn a_connected_client_breaks_a_lock_while_the_sentinels_are_down() {
+    for binary in redis() {
+        let master = Server::start(&binary, &[]).await;
+        let (sentinel, port) = sentinel(&binary, &master);
+        let redlock = client(&format!("redis+sentinel://127.0.0.1:{port}/main")).build().unwrap();
+        let _guard = redlock.lock("k", LONG).acquire_for(BOUND).await.unwrap();
+        drop(sentinel);
+        assert!(redlock.break_lock("k").await.unwrap());
+    }
+}
+
+#[tokio::test]
 async fn a_redis_cluster_is_one_node() {
     for binary in redis() {
         let mut servers = Vec::new();
