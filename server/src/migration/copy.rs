@@ -6,6 +6,7 @@ use holdfast_config::migration::{Direction, Migration};
 
 use super::error::MigrationError::{self, Stopped};
 use super::info::Info;
+use super::login;
 use super::progress::report;
 use super::remote::Remote;
 
@@ -35,11 +36,7 @@ pub(super) fn begin(
     }
     let info = target.info()?;
     if !info.has_link() || info.master().as_ref() != Some(&endpoint.address) {
-        if let Some(password) = &endpoint.password {
-            let user = endpoint.user.as_deref().unwrap_or_default();
-            target.order(&["CONFIG", "SET", "masterauth", password, "masteruser", user])?;
-            report(&format!("{target} now has the login of {source} in masterauth and masteruser"));
-        }
+        login::provide(source, target)?;
         target.order(&["REPLICAOF", &endpoint.address.host, &endpoint.address.port.to_string()])?;
     }
     let may_have_been_source = migration.direction == Direction::Back || migration.replaces;

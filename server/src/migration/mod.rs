@@ -9,6 +9,7 @@ mod cut_over;
 mod endpoint;
 mod error;
 mod info;
+mod login;
 mod progress;
 mod remote;
 mod stream;

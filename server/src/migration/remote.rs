@@ -5,11 +5,13 @@ use std::io::{self, ErrorKind};
 use std::net::Shutdown;
 use std::time::Duration;
 
+use bytes::BytesMut;
+
 use super::endpoint::{Endpoint, parse_address};
 use super::error::MigrationError::{self, Refused, Stopped, Unanswered};
 use super::info::Info;
 use super::stream::{Route, Stream};
-use crate::outbound::{Client, Reply};
+use crate::outbound::{Client, Reply, put_command};
 
 /// Time for connecting, and for each reply. A cluster without a majority answers sooner.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,23 +33,8 @@ impl Remote {
     /// Connects, and logs in.
     pub(super) fn open(endpoint: Endpoint) -> Result<Self, MigrationError> {
         let prefix = endpoint.side.prefix();
-        let advice = match endpoint.tls {
-            Some(_) => {
-                format!("Check the address, that it has TLS, and the files in {prefix}_OPTIONS")
-            }
-            None => {
-                format!("Check the address. For TLS, set {prefix}_OPTIONS='--tls --cacert FILE'")
-            }
-        };
-        let stream = endpoint.route.connect(&endpoint.address, endpoint.tls.as_ref(), TIMEOUT);
-        let stream = stream.map_err(|error| {
-            Unanswered(format!(
-                "{} cannot be reached: {}. {advice}",
-                endpoint.address,
-                reason(&error)
-            ))
-        })?;
-        let mut remote = Self { endpoint, client: Client::new(stream) };
+        let advice = advice(&endpoint);
+        let mut remote = Self::connect(endpoint)?;
         match remote.log_in().and_then(|()| remote.info()) {
             Ok(_) => Ok(remote),
             Err(Refused(text)) => Err(Refused(format!(
@@ -55,6 +42,37 @@ impl Remote {
             ))),
             Err(error) => Err(Unanswered(format!("{error}. {advice}"))),
         }
+    }
+
+    fn connect(endpoint: Endpoint) -> Result<Self, MigrationError> {
+        match endpoint.route.connect(&endpoint.address, endpoint.tls.as_ref(), TIMEOUT) {
+            Ok(stream) => Ok(Self { endpoint, client: Client::new(stream) }),
+            Err(error) => Err(Unanswered(format!(
+                "{} cannot be reached: {}. {}",
+                endpoint.address,
+                reason(&error),
+                advice(&endpoint)
+            ))),
+        }
+    }
+
+    /// Whether the server accepts the password of this endpoint, and allows its user PSYNC. No copy begins.
+    pub(super) fn may_replicate(endpoint: Endpoint) -> Result<bool, MigrationError> {
+        let login = [Some("AUTH"), endpoint.user.as_deref(), endpoint.password.as_deref()];
+        let mut commands = BytesMut::new();
+        put_command(&mut commands, &Vec::from_iter(login.into_iter().flatten()));
+        // A server checks the permission, and then refuses this offset. Redis 6 would begin a copy all the same, but
+        // not while it owes the reply to AUTH, so both go in one packet.
+        put_command(&mut commands, &["PSYNC", "?", "none"]);
+        let mut remote = Self::connect(endpoint)?;
+        let client = &mut remote.client;
+        let replies = client
+            .send_bytes(&commands)
+            .and_then(|()| Ok([client.reply(REPLY_LEN_MAX)?, client.reply(REPLY_LEN_MAX)?]));
+        let [auth, psync] = replies.map_err(|error| {
+            Unanswered(format!("{remote} does not answer AUTH and PSYNC: {}", reason(&error)))
+        })?;
+        Ok(auth.text() == "OK" && !psync.text().starts_with("NOPERM"))
     }
 
     fn log_in(&mut self) -> Result<(), MigrationError> {
@@ -138,6 +156,15 @@ impl Remote {
     pub(super) fn next_line(&mut self, timeout: Duration) -> Option<String> {
         self.client.stream().socket().set_read_timeout(Some(timeout)).ok()?;
         Some(self.client.reply(REPLY_LEN_MAX).ok()?.text().to_owned())
+    }
+}
+
+/// What to check if a server does not answer.
+fn advice(endpoint: &Endpoint) -> String {
+    let prefix = endpoint.side.prefix();
+    match endpoint.tls {
+        Some(_) => format!("Check the address, that it has TLS, and the files in {prefix}_OPTIONS"),
+        None => format!("Check the address. For TLS, set {prefix}_OPTIONS='--tls --cacert FILE'"),
     }
 }
 

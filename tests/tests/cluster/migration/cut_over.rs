@@ -75,6 +75,50 @@ fn the_way_in_loses_no_acknowledged_write_with_a_login_for_each_side() {
 }
 
 #[test]
+fn the_target_keeps_a_login_that_works_and_loses_one_that_does_not() {
+    if !is_available(Kind::Oracle) {
+        return;
+    }
+    let copier = ["copier", "copy-sesame"];
+    let admin = ["admin", "sesame"];
+    // Each row has the target's login, the operator's user, and the target's login afterwards.
+    let table = [
+        (copier, "operator", copier),
+        (copier, "admin", copier),
+        (["copier", "stale-sesame"], "admin", admin),
+        (["operator", "sesame"], "admin", admin),
+        (["admin", ""], "operator", admin),
+        (["", ""], "operator", ["", ""]),
+    ];
+    let ways =
+        [("--migrate", Kind::Oracle, Kind::Ours), ("--migrate-back", Kind::Ours, Kind::Oracle)];
+    for (option, from, to) in ways {
+        let source = Server::start(from, REDIS);
+        for user in [
+            "copier on >copy-sesame +psync +replconf +ping",
+            "operator on >sesame ~* &* +@all -psync",
+            "admin on >sesame ~* &* +@all",
+        ] {
+            assert!(source.client().line(&format!("ACL SETUSER {user}")).is_ok());
+        }
+        for ([user, password], operator, expected) in table {
+            let target = Server::start(to, &[]);
+            let mut client = target.client();
+            assert!(
+                client.cmd(&["CONFIG", "SET", "masteruser", user, "masterauth", password]).is_ok()
+            );
+            let line = format!("{option} {} {}", source.addr(), target.addr());
+            let options = format!("--user {operator} --pass sesame");
+            expect(spawn(&line, &[("SOURCE_OPTIONS", &options)]), 0, "has caught up");
+            let login = ["masteruser", "masterauth"]
+                .map(|name| client.cmd(&["CONFIG", "GET", name]).texts().remove(1));
+            assert_eq!(login, expected, "{option} as {operator}");
+        }
+        assert_eq!(source.client().info("stats", "sync_full"), table.len().to_string(), "{option}");
+    }
+}
+
+#[test]
 fn the_way_back_loses_no_write_that_any_node_has_acknowledged() {
     for (mode, from_leader) in [("standalone", 0), ("cluster", 1)] {
         let Some(old) = redis() else { return };
