@@ -7,7 +7,7 @@ use std::time::Duration;
 pub struct Silence {
     /// The time since the last packet, whether that had data or only an acknowledgement.
     pub duration: Duration,
-    /// How many probes or retransmissions in a row have had no answer.
+    /// How many packets in a row have had no answer: probes, and each try to send overdue data.
     pub unanswered: u8,
 }
 

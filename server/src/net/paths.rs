@@ -1,6 +1,6 @@
 //! Notices that the network path from a client is cut, because TCP then delivers the client's commands arbitrarily late.
 //!
-//! The kernel probes a few connections of each host every second, and all of them once one misses its answers. So a
+//! The kernel probes a few connections of each host every second, and all of them once none of those answers. So a
 //! thousand idle connections behind a proxy cost no more than eight.
 //!
 //! Invariant: nothing here ends a connection. It is only marked, and `connection::presence` decides about its next input.
@@ -18,13 +18,11 @@ use std::time::{Duration, Instant};
 use holdfast_os::{Keepalive, Silence, set_keepalive, tcp_silence};
 use parking_lot::Mutex;
 
-use self::stage::{CUT_AFTER, Look, Stage};
+use self::stage::{CUT_AFTER, Stage, next_stages};
 
 mod stage;
 
 const ROUND: Duration = Duration::from_millis(500);
-/// So many connections of each host are always probed. One would do, but it may be of a slow reader.
-const SCOUTS: usize = 8;
 
 /// The connections that were accepted since the last round. It is set once the thread runs.
 static ACCEPTED: OnceLock<Mutex<Vec<Watched>>> = OnceLock::new();
@@ -98,12 +96,11 @@ impl Watched {
         if self.stage == Stage::Unprobed { Silence::default() } else { self.shared.silence() }
     }
 
-    fn advance(&mut self, look: &Look) {
-        let next = self.stage.after(look);
+    fn advance(&mut self, next: Stage, now: Instant) {
         match (self.stage, next) {
             (Stage::Cut { .. }, _) => {}
             (_, Stage::Cut { since }) => {
-                self.shared.cut_ms.store((look.now - since).as_millis() as u64, Relaxed);
+                self.shared.cut_ms.store((now - since).as_millis() as u64, Relaxed);
             }
             (Stage::Healed { .. }, Stage::Probed { .. }) => self.shared.cut_ms.store(0, Relaxed),
             _ => {}
@@ -149,10 +146,9 @@ pub(crate) fn start() -> io::Result<()> {
 /// Looks at the connections of one host, the oldest first.
 fn look_at_host(connections: &mut [Watched]) {
     let now = Instant::now();
-    let silences: Vec<_> = connections.iter().map(Watched::silence).collect();
-    let proven = connections.iter().zip(&silences).map(|(of, own)| of.stage.proven(*own, now));
-    let of_host = proven.max().unwrap_or_default();
-    for (nth, (connection, own)) in connections.iter_mut().zip(silences).enumerate() {
-        connection.advance(&Look { now, own, of_host, is_scout: nth < SCOUTS });
+    let found: Vec<_> =
+        connections.iter().map(|connection| (connection.stage, connection.silence())).collect();
+    for (connection, next) in connections.iter_mut().zip(next_stages(&found, now)) {
+        connection.advance(next, now);
     }
 }

@@ -65,8 +65,11 @@ pub(super) const NETWORK: &[Directive] = &[
         "Connections that the kernel queues until they are accepted. net.core.somaxconn \
              caps it.",
     ),
-    Directive::int("tcp-keepalive", "300", 0, INT)
-        .about("Seconds between probes that detect dead peers, 0 for none."),
+    Directive::int("tcp-keepalive", "300", 0, INT).about(
+        "Seconds between probes that detect dead peers, 0 for none. Unless it is 0, a member of a \
+             cluster also probes a few connections of each client host every second, and all of \
+             them while none answers, to notice a cut link.",
+    ),
     Directive::int("timeout", "0", 0, INT)
         .common()
         .about("Disconnect clients after this many idle seconds, 0 for never."),

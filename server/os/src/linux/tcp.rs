@@ -32,9 +32,13 @@ pub fn tcp_input_age(socket: RawFd) -> Option<Duration> {
 pub fn tcp_silence(socket: RawFd) -> Option<Silence> {
     let info = tcp_info(socket)?;
     let silent_ms = info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv);
+    let data_tries = match info.tcpi_retransmits {
+        0 => 0,
+        repeats => repeats.saturating_add(1),
+    };
     Some(Silence {
         duration: Duration::from_millis(silent_ms.into()),
-        unanswered: info.tcpi_probes.max(info.tcpi_retransmits),
+        unanswered: info.tcpi_probes.saturating_add(data_tries),
     })
 }
 

@@ -19,10 +19,9 @@ use crate::session::Kill;
 /// A client that has closed its connection resets it within this time of a write, unless it is very far away.
 const RESET_TIMEOUT: Duration = Duration::from_millis(200);
 const RESET_POLL: Duration = Duration::from_millis(1);
-/// The close of a client follows the input that a cut link has held back within this time.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// That time begins anew while so many bytes arrive in it.
-const BULK_LEN_MIN: usize = 64 << 10;
+/// The close of a client follows the input that a cut link has held back within this time, unless that is very long.
+/// A client that is still there waits as long for its reply, so this must stay far below the usual timeouts.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 /// The sockets of a client and of a proxy hold less, so a client that sends more is still there.
 const STUCK_LEN_MAX: usize = 32 << 20;
 
@@ -87,14 +86,9 @@ impl Connection {
     /// Decides about input that a cut link may have `held` back. The client's close would come behind it, so this reads on.
     pub(super) async fn judge_stuck_input(&mut self, held: Duration) -> Result<Verdict, End> {
         let len_max = STUCK_LEN_MAX.min(self.node.settings.client_query_buffer_limit() / 2);
-        let mut len_before = self.input.len();
-        let mut until = Instant::now() + CLOSE_TIMEOUT;
+        let until = Instant::now() + CLOSE_TIMEOUT;
         while self.input.len() < len_max {
             match self.event(Some(until), true).await {
-                Ok(Event::Deadline) if self.input.len() - len_before >= BULK_LEN_MIN => {
-                    len_before = self.input.len();
-                    until = Instant::now() + CLOSE_TIMEOUT;
-                }
                 Ok(Event::Deadline) | Err(End::Left) => break,
                 Ok(Event::Read | Event::Flushed | Event::Unblocked) => {}
                 Err(end) => return Err(end),

@@ -5,10 +5,15 @@ use std::time::{Duration, Instant};
 use holdfast_os::{Keepalive, Silence};
 
 const PROBE_INTERVAL_S: u32 = 1;
-/// Once a connection has had no answer for this long, all of its host are probed.
+/// The oldest connections of each host are probed, until so many of them answer. A lossy link hardly silences them all.
+const SCOUTS: usize = 8;
+/// A probed connection that is silent for this long no longer shows that the path from its host works.
 const SUSPECT_AFTER: Duration = Duration::from_secs(2);
-/// Five probes in a row have failed by then, which a loss of a few percent hardly ever does. TCP sends a packet again 3.3
-/// and 6.6 s after its first try, so a cut that ends before it is noticed delays no command by more than 7 s.
+/// A loss of a few percent hardly ever takes so many packets in a row. Time alone proves nothing, because the kernel
+/// probes a slow reader ever more rarely, whatever its keep-alives are.
+const UNANSWERED_MIN: u8 = 5;
+/// That many keep-alives have failed by then. TCP sends a packet again 3.3 and 6.6 s after its first try, so a cut that
+/// ends before it is noticed delays no command by more than 7 s.
 pub(super) const CUT_AFTER: Duration = Duration::from_millis(5200);
 /// TCP waits at most this long between two tries, and else no longer than it has tried so far.
 const BACKOFF_MAX: Duration = Duration::from_secs(120);
@@ -38,19 +43,44 @@ pub(super) enum Stage {
 
 /// What one round has found for a connection.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Look {
-    pub(super) now: Instant,
-    pub(super) own: Silence,
-    /// The longest silence that a connection of the same host has [proven](Stage::proven).
-    pub(super) of_host: Duration,
-    pub(super) is_scout: bool,
+struct Look {
+    now: Instant,
+    own: Silence,
+    /// The length of the latest cut that it or another connection of its host has [proven](Stage::proven), or zero.
+    latest_cut: Duration,
+    /// Whether too few other connections show that the path from its host works.
+    is_scout: bool,
+}
+
+/// Decides about all connections of one host, which come oldest first. An unprobed one has a silence of zero.
+pub(super) fn next_stages(connections: &[(Stage, Silence)], now: Instant) -> Vec<Stage> {
+    let proven = connections.iter().map(|(stage, own)| stage.proven(*own, now));
+    let latest_cut = proven.filter(|silence| *silence >= CUT_AFTER).min().unwrap_or_default();
+    let is_suspect = is_host_suspect(connections);
+    let mut scouts = 0;
+    let mut stages = Vec::with_capacity(connections.len());
+    for &(stage, own) in connections {
+        let is_scout = is_suspect || scouts < SCOUTS;
+        stages.push(stage.after(&Look { now, own, latest_cut, is_scout }));
+        scouts += usize::from(own.duration < SUSPECT_AFTER);
+    }
+    stages
+}
+
+/// Whether probes fail, and none is answered. A connection that is known to be cut says nothing new.
+fn is_host_suspect(connections: &[(Stage, Silence)]) -> bool {
+    let mut probed = connections
+        .iter()
+        .filter(|(stage, _)| matches!(stage, Stage::Probed { .. } | Stage::Healed { .. }));
+    probed.clone().any(|(_, own)| own.unanswered > 0)
+        && probed.all(|(_, own)| own.duration >= SUSPECT_AFTER)
 }
 
 impl Stage {
     /// For how long the connection has been asked in vain. One that is merely idle is silent too.
-    pub(super) fn proven(self, own: Silence, now: Instant) -> Duration {
+    fn proven(self, own: Silence, now: Instant) -> Duration {
         match self {
-            _ if own.unanswered == 0 => Duration::ZERO,
+            _ if own.unanswered < UNANSWERED_MIN => Duration::ZERO,
             Self::Unprobed => Duration::ZERO,
             Self::Probed { since } => {
                 own.duration.min(now - since + Duration::from_secs(PROBE_INTERVAL_S.into()))
@@ -59,11 +89,13 @@ impl Stage {
         }
     }
 
-    pub(super) fn after(self, &Look { now, own, of_host, is_scout }: &Look) -> Self {
-        let silence = own.duration.min(of_host);
+    fn after(self, &Look { now, own, latest_cut, is_scout }: &Look) -> Self {
+        let silence = own.duration.min(latest_cut);
+        // The death of another connection says nothing about one that has answered since.
+        let shares_cut = own.duration + SUSPECT_AFTER >= latest_cut;
         // A single probe may just be on its way.
-        let is_cut = silence >= CUT_AFTER && own.unanswered > 1;
-        let is_needed = is_scout || of_host >= SUSPECT_AFTER || own.unanswered > 0;
+        let is_cut = silence >= CUT_AFTER && shares_cut && own.unanswered > 1;
+        let is_needed = is_scout || own.unanswered > 0;
         match self {
             Self::Cut { since } if own.duration < CUT_AFTER => {
                 Self::Healed { until: now + (now - since).min(BACKOFF_MAX) + BACKOFF_MARGIN }
@@ -108,45 +140,81 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let probed = Probed { since: at(0) };
-        let cut = Cut { since: at(14_000) };
-        let healed = Healed { until: at(27_000) };
-        // Each row has a stage, its own silence, that of its host, whether it is a scout, and its stage at 20 s.
+        let just_probed = Probed { since: at(97_000) };
+        let cut = Cut { since: at(94_000) };
+        let healed = Healed { until: at(107_000) };
+        let alive = silence(100, 0);
+        let just_cut = silence(6_000, 5);
+        let long_dead = silence(80_000, 20);
+        // Each row has a stage, its own silence, that of another connection of its host, and its stage at 100 s.
         let table = [
-            (Unprobed, silence(0, 0), 1_900, false, Unprobed),
-            (Unprobed, silence(0, 0), 0, true, Probed { since: at(20_000) }),
-            (Unprobed, silence(0, 0), 6_000, false, Probed { since: at(20_000) }),
-            (probed, silence(100, 0), 0, false, Unprobed),
-            (probed, silence(1_100, 1), 1_100, false, probed),
+            (Unprobed, silence(0, 0), just_cut, Probed { since: at(100_000) }),
             // A few percent of loss, at a scout and at a connection that was idle before.
-            (probed, silence(4_500, 4), 4_500, true, probed),
-            (probed, silence(90_000, 3), 4_500, false, probed),
-            // A slow reader and a healthy connection, beside one that is dead.
-            (probed, silence(60_000, 0), 60_000, true, probed),
-            (probed, silence(60_000, 1), 60_000, true, probed),
-            (probed, silence(3_000, 2), 60_000, true, probed),
-            (probed, silence(6_000, 5), 6_000, true, cut),
-            (probed, silence(90_000, 3), 6_000, false, cut),
-            (cut, silence(6_000, 5), 6_000, false, cut),
-            (cut, silence(100, 0), 0, false, healed),
-            (healed, silence(100, 0), 0, false, healed),
-            (healed, silence(6_000, 5), 6_000, false, cut),
-            (Healed { until: at(20_000) }, silence(100, 0), 0, false, Probed { since: at(20_000) }),
+            (probed, silence(4_500, 4), alive, probed),
+            (just_probed, silence(90_000, 3), silence(4_500, 4), just_probed),
+            // The time before the first probe proves nothing.
+            (just_probed, silence(90_000, 5), alive, just_probed),
+            // A slow reader has lost some of its rare probes.
+            (probed, silence(20_000, 2), alive, probed),
+            (probed, silence(50_000, 4), silence(20_000, 2), probed),
+            (probed, silence(20_000, 2), long_dead, probed),
+            // A slow reader and a healthy connection, beside one that has died.
+            (probed, silence(60_000, 0), just_cut, probed),
+            (probed, silence(60_000, 1), just_cut, probed),
+            (probed, silence(3_000, 2), just_cut, probed),
+            (probed, just_cut, alive, cut),
+            (probed, just_cut, long_dead, cut),
+            (probed, silence(20_000, 2), just_cut, cut),
+            (just_probed, silence(90_000, 3), just_cut, cut),
+            (just_probed, silence(6_000, 3), silence(7_000, 6), cut),
+            (cut, just_cut, alive, cut),
+            (cut, alive, alive, healed),
+            (healed, alive, alive, healed),
+            (healed, just_cut, alive, cut),
+            (Healed { until: at(100_000) }, alive, alive, Probed { since: at(100_000) }),
         ];
-        for (stage, own, host_ms, is_scout, expected) in table {
-            let look =
-                Look { now: at(20_000), own, of_host: Duration::from_millis(host_ms), is_scout };
-            assert_eq!(stage.after(&look), expected, "{stage:?} with {look:?}");
+        for (row, (stage, own, other, expected)) in table.into_iter().enumerate() {
+            let next = next_stages(&[(stage, own), (probed, other)], at(100_000));
+            assert_eq!(next[0], expected, "row {row}");
         }
     }
 
     #[test]
-    fn the_time_before_the_first_probe_proves_nothing() {
+    fn all_connections_of_a_host_are_probed_only_while_none_answers() {
+        const ALL: usize = 9_900;
         let since = Instant::now();
-        let proven = |own| Probed { since }.proven(own, since + Duration::from_secs(1)).as_millis();
-        assert_eq!(
-            [silence(90_000, 0), silence(90_000, 2), silence(1_500, 1)].map(proven),
-            [0, 2_000, 1_500]
-        );
+        let alive = (Probed { since }, silence(100, 0));
+        let failing = (Probed { since }, silence(2_100, 2));
+        let slow_reader = (Probed { since }, silence(20_000, 0));
+        let dead = (Cut { since }, silence(60_000, 16));
+        // Each row has the oldest connections with their numbers, and how many are probed next.
+        let table = [
+            (vec![], SCOUTS),
+            (vec![(alive, ALL)], SCOUTS),
+            (vec![(failing, 1), (alive, 7)], 1 + SCOUTS),
+            (vec![(failing, 7), (alive, 1)], 7 + SCOUTS),
+            (vec![(dead, 1), (alive, 8)], 1 + SCOUTS),
+            (vec![(dead, 20)], 20 + SCOUTS),
+            (vec![(slow_reader, 8)], 8 + SCOUTS),
+            (vec![(alive, 100), (failing, 1)], 1 + SCOUTS),
+            (vec![(failing, 8)], ALL),
+            (vec![(dead, 8), (slow_reader, 8), (failing, 8)], ALL),
+            // A firewall has forgotten the older connections, and lets new ones pass.
+            (vec![(failing, 5_000), (alive, 100)], 5_000 + SCOUTS),
+        ];
+        for (row, (oldest, expected)) in table.into_iter().enumerate() {
+            let mut host: Vec<_> = oldest
+                .into_iter()
+                .flat_map(|(connection, count)| vec![connection; count])
+                .collect();
+            host.resize(ALL, (Unprobed, Silence::default()));
+            let next = next_stages(&host, since + Duration::from_secs(60));
+            assert_eq!(
+                next.iter().filter(|stage| **stage != Unprobed).count(),
+                expected,
+                "row {row}"
+            );
+        }
     }
 
     #[test]

@@ -1,14 +1,15 @@
 //! The link between clients and their node is cut, while the cluster is healthy.
 #![allow(clippy::unwrap_used)]
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::thread::{scope, sleep};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use holdfast_tests::client::{Client, encode};
+use holdfast_tests::client::{Client, Received, encode};
 use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::firewall::{self, Filter};
 use holdfast_tests::followers::{receive, send};
 use holdfast_tests::netns::{Link, Net};
 use holdfast_tests::skip;
@@ -45,12 +46,25 @@ fn named(addr: SocketAddr, name: &str) -> Client {
     client
 }
 
+/// Filters what the node gets from the clients. Reports it and returns `false` if this machine cannot.
+fn filter_clients(net: &Net, filter: Filter) -> bool {
+    let outcome = firewall::set(net, NODE, &[Filter::Open, filter]);
+    outcome.map_err(|why| skip::missing_tool(&format!("a firewall: {why}"))).is_ok()
+}
+
+/// How many packets have reached the host of this thread.
+fn packets_received() -> u64 {
+    let devices = fs::read_to_string("/proc/thread-self/net/dev").unwrap();
+    devices.split_once("eth0:").unwrap().1.split_whitespace().nth(1).unwrap().parse().unwrap()
+}
+
 #[test]
 fn a_write_that_a_cut_has_held_runs_only_if_its_client_is_still_there() {
     from_another_host(|net, addr, mut observer| {
         let mut idle: Vec<_> = (0..IDLE_CLIENTS).map(|_| named(addr, "idle")).collect();
         let mut patient = named(addr, "patient");
-        let leaving = [1, 100, 3_000, 30_000].map(|count| (named(addr, "leaving"), count));
+        // The longest pipeline has the 400 kB that the guarantees name.
+        let leaving = [1, 100, 3_000, 13_800].map(|count| (named(addr, "leaving"), count));
         net.set_links(|_, _| Link::CUT);
         send(&mut patient, "SET stayed 1");
         scope(|threads| {
@@ -68,6 +82,87 @@ fn a_write_that_a_cut_has_held_runs_only_if_its_client_is_still_there() {
         assert_eq!(observer.line("GET k").text(), "new");
         idle.iter_mut().for_each(|client| send(client, "PING"));
         idle.iter_mut().for_each(|client| assert_eq!(client.read().text(), "PONG"));
+    });
+}
+
+#[test]
+fn a_write_behind_a_firewall_that_passes_only_new_connections_does_not_land_late() {
+    from_another_host(|net, addr, mut observer| {
+        let _idle: Vec<_> = (0..10 * IDLE_CLIENTS).map(|_| named(addr, "idle")).collect();
+        let mut leaving = named(addr, "leaving");
+        if !filter_clients(net, Filter::DropsEstablished) {
+            return;
+        }
+        send(&mut leaving, "SET k old");
+        drop(leaving);
+        let mut newer = named(addr, "newer");
+        sleep(CUT);
+        assert!(newer.line("SET k new").is_ok());
+        assert!(filter_clients(net, Filter::Open));
+        wait_until("it is gone", || !observer.line("CLIENT LIST").text().contains("leaving"));
+        assert_eq!(newer.line("GET k").text(), "new");
+    });
+}
+
+#[test]
+fn clients_that_are_still_there_after_a_cut_get_their_replies_soon() {
+    /// A little less than the second after which many clients give up.
+    const TIMEOUT: Duration = Duration::from_millis(950);
+    from_another_host(|net, addr, _| {
+        let mut frozen = [(); 3].map(|()| named(addr, "frozen"));
+        let mut busy = named(addr, "busy");
+        net.set_links(|_, _| Link::CUT);
+        sleep(CUT);
+        net.heal();
+        // A slow machine may delay one of them.
+        assert!(frozen.iter_mut().any(|client| {
+            send(client, "RPUSH jobs job");
+            matches!(client.receive(TIMEOUT), Received::Reply(_))
+        }));
+        let writes = encode(&["SET", "k", &"v".repeat(1000)]).repeat(10);
+        let is_answered = (0..100).any(|_| {
+            busy.send_raw(&writes).unwrap();
+            matches!(busy.receive(Duration::from_millis(50)), Received::Reply(_))
+        });
+        assert!(is_answered, "no reply comes while the client keeps sending");
+    });
+}
+
+#[test]
+fn one_dead_connection_causes_no_probes_of_all_others() {
+    const PACKETS_PER_S_MAX: u64 = 25;
+    from_another_host(|net, addr, _| {
+        let _dead = named(addr, "dead");
+        if !filter_clients(net, Filter::DropsEstablished) {
+            return;
+        }
+        let _idle: Vec<_> = (0..300).map(|_| named(addr, "idle")).collect();
+        let began = Instant::now();
+        let before = packets_received();
+        sleep(CUT);
+        let packets = packets_received() - before;
+        assert!(packets < PACKETS_PER_S_MAX * began.elapsed().as_secs(), "{packets} packets");
+    });
+}
+
+#[test]
+fn a_slow_reader_that_misses_two_probes_of_its_window_is_not_cut() {
+    const LEN: usize = 8 << 20;
+    from_another_host(|net, addr, mut observer| {
+        assert!(observer.cmd(&["SET", "large", &"v".repeat(LEN)]).is_ok());
+        let mut slow_reader = named(addr, "slow");
+        send(&mut slow_reader, "GET large");
+        // The kernel probes after about 1.7, 3.4 and 6.8 s.
+        for (link, ms) in [(Link::UP, 2500), (Link::CUT, 1500), (Link::UP, 2000), (Link::CUT, 2000)]
+        {
+            net.set_links(|_, _| link);
+            sleep(Duration::from_millis(ms));
+        }
+        net.heal();
+        send(&mut slow_reader, "RPUSH jobs last");
+        slow_reader.finish_sending();
+        assert_eq!(slow_reader.read().text().len(), LEN);
+        assert_eq!(slow_reader.read().int(), 1);
     });
 }
 
