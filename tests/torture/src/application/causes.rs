@@ -26,10 +26,15 @@ impl Cause {
         let mut troubles = Vec::new();
         for node in 0..NODES {
             let life = conditions.nodes[node].life;
+            let links = [
+                conditions.links[node][APPLICATION_HOST],
+                conditions.links[APPLICATION_HOST][node],
+            ];
             let possible = [
                 (Trouble::Dying, life >= Life::Terminated),
                 (Trouble::Paused, life == Life::Paused),
                 (Trouble::Severed, !conditions.is_linked(node, APPLICATION_HOST)),
+                (Trouble::Lossy, links.iter().any(|link| link.loss_percent > 0 && !link.is_cut())),
                 (Trouble::Hindered, hinders),
             ];
             troubles.extend(possible.iter().filter(|it| it.1).map(|(trouble, _)| (node, *trouble)));
@@ -46,17 +51,18 @@ impl Cause {
 
 #[cfg(test)]
 mod tests {
-    use super::Trouble::{Dying, Hindered, Paused, Severed};
+    use super::Trouble::{Dying, Hindered, Lossy, Paused, Severed};
     use super::*;
 
     #[test]
     fn a_fault_excuses_only_what_it_can_cause() {
         type Row = (fn(&mut Conditions), &'static [Trouble], &'static [Trouble]);
-        let table: [Row; 7] = [
+        let table: [Row; 8] = [
             (|all| all.nodes[0].life = Life::Killed, &[Dying, Hindered], &[Hindered]),
             (|all| all.nodes[0].life = Life::Paused, &[Paused, Hindered], &[Hindered]),
             (|all| all.isolate(0), &[Severed, Hindered], &[Hindered]),
             (|all| all.cut(|from, to| (from, to) == (0, 1)), &[Hindered], &[Hindered]),
+            (|all| all.links[0][NODES].loss_percent = 5, &[Lossy, Hindered], &[Hindered]),
             (|all| all.nodes[0].is_stalled = true, &[Hindered], &[Hindered]),
             (|all| all.nodes[0].wall_offset_s = 60, &[], &[]),
             (|all| all.nodes[0].monotonic_ppm = 9_000, &[], &[]),

@@ -71,7 +71,7 @@ impl History {
     /// | `open NODE`, `unreachable NODE TEXT` | its connection has reached that node, or has failed. NODE may be `proxy` |
     /// | `close own`, `close timeout` | it has closed by its own choice, or because nothing came for too long |
     /// | `close early`, `close peer` | the other side has closed in order but owes replies, or has closed in any way |
-    /// | `write LIST ID SHAPE`, `import FIRST-LAST SHAPE`, `read LIST`, `pop LIST`, `move LIST`, `publish CHANNEL ID` | a call begins |
+    /// | `write LIST ID SHAPE`, `import FIRST-LAST SHAPE`, `read LIST`, `pop LIST`, `move LIST`, `publish CHANNEL ID`, `await` | a call begins |
     /// | `sent` | the kernel has all of the call |
     /// | `ok REPLY`, `error TEXT`, `partly TEXT`, `unanswered TEXT` | the call has ended; `partly` with errors for a part of it |
     /// | `subscribe CHANNEL`, `refused TEXT` | it has sent SUBSCRIBE, or has got an error for that |
@@ -115,6 +115,7 @@ impl History {
             ["pop", list] => self.begin(source, Verb::Pop, [list, "", ""]),
             ["move", list] => self.begin(source, Verb::Move, [list, "", ""]),
             ["publish", channel, id] => self.begin(source, Verb::Publish, [channel, id, ""]),
+            ["await"] => self.begin(source, Verb::Await, ["", "", "busy"]),
             ["sent"] => {
                 let call = &mut self.calls[client.call.expect("a call in progress")];
                 call.attempts.last_mut().expect("an open connection").is_sent = true;

@@ -51,6 +51,8 @@ pub(super) enum Trouble {
     Paused,
     /// Its connections to the application's host are cut, reset or forgotten.
     Severed,
+    /// Its link to the application's host loses some packets, so TCP may back off.
+    Lossy,
     /// It may be slow, or unable to serve.
     Hindered,
     /// Its clients may queue behind a crowd. That is no fault, and excuses only that a write lands late.

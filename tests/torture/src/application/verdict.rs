@@ -13,6 +13,7 @@ mod messages;
 pub(super) mod mishaps;
 mod reads;
 mod service;
+mod stalls;
 #[cfg(test)]
 mod tests;
 
@@ -101,6 +102,7 @@ pub(super) fn judge(history: &History, incidents: &Incidents, end: &EndState<'_>
     judge_order(end.list("ledger"), &writes, &excuses, &mut verdict);
     imports::judge(history, end.list(IMPORTED), &excuses, &mut verdict);
     reads::judge(history, &mut verdict);
+    stalls::judge(history, &excuses, &mut verdict);
     messages::judge(history, &excuses, &mut verdict);
     for (at, text) in &history.wrong_replies {
         verdict.reject("wrong reply", *at, text);

@@ -5,7 +5,8 @@ use std::process::Command;
 use holdfast_torture::application;
 
 /// What the clients without a library do, each behind the proxy and directly.
-const HABITS: [&str; 7] = [
+const HABITS: [&str; 8] = [
+    "Await busy",
     "Write closed",
     "Write half-closed",
     "Write read-slowly",

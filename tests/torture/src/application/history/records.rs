@@ -16,6 +16,8 @@ pub(in crate::application) enum Verb {
     /// BLMOVE, after which the server still has the job.
     Move,
     Publish,
+    /// A client that never stops sending waits for its next reply.
+    Await,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -181,6 +181,31 @@ impl<'a> Excuses<'a> {
         grounds
     }
 
+    /// By when a client that keeps sending must have a reply, or have lost its connection: once TCP has tried again,
+    /// and the node has then served for four seconds.
+    pub(super) fn reply_limit(&self, attempt: &Attempt) -> Duration {
+        let Attempt { node, span, .. } = *attempt;
+        let limit_after = |backoff: Span| {
+            self.service.settled(node, self.service.settled(node, backoff.to.max(span.from)))
+        };
+        let faults =
+            [Trouble::Severed, Trouble::Lossy].map(|trouble| self.incidents.of(node, trouble));
+        let mut faults: Vec<Span> = faults.into_iter().flatten().map(|fault| fault.span).collect();
+        faults.sort_by_key(|fault| fault.from);
+        // Earlier faults count too: each direction backs off by itself, so one reply does not show that both work.
+        let mut backoff = Span::at(Duration::ZERO);
+        for fault in faults {
+            if fault.from > limit_after(backoff) {
+                break;
+            }
+            if fault.from > backoff.to + MARGIN {
+                backoff.from = fault.from.min(span.from);
+            }
+            backoff.to = backoff.to.max(fault.to + (fault.to - backoff.from));
+        }
+        limit_after(backoff)
+    }
+
     /// Why a SUBSCRIBE or a message may have been late at this node.
     pub(super) fn for_delay(&self, node: usize, span: Span) -> Option<Excuse> {
         self.cause(node, span).map(|cause| Reason::Delayed.by(cause))
@@ -222,7 +247,7 @@ impl<'a> Excuses<'a> {
 
     /// The cut that held up this attempt, with the period in which it did. TCP doubles its pauses, so after a cut
     /// it can stay silent for as long again, and run into the next cut.
-    fn severed(&self, attempt: &Attempt) -> Option<Incident> {
+    pub(super) fn severed(&self, attempt: &Attempt) -> Option<Incident> {
         let mut silence: Option<Incident> = None;
         for mut cut in self.incidents.of(attempt.node, Trouble::Severed) {
             let earlier = silence.map(|it| it.span);

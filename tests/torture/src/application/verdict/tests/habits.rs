@@ -153,3 +153,35 @@ fn on_a_calm_day_a_library_meets_an_error_only_around_a_stop() {
     assert_eq!(judge(Run::outage(9.0..12.0), Mode::Calm), "VIOLATION: error in RQ");
     assert!(judge(Run::calm().stopped(1, 9.5..9.6), Mode::Calm).ends_with("(planned stop)"));
 }
+
+#[test]
+fn a_busy_client_gets_a_reply_soon_after_its_link_has_healed() {
+    const NO_REPLY: &str = "VIOLATION: no reply";
+    let cut = || Run::calm().with(1, Trouble::Severed, 10.0..18.0);
+    // Each row has a run, when the client begins to wait, a time that is soon enough, and one that is not.
+    let table = [
+        (Run::calm(), 10, 13, 16),
+        (Run::calm().hindered(10.0..40.0), 10, 13, 16),
+        (Run::calm().with(2, Trouble::Severed, 10.0..18.0), 10, 13, 16),
+        (Run::outage(10.0..40.0).hindered(10.0..40.0), 10, 43, 46),
+        (cut(), 10, 29, 32),
+        (cut(), 19, 29, 32),
+        (cut(), 50, 53, 56),
+        // TCP's next try can meet another fault, but a later one excuses nothing.
+        (cut().with(1, Trouble::Severed, 22.0..24.0), 10, 41, 44),
+        (cut().with(1, Trouble::Lossy, 22.0..24.0), 10, 41, 44),
+        (cut().with(1, Trouble::Severed, 35.0..45.0), 10, 29, 50),
+    ];
+    for (row, (run, began, soon, late)) in table.iter().enumerate() {
+        let waiting = format!("1 b@1 open 1; {began} b@1 await");
+        assert_eq!(run.judge(&waiting, ""), NO_REPLY, "row {row}");
+        for end in ["ok", "error OOM", "close peer"] {
+            assert_eq!(run.judge(&format!("{waiting}; {soon} b@1 {end}"), ""), "", "row {row}");
+            assert_eq!(
+                run.judge(&format!("{waiting}; {late} b@1 {end}"), ""),
+                NO_REPLY,
+                "row {row}"
+            );
+        }
+    }
+}
