@@ -35,6 +35,7 @@ function decode(text, start) {
       if (number < 0) return [null, end];
       return end + number + 2 <= text.length ? [text.slice(end, end + number), end + number + 2] : undefined;
     case '*': {
+      if (number < 0) return [null, end];
       const elements = [];
       while (elements.length < number) {
         const element = decode(text, end);

@@ -47,8 +47,10 @@ pub(super) struct History {
     pub(super) subscriptions: Vec<Subscription>,
     pub(super) service: Service,
     pub(super) wrong_replies: Vec<(Duration, String)>,
+    /// The transactions that have failed although nobody has touched their watched keys.
+    pub(super) aborts: Vec<(Duration, String)>,
     pub(super) mishaps: Vec<Mishap>,
-    /// How often the visitors have shown each habit.
+    /// How often the visitors have shown each habit, and how many keys they have gone through.
     pub(super) habits: Counts,
     /// When the operator last made an absent node need a snapshot.
     pub(super) last_outrun: Duration,
@@ -74,8 +76,10 @@ impl History {
     /// | `write LIST ID SHAPE`, `import FIRST-LAST SHAPE`, `read LIST`, `pop LIST`, `move LIST`, `publish CHANNEL ID`, `await` | a call begins |
     /// | `sent` | the kernel has all of the call |
     /// | `ok REPLY`, `error TEXT`, `partly TEXT`, `unanswered TEXT` | the call has ended; `partly` with errors for a part of it |
-    /// | `subscribe CHANNEL`, `refused TEXT` | it has sent SUBSCRIBE, or has got an error for that |
+    /// | `subscribe CHANNEL`, `refused TEXT` | it has sent SUBSCRIBE, or has got an error outside a call |
     /// | `subscribed CHANNEL`, `unsubscribed CHANNEL`, `heard CHANNEL ID` | a confirmation or a message has arrived |
+    /// | `created`, `aborted KEY` | EXEC has created a watched key that no other client knows, or has returned nil |
+    /// | `churned COUNT` | the neighbour has written, and removed or left to expire, so many keys |
     /// | `served` | a probe has read its last write |
     /// | `fault TEXT` | it has got a wrong reply |
     /// | `memory full`, `memory free`, `outrun` | the operator has done that. After `outrun` an absent node needs a snapshot |
@@ -140,6 +144,11 @@ impl History {
                 }
             }
             ["fault", ..] => self.wrong_replies.push((at, text())),
+            ["created"] => self.habits.add("work: keys created under WATCH", 1),
+            ["aborted", _] => self.aborts.push((at, text())),
+            ["churned", count] => {
+                self.habits.add("work: keys of the neighbour", count.parse().expect("a count"))
+            }
             ["subscribe", channel] => _ = self.subscription(source, channel),
             ["subscribed", channel] => {
                 client.last_success.get_or_insert_default();

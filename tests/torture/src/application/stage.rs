@@ -163,6 +163,10 @@ impl<'a> Stage<'a> {
         }
         self.started = self.timeline.elapsed();
         self.start_script("habits", &["torture/habits.js"], Ends::WhenTold);
+        if self.mode != Mode::Faults {
+            let locks = if self.has_locks() { "fenced" } else { "plain" };
+            self.start_script("neighbours", &["torture/neighbours.js", locks], Ends::WhenTold);
+        }
     }
 
     /// Redis lacks the commands of the lock library.

@@ -107,6 +107,9 @@ pub(super) fn judge(history: &History, incidents: &Incidents, end: &EndState<'_>
     for (at, text) in &history.wrong_replies {
         verdict.reject("wrong reply", *at, text);
     }
+    for (at, text) in &history.aborts {
+        verdict.reject("EXEC failed without a conflict", *at, text);
+    }
     verdict.counts.add("work: jobs delivered", deliveries.len());
     for attempt in writes.values().flat_map(|write| &write.attempts) {
         let what = match attempt.outcome {

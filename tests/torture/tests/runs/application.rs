@@ -54,6 +54,7 @@ fn on_a_calm_day_no_client_notices_what_an_operator_does() {
         "operation: backup",
     ];
     assert_counted(&text, &operations);
+    assert_counted(&text, &["work: keys created under WATCH", "work: keys of the neighbour"]);
     for habit in HABITS {
         let lines =
             ["behind the proxy", "directly"].map(|route| format!("habit: {habit}, {route}"));

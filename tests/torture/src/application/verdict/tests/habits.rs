@@ -185,3 +185,14 @@ fn a_busy_client_gets_a_reply_soon_after_its_link_has_healed() {
         }
     }
 }
+
+#[test]
+fn nothing_excuses_a_nil_from_exec_for_a_key_that_nobody_else_knows() {
+    let created = "1 c@1 open 1; 9 n@proxy churned 150; 10 c@1 created";
+    let aborted = format!("{created}; 11 c@1 aborted k");
+    for run in [Run::calm(), Run::calm().stopped(1, 10.0..12.0), Run::calm().stopped(2, 10.0..12.0)]
+    {
+        assert_eq!(run.judge(created, ""), "");
+        assert_eq!(run.judge(&aborted, ""), "VIOLATION: EXEC failed without a conflict");
+    }
+}
