@@ -1,17 +1,19 @@
 'use strict';
 // A client that keeps writing whether or not it gets replies, as the shared connection of a web server does. It has no
-// timeout, so it is still there when a cut link heals.
+// timeout, so it is still there when a cut link heals. These clients have a process of their own, so that the work of
+// others cannot make a reply seem late.
 
 const { setTimeout: sleep } = require('node:timers/promises');
-const { isStopped } = require('./reports');
+const { ROUTES, isStopped, pause } = require('./reports');
+const { Socket } = require('./socket');
 
 const INTERVAL_MS = 100;
 const WRITES = Array(10).fill(['SET', 'busy', 'x'.repeat(1000)]);
-// Beyond this backlog of 30 s it only pings, because more would fill the small memory of the nodes.
-const UNANSWERED_MAX = 3000;
+// Beyond this backlog of 45 s it only pings, because more would fill the small memory of the nodes.
+const UNANSWERED_MAX = 4500;
 const REPORT_INTERVAL_MS = 250;
 
-/** @type {(socket: import('./socket').Socket) => Promise<void>} */
+/** @type {(socket: Socket) => Promise<void>} */
 async function keepSending(socket) {
   let unanswered = 0;
   socket.stream.setTimeout(0);
@@ -34,4 +36,13 @@ async function keepSending(socket) {
   else socket.reportBroken();
 }
 
-module.exports = { keepSending };
+/** @type {(route: import('./reports').Route) => Promise<void>} */
+async function stayConnected(route) {
+  while (!isStopped()) {
+    const socket = await Socket.open('busy', route);
+    if (socket) await keepSending(socket);
+    await pause(500);
+  }
+}
+
+Promise.all(ROUTES.map(stayConnected)).then(() => process.exit(0));

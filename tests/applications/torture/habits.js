@@ -2,7 +2,6 @@
 // Clients that are not well-behaved, but work with Redis. Each habit runs behind the proxy and directly.
 
 const { setTimeout: sleep } = require('node:timers/promises');
-const { keepSending } = require('./busy');
 const { Client } = require('./client');
 const { fold, listOf } = require('./imports');
 const { ROUTES, choose, isCrowded, isStopped, pause, rest } = require('./reports');
@@ -188,7 +187,6 @@ async function main() {
     alternate('slow-script', [runSlowScript], pauseUnlessStopped(10000)),
     ...ROUTES.flatMap((route) => [
       ...singleCommands.map((habit, nth) => repeat(`visitor-${nth}`, route, habit)),
-      repeat('busy', route, keepSending),
       writeAndRead(route),
       churn(route, pauseUnlessStopped(8000)),
     ]),

@@ -247,7 +247,7 @@ impl<'a> Excuses<'a> {
 
     /// The cut that held up this attempt, with the period in which it did. TCP doubles its pauses, so after a cut
     /// it can stay silent for as long again, and run into the next cut.
-    pub(super) fn severed(&self, attempt: &Attempt) -> Option<Incident> {
+    fn severed(&self, attempt: &Attempt) -> Option<Incident> {
         let mut silence: Option<Incident> = None;
         for mut cut in self.incidents.of(attempt.node, Trouble::Severed) {
             let earlier = silence.map(|it| it.span);

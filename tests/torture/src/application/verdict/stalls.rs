@@ -12,8 +12,6 @@ pub(super) fn judge(history: &History, excuses: &Excuses<'_>, verdict: &mut Verd
             let limit = excuses.reply_limit(attempt);
             if attempt.span.to > limit {
                 verdict.reject("no reply", limit, &call.to_string());
-            } else if !attempt.is_in_doubt() && excuses.severed(attempt).is_some() {
-                verdict.counts.add("work: busy clients answered after a cut", 1);
             }
         }
     }
