@@ -9,8 +9,8 @@ const { Socket } = require('./socket');
 /** @typedef {import('./socket').Reply} Reply */
 
 // With three keys for each number, the neighbour goes through up to 3,000 keys a second.
-const NUMBERS_PER_ROUND = 50;
-const ROUND_MS = 50;
+const NUMBERS_PER_ROUND = 150;
+const ROUND_MS = 150;
 const SHORT_TTL_MS = 100;
 const LONG_TTL_MS = 10000;
 // A creator nearly always watches a key, so every transfer of leadership meets a WATCH.
