@@ -2,7 +2,7 @@
 # The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
 # scales the number of seeds.
 
-soak_parts=(slow mutants torture porcupine locks seeds compat fuzz packages dist windows kubernetes reconnects engines large upgrades)
+soak_parts=(slow mutants torture arq porcupine locks seeds compat fuzz packages dist windows kubernetes reconnects engines large upgrades)
 minutes=${HOLDFAST_SOAK_MINUTES:-10}
 seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
 
@@ -13,6 +13,11 @@ soak_slow() {
 }
 
 soak_mutants() { scripts/mutants; }
+
+soak_arq() {
+    build && scripts/applications "$HOLDFAST_SERVER_BIN" 0 --only arq --single &&
+        scripts/applications "$HOLDFAST_SERVER_BIN" 0 --only arq --follower
+}
 
 soak_torture() {
     scripts/torture --minutes "$minutes" --seed "$seed" --runs 2 &&

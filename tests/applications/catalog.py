@@ -17,10 +17,15 @@ class Recipe:
     worker: tuple = ()
     # The kinds that take longer than a round, and must be done once.
     slow_kinds: tuple = ()
+    # Whether it loses work if EXEC fails without a conflict, as it may after a fault or among several groups.
+    needs_exact_watch: bool = False
+    # How much longer than the others it may take to get its work done.
+    extra_time_s: int = 0
 
 
 def recipes(peers):
     python, bullmq = sys.executable, ("node", "bullmq_flows.js")
+    arq_python = peers / "arq/bin/python"
 
     def java(name, main, kinds, slow_kinds=()):
         command = ("java", "-XX:TieredStopAtLevel=1", "-cp", f"{peers / name}:{peers / name}/*", main)
@@ -34,6 +39,8 @@ def recipes(peers):
                          (python, "-m", "celery", "-A", "celery_chords", "worker")),
         "rq": Recipe("python", ("job",), (python, "rq_jobs.py"), (python, "-m", "rq.cli", "worker")),
         "dramatiq": Recipe("python", ("job",), (python, "dramatiq_jobs.py"), (python, "-m", "dramatiq", "dramatiq_jobs")),
+        "arq": Recipe("arq", ("job",), (arq_python, "arq_jobs.py"), (arq_python, "-m", "arq", "arq_jobs.WorkerSettings"),
+                      slow_kinds=("burst",), needs_exact_watch=True, extra_time_s=300),
         "channels": Recipe("python", ("direct", "broadcast"), (python, "channel_layer.py", "produce"),
                            (python, "channel_layer.py", "work")),
         "redisson": java("redisson", "RedissonLocks", ("fair-a", "fair-b", "read", "write"), ("watchdog",)),

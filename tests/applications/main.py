@@ -22,7 +22,7 @@ TIMEOUT_S = 90
 PAUSE_S = 1
 
 
-def parse(names, disturbances, words):
+def parse(names, disturbances, words, undisturbed_only=()):
     def subset_of(known):
         def subset(text):
             if not set(text.split(",")) <= set(known):
@@ -33,26 +33,30 @@ def parse(names, disturbances, words):
     parser = argparse.ArgumentParser(prog="scripts/applications", allow_abbrev=False)
     parser.add_argument("binary")
     parser.add_argument("seconds", nargs="?", type=float, default=60)
-    parser.add_argument("--only", type=subset_of(names), default=names)
+    parser.add_argument("--only", type=subset_of(names))
     parser.add_argument("--disturb", type=subset_of(disturbances), default=disturbances)
     deployment = parser.add_mutually_exclusive_group()
     deployment.add_argument("--single", action="store_true")
+    deployment.add_argument("--follower", action="store_true")
     deployment.add_argument("--outages", action="store_true")
     options = parser.parse_intermixed_args(words)
     if not shutil.which(options.binary):
         parser.error(f"{options.binary} is not a program")
-    if options.single:
+    if options.single or options.follower:
         options.disturb = ()
+    if not options.only:
+        options.only = [name for name in names if not (options.disturb and name in undisturbed_only)]
     return options
 
 
 def wait_for(applications, missing, when):
     """Waits until `missing` lists nothing for each application. One that takes too long fails; the others go on."""
-    deadline = time.monotonic() + TIMEOUT_S
+    began = time.monotonic()
     for application in applications:
+        timeout_s = TIMEOUT_S + application.recipe.extra_time_s
         while application.is_working() and (left := missing(application)):
-            if time.monotonic() > deadline:
-                application.stalls.append(f"{when}, waited {TIMEOUT_S} s for {', '.join(left)[:200]}")
+            if time.monotonic() > began + timeout_s:
+                application.stalls.append(f"{when}, waited {timeout_s} s for {', '.join(left)[:200]}")
             time.sleep(PAUSE_S)
 
 
@@ -79,11 +83,18 @@ def disturb(cluster, applications, options, counts):
             return
 
 
+def start_undisturbed(options: argparse.Namespace, directory: Path, cleanup: ExitStack) -> deployments.Node:
+    """Returns the node to which the applications connect."""
+    site = deployments.Site(cleanup, directory, network.Network())
+    if options.follower:
+        return deployments.Cluster(site, [options.binary]).follower()
+    return deployments.one_server(site, [options.binary]).leader()
+
+
 def run(chosen, peers, options, directory, cleanup):
     """Returns what has failed."""
-    cluster = None if options.single else Disturber(options.binary, directory, cleanup)
-    site = deployments.Site(cleanup, directory, network.Network())
-    gateway = cluster.gateway if cluster else deployments.one_server(site, [options.binary]).leader()
+    cluster = Disturber(options.binary, directory, cleanup) if options.disturb else None
+    gateway = cluster.gateway if cluster else start_undisturbed(options, directory, cleanup)
     variables = environment(peers, network.Host().address, gateway.port)
     applications = [Application(name, recipe, directory, variables, cleanup) for name, recipe in chosen.items()]
     print(f"{', '.join(chosen)} connect to port {gateway.port}")
@@ -117,7 +128,7 @@ def main(peers, words):
     if "--outages" in words:
         run_torture(parse(["bullmq", "celery", "rq"], ("restart", "power", "majority"), words))
     known = recipes(peers)
-    options = parse(list(known), DISTURBANCES, words)
+    options = parse(list(known), DISTURBANCES, words, [name for name in known if known[name].needs_exact_watch])
     skipped = [name for name in options.only if not (peers / known[name].needs / "installed").exists()]
     for name in skipped:
         print(f"!!! SKIPPED: {name}: it cannot be installed here ({peers / known[name].needs}.log)", file=sys.stderr)
