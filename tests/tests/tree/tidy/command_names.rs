@@ -49,6 +49,7 @@ const BUILD: &[&str] = &[
     "src/migration/checks.rs",
     "src/migration/copy.rs",
     "src/migration/cut_over.rs",
+    "src/migration/login.rs",
     "src/migration/survey.rs",
     "src/net/connection/cluster/queue.rs",
     "src/replicaof/cluster.rs",
