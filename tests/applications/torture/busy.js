@@ -9,8 +9,8 @@ const { Socket } = require('./socket');
 
 const INTERVAL_MS = 100;
 const WRITES = Array(10).fill(['SET', 'busy', 'x'.repeat(1000)]);
-// Beyond this backlog of 45 s it only pings, because more would fill the small memory of the nodes.
-const UNANSWERED_MAX = 4500;
+// Beyond this backlog of 30 s it only pings, because more would fill the small memory of the nodes.
+const UNANSWERED_MAX = 3000;
 const REPORT_INTERVAL_MS = 250;
 
 /** @type {(socket: Socket) => Promise<void>} */
@@ -18,6 +18,8 @@ async function keepSending(socket) {
   let unanswered = 0;
   socket.stream.setTimeout(0);
   const sender = setInterval(() => {
+    // What piled up here during a cut would arrive at once, and could give other clients OOM.
+    if (socket.stream.writableLength > 0) return;
     const commands = unanswered < UNANSWERED_MAX ? WRITES : [['PING']];
     unanswered += commands.length;
     socket.send(commands);

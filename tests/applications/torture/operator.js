@@ -20,7 +20,8 @@ const AUDIT = `
 const PROBE_INTERVAL_MS = 250;
 const PROBE = "#!lua flags=allow-oom\nreturn redis.call('RPUSH', KEYS[1], ARGV[1])";
 const BALLAST_BYTES = 260000;
-const ROOM_BYTES = 7000000;
+// The clients' buffers count, and after an outage the backlogs of the busy ones come on top.
+const ROOM_BYTES = 13000000;
 // A snapshot leaves the last 1,000 entries in the log, and the others go in batches of 256.
 const OUTRUN_ENTRIES = 1300;
 const VISIT = "#!lua flags=allow-oom\nreturn redis.call('INCR', KEYS[1])";

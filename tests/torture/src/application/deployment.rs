@@ -35,7 +35,7 @@ const NAMES: [&str; NODES] = ["a", "b", "c"];
 const PROXY: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const ADMIN_PORT: u16 = 9121;
 /// Small, so that filling it and loading a snapshot cost little.
-const MAXMEMORY: &str = "20mb";
+const MAXMEMORY: &str = "26mb";
 /// For runs that must meet no OOM. As in Redis the clients' buffers count, and they reach 8 MB at one node.
 const ROOMY_MAXMEMORY: &str = "64mb";
 /// A crowd's replies need much more.
