@@ -2,16 +2,19 @@
 //!
 //! An entry that was delivered too often becomes a dead letter instead; see `dead`.
 
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec, Scope};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{integer, is};
 use holdfast_engine::handler::{Command, Retold};
-use holdfast_engine::keyspace::{Edit, Told, View};
+use holdfast_engine::keyspace::{Edit, LONG_STEPS, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::stream::group::one_more;
-use holdfast_engine::value::stream::{Entries, Group as StreamGroup, StreamId};
+use holdfast_engine::value::stream::{Delivery, Entries, Group as StreamGroup, StreamId};
 
 use super::budget::Budget;
 use super::dead::{Dead, bury, can_bury};
@@ -184,22 +187,21 @@ impl<'a> Claims<'a> {
 
     /// Claims the entries that have been pending long enough, the longest first, at most `count`.
     /// The reply for each also has its idle time and how often it was delivered before. Returns
-    /// when the next entry may be claimed.
+    /// when the next entry may be claimed, if there was room for it.
     pub(super) fn claim_idle(&mut self, count: usize, budget: &mut Budget) -> Option<UnixMillis> {
-        let pending = self.group.pending().iter();
-        let mut waiting: Vec<(UnixMillis, StreamId, u64)> =
-            pending.map(|(id, of)| (of.delivered_at, *id, of.deliveries)).collect();
-        waiting.sort_unstable();
-        for (delivered_at, id, deliveries) in waiting {
-            let idle_ms = idle_ms(delivered_at, self.now);
+        // A claimed entry moves back in the order, where this loop can meet it again.
+        let mut claimed = BTreeSet::new();
+        let mut after = Bound::Unbounded;
+        while self.replies.len() < count && !budget.is_spent() {
+            let delivery = self.next_candidate(after)?;
+            after = Bound::Excluded(delivery);
+            let Delivery { at, id } = delivery;
+            let idle_ms = idle_ms(at, self.now);
             if idle_ms < self.min_idle_ms {
-                return delivered_at.checked_add_ms(self.min_idle_ms);
+                return at.checked_add_ms(self.min_idle_ms);
             }
-            if self.replies.len() >= count || budget.is_spent() {
-                break;
-            }
-            // As in Redis, a deleted entry stays pending here; XCLAIM and XAUTOCLAIM remove it.
-            if self.entries.get(id).is_some()
+            let deliveries = self.group.pending()[&id].deliveries;
+            if claimed.insert(id)
                 && self.claim(id, false, self.now, None) == Claim::Taken
                 && let Some(reply) = self.replies.last_mut()
             {
@@ -212,11 +214,46 @@ impl<'a> Claims<'a> {
         None
     }
 
+    /// The next pending entry that exists, or that is not idle yet. As in Redis, a deleted entry
+    /// stays pending here; XCLAIM and XAUTOCLAIM remove it.
+    fn next_candidate(&self, after: Bound<Delivery>) -> Option<Delivery> {
+        self.group.idle_order().range((after, Bound::Unbounded)).copied().find(|delivery| {
+            idle_ms(delivery.at, self.now) < self.min_idle_ms
+                || self.entries.get(delivery.id).is_some()
+        })
+    }
+
     pub(super) fn finish(self) -> Edit<Done> {
         let Self { replies, created, changes, dead, .. } = self;
         let done = Done { replies, created, changes, dead };
         if changes > 0 { Edit::Bookkeeping(done) } else { Edit::Declined(done) }
     }
+}
+
+/// Estimates how many pending entries [`Claims::claim_idle`] will examine, up to [`LONG_STEPS`].
+/// Deleted entries and dead letters do not count toward `count`.
+pub(super) fn idle_steps(
+    entries: &Entries,
+    group: &StreamGroup,
+    count: usize,
+    min_idle_ms: i64,
+    now: UnixMillis,
+) -> usize {
+    let first_id = if entries.is_empty() { StreamId::MAX } else { entries.first_id() };
+    let mut steps = 0;
+    let mut taken = 0;
+    for &Delivery { at, id } in group.idle_order().iter().take(LONG_STEPS) {
+        if taken == count || idle_ms(at, now) < min_idle_ms {
+            break;
+        }
+        let is_deleted = id < first_id || id <= entries.max_deleted_id && entries.get(id).is_none();
+        let letters = group.dead_letters.as_ref();
+        let is_dead =
+            letters.is_some_and(|to| group.pending()[&id].deliveries >= to.deliveries_max);
+        taken += usize::from(!is_deleted && !is_dead);
+        steps += 1;
+    }
+    steps
 }
 
 /// The results of a command.

@@ -7,6 +7,8 @@
 pub mod add;
 mod budget;
 pub mod claim;
+#[cfg(test)]
+mod claim_tests;
 mod dead;
 pub mod group;
 pub mod info;

@@ -18,7 +18,7 @@ use holdfast_engine::value::stream::feed::is_lost;
 use holdfast_engine::value::stream::{Entries, Stream, StreamId};
 
 use super::budget::{self, Budget};
-use super::claim::{Claims, Done};
+use super::claim::{Claims, Done, idle_steps};
 use super::dead::{Dead, bury, can_bury};
 use super::{
     bookkeeping_event, due_entries, edit_group, entry_reply, ids_in, last_entry_id, last_id,
@@ -374,8 +374,8 @@ struct Given {
 /// the id. O(log N) per stream and per entry.
 ///
 /// With CLAIM, entries that have been pending for at least that time come first, whichever consumer
-/// has them. Each entry then also has its idle time and its number of earlier deliveries. O(P log P)
-/// for P pending entries.
+/// has them. Each entry then also has its idle time and its number of earlier deliveries. O(log P)
+/// per entry for P pending entries, which the group's first CLAIM sorts.
 fn xreadgroup(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let now = view.now();
     let request = Request::parse(args, Form::Xreadgroup, view)?;
@@ -387,8 +387,13 @@ fn xreadgroup(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Com
             let rest = " in XREADGROUP with GROUP option";
             return Err(no_key_or_group(key, member.group, rest));
         }
-        if let (Some(_), Some(stream)) = (request.claim_idle_ms, stream) {
-            view.expects(stream.groups.get(member.group).map_or(0, |group| group.pending().len()))?;
+        if let (Some(min_idle_ms), Some(stream)) = (request.claim_idle_ms, stream) {
+            if *id == b">" {
+                let group = &stream.groups[member.group];
+                let count = request.count.min(request.budget.entries);
+                view.expects(group.pending().len() - group.indexed_len())?;
+                view.expects(idle_steps(&stream.entries, group, count, min_idle_ms, now))?;
+            }
             can_bury(view, key, member.group, effects)?;
         }
         after.push(match *id {

@@ -13,6 +13,7 @@ pub mod entries;
 pub mod feed;
 pub mod group;
 mod id;
+mod idle_order;
 pub mod producers;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ pub use delayed::Delayed;
 pub use entries::{BlockLimits, Entries, Keep, Trim};
 pub use group::Group;
 pub use id::StreamId;
+pub use idle_order::Delivery;
 pub use producers::Producers;
 
 /// A stream.
@@ -142,6 +144,7 @@ impl Stream {
             len += group.dead_letters.as_ref().map_or(0, |letters| letters.stream.len());
             len += tree_len(1, GROUP) + name.len();
             len += tree_len(group.pending().len(), PENDING);
+            len += tree_len(group.indexed_len(), size_of::<Delivery>());
             len += tree_len(group.consumers().len(), CONSUMER);
             len += group.consumers().keys().map(|name| name.len()).sum::<usize>();
         }

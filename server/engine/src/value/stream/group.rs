@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::id::StreamId;
+use super::idle_order::{Delivery, IdleOrder};
 use crate::time::UnixMillis;
 
 /// The name of the consumer that has the entries which were given back (XNACK). It exists only
@@ -103,6 +104,7 @@ pub struct Group {
     /// Where messages go that were delivered too often.
     pub dead_letters: Option<Box<DeadLetters>>,
     pending: BTreeMap<StreamId, Pending>,
+    idle_order: IdleOrder,
     consumers: BTreeMap<Arc<[u8]>, Consumer>,
 }
 
@@ -117,6 +119,20 @@ impl Group {
     #[must_use]
     pub fn pending(&self) -> &BTreeMap<StreamId, Pending> {
         &self.pending
+    }
+
+    /// The pending entries, the longest idle first. The first call sorts them all.
+    #[must_use]
+    pub fn idle_order(&self) -> &BTreeSet<Delivery> {
+        let all =
+            self.pending.iter().map(|(&id, pending)| Delivery { at: pending.delivered_at, id });
+        self.idle_order.get_or_build(all)
+    }
+
+    /// The number of entries that [`Group::idle_order`] has sorted: all pending ones, or none.
+    #[must_use]
+    pub fn indexed_len(&self) -> usize {
+        self.idle_order.len()
     }
 
     /// The consumers by name.
@@ -179,7 +195,9 @@ impl Group {
         }
         let consumer = self.consumers.remove(name)?;
         for id in &consumer.pending {
-            self.pending.remove(id);
+            if let Some(pending) = self.pending.remove(id) {
+                self.idle_order.remove(pending.delivered_at, *id);
+            }
         }
         Some(consumer.pending.len())
     }
@@ -187,6 +205,7 @@ impl Group {
     /// Removes a pending entry. Returns whether it was pending.
     pub fn acknowledge(&mut self, id: StreamId) -> bool {
         let Some(pending) = self.pending.remove(&id) else { return false };
+        self.idle_order.remove(pending.delivered_at, id);
         self.release(id, &pending.consumer);
         true
     }
@@ -208,6 +227,10 @@ impl Group {
         let had = consumer.pending.contains(&id);
         let pending = Pending { consumer: Arc::clone(name), delivered_at, deliveries };
         let before = self.pending.insert(id, pending);
+        if let Some(before) = &before {
+            self.idle_order.remove(before.delivered_at, id);
+        }
+        self.idle_order.insert(delivered_at, id);
         if had {
             return;
         }
@@ -222,6 +245,8 @@ impl Group {
     /// Records that a pending entry was delivered to the same consumer again.
     pub fn deliver_again(&mut self, id: StreamId, now: UnixMillis) {
         if let Some(pending) = self.pending.get_mut(&id) {
+            self.idle_order.remove(pending.delivered_at, id);
+            self.idle_order.insert(now, id);
             pending.delivered_at = now;
             pending.deliveries = one_more(pending.deliveries);
         }
