@@ -50,6 +50,26 @@ fn a_client_that_has_not_logged_in_and_never_reads_is_closed() {
 }
 
 #[test]
+fn replies_with_parts_of_a_changing_string_do_not_keep_copies_of_it() {
+    for mode in [&[][..], &["--raft", "yes"]] {
+        let server = Server::start(Kind::Ours, mode);
+        let mut client = server.client();
+        if mode.contains(&"--raft") {
+            assert!(client.line("RAFT.CLUSTER INIT").text().starts_with("OK"));
+        }
+        let len = client.line(&format!("SETRANGE log {} x", 8 * MIB)).int();
+        let before = peak_bytes(&server);
+        client.send_raw(&b"APPEND log x\r\nGETRANGE log -65536 -1\r\n".repeat(50)).unwrap();
+        for appended in 1..=50 {
+            assert_eq!(client.read().int(), len + appended);
+            assert_eq!(client.read().text().len(), 65536);
+        }
+        let grown = peak_bytes(&server).saturating_sub(before);
+        assert!(grown < 64 * MIB, "{mode:?}: {grown}");
+    }
+}
+
+#[test]
 fn the_output_limit_holds_while_a_pipeline_runs() {
     let always = &["--appendonly", "yes", "--appendfsync", "always"][..];
     for mode in [&[][..], always, &["--raft", "yes"]] {

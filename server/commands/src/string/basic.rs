@@ -12,6 +12,7 @@ use holdfast_engine::record::{Record, StringValue, Value};
 use holdfast_engine::reply::{Blob, BulkList, CommandResult, Reply};
 use holdfast_engine::value::Object;
 
+use super::bits::BYTES_PER_STEP;
 use crate::lock::spare_lock;
 use crate::overwrite::OldType;
 
@@ -52,14 +53,22 @@ pub fn string_reply(record: &Record) -> CommandResult {
 
 /// The reply with part of a record's string.
 ///
+/// Only a part that is nearly the whole string is shared. An unsent reply keeps all that it shares,
+/// and makes the next change copy it, while the output limits count only the part.
+///
 /// # Errors
 /// `WRONGTYPE` if it has another type.
-pub(super) fn part_reply(record: &Record, part: std::ops::Range<usize>) -> CommandResult {
+pub(super) fn part_reply(
+    view: &View<'_>,
+    record: &Record,
+    part: std::ops::Range<usize>,
+) -> CommandResult {
     if let Value::Object(Object::String(bytes)) = record.value()
-        && part.len() >= SHARE_FROM
+        && part.len() >= SHARE_FROM.max(bytes.len() / 8 * 7)
     {
         return Ok(Reply::Bulk(Blob::Heap(share(bytes).slice(part))));
     }
+    view.expects(part.len() / BYTES_PER_STEP)?;
     let mut digits = itoa::Buffer::new();
     let bytes = string_bytes(record, &mut digits)?;
     Ok(Reply::bulk(bytes.get(part).unwrap_or_default()))

@@ -24,12 +24,15 @@ pub(super) fn grown(view: &View<'_>, len: usize, more: usize) -> Result<usize, C
 }
 
 /// The bytes of a long string, for changing them in place. They are copied first if a reply uses
-/// them.
-fn long_string(record: &mut Record) -> Option<&mut Vec<u8>> {
-    match record.object_mut() {
-        Some(Object::String(bytes)) => Some(Arc::make_mut(bytes)),
-        _ => None,
+/// them. The copy has room for `len` bytes, because growing would copy it again and double it.
+fn long_string(record: &mut Record, len: usize) -> Option<&mut Vec<u8>> {
+    let Some(Object::String(bytes)) = record.object_mut() else { return None };
+    if Arc::strong_count(bytes) > 1 {
+        let mut copy = Vec::with_capacity(len.max(bytes.len()));
+        copy.extend_from_slice(bytes);
+        *bytes = Arc::new(copy);
     }
+    Some(Arc::make_mut(bytes))
 }
 
 /// Changes an existing string with `work`. `len` is its new length. The expiry stays.
@@ -40,7 +43,7 @@ pub(crate) fn rewrite(
     effects: &mut Effects,
     work: impl Fn(&mut Vec<u8>),
 ) -> Result<(), CommandError> {
-    let made = view.edit(key, effects, |record| match long_string(record) {
+    let made = view.edit(key, effects, |record| match long_string(record, len) {
         Some(bytes) => {
             work(bytes);
             Edit::Made(true)
@@ -130,7 +133,7 @@ fn getrange(view: &View<'_>, args: Args<'_>) -> CommandResult {
         return Ok(Reply::bulk(b""));
     };
     let len = string_len(record)?;
-    part_reply(record, part(len, start, end))
+    part_reply(view, record, part(len, start, end))
 }
 
 const RANGE_COMPLEXITY: &str = "O(N) where N is the length of the returned string. The complexity is ultimately determined by the returned length, but because creating a substring from an existing string is very cheap, it can be considered O(1) for small strings.";
