@@ -131,6 +131,23 @@ pub fn dense_get(bytes: &[u8], index: usize) -> u8 {
     (u16::from_le_bytes([bytes[byte], next]) >> shift) as u8 & 63
 }
 
+/// All registers of a dense HyperLogLog.
+fn unpack(bytes: &[u8]) -> Registers {
+    let mut registers = [0; REGISTERS];
+    let (packed, _) = bytes[HEADER_LEN..].as_chunks::<6>();
+    for (eight, six) in registers.as_chunks_mut::<8>().0.iter_mut().zip(packed) {
+        let mut word = [0; 8];
+        word[..6].copy_from_slice(six);
+        // Each step moves the upper half of every field up, until each register has its own byte.
+        let word = u64::from_le_bytes(word);
+        let word = word & 0x0000_0000_00ff_ffff | (word & 0x0000_ffff_ff00_0000) << 8;
+        let word = word & 0x0000_0fff_0000_0fff | (word & 0x00ff_f000_00ff_f000) << 4;
+        let word = word & 0x003f_003f_003f_003f | (word & 0x0fc0_0fc0_0fc0_0fc0) << 2;
+        *eight = word.to_le_bytes();
+    }
+    registers
+}
+
 /// Sets a register of a dense HyperLogLog.
 pub fn dense_set(bytes: &mut [u8], index: usize, value: u8) {
     let at = index * REGISTER_BITS;
@@ -203,15 +220,11 @@ fn push_run(out: &mut Vec<u8>, value: u8, count: usize) {
     }
 }
 
-/// Calls `found` with the first index, value and length of each run, in order.
+/// Calls `found` with the first index, value and length of each run of a sparse HyperLogLog.
 ///
 /// # Errors
 /// [`Corrupt`] if there are not exactly [`REGISTERS`] registers.
 fn each_run(bytes: &[u8], mut found: impl FnMut(usize, u8, usize)) -> Result<(), Corrupt> {
-    if encoding_of(bytes) == Some(Encoding::Dense) {
-        (0..REGISTERS).for_each(|index| found(index, dense_get(bytes, index), 1));
-        return Ok(());
-    }
     let (mut index, mut read) = (0, HEADER_LEN);
     for run in runs(bytes) {
         if index + run.count > REGISTERS {
@@ -229,6 +242,12 @@ fn each_run(bytes: &[u8], mut found: impl FnMut(usize, u8, usize)) -> Result<(),
 /// # Errors
 /// [`Corrupt`]
 pub fn merge(registers: &mut Registers, bytes: &[u8]) -> Result<(), Corrupt> {
+    if encoding_of(bytes) == Some(Encoding::Dense) {
+        for (register, value) in registers.iter_mut().zip(&unpack(bytes)) {
+            *register = (*register).max(*value);
+        }
+        return Ok(());
+    }
     each_run(bytes, |index, value, count| {
         for register in &mut registers[index..index + count] {
             *register = value.max(*register);
@@ -241,6 +260,9 @@ pub fn merge(registers: &mut Registers, bytes: &[u8]) -> Result<(), Corrupt> {
 /// # Errors
 /// [`Corrupt`]
 pub fn estimate(bytes: &[u8]) -> Result<u64, Corrupt> {
+    if encoding_of(bytes) == Some(Encoding::Dense) {
+        return Ok(estimate_registers(&unpack(bytes)));
+    }
     let mut histogram = [0; 64];
     each_run(bytes, |_, value, count| histogram[usize::from(value)] += count)?;
     Ok(estimate_of(&histogram))
@@ -436,6 +458,12 @@ mod tests {
             let error = expected.abs_diff(count) as f64;
             assert!(error <= 0.03 * count as f64 + 1.0, "{count} elements count {expected}");
         }
+    }
+
+    #[test]
+    fn every_bit_of_a_dense_register_is_unpacked() {
+        let bytes: Vec<u8> = (0..DENSE_LEN).map(|at| murmur(&at.to_le_bytes()) as u8).collect();
+        assert!((0..REGISTERS).map(|index| dense_get(&bytes, index)).eq(unpack(&bytes)));
     }
 
     #[test]
