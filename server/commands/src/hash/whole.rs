@@ -92,6 +92,7 @@ fn hscan(view: &View<'_>, args: Args<'_>) -> CommandResult {
                 return Err(CommandError::SYNTAX);
             }
         }
+        view.expects_part(args[1], count)?;
         next = hash.scan(cursor, count, view.now(), |field, value| {
             let matches = |glob: &Glob| glob.matches(field.text(&mut itoa::Buffer::new()));
             if pattern.as_ref().is_none_or(matches) {

@@ -66,6 +66,7 @@ fn sscan(view: &View<'_>, args: Args<'_>) -> CommandResult {
         return Ok(scan_reply(0, BulkList::default()));
     };
     let options = ScanOptions::parse(args)?;
+    view.expects(options.count.min(set.len()))?;
     let mut found = BulkList::default();
     let next = set.scan(cursor, options.count, |member| {
         if options.wants(member.text(&mut itoa::Buffer::new())) {

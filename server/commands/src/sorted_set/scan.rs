@@ -21,6 +21,7 @@ fn zscan(view: &View<'_>, args: Args<'_>) -> CommandResult {
         return Ok(scan_reply(0, BulkList::default()));
     };
     let options = ScanOptions::parse(args)?;
+    view.expects(options.count.min(set.len()))?;
     let mut found = BulkList::default();
     let next = set.scan(cursor, options.count, |member, score| {
         if options.wants(member.text(&mut itoa::Buffer::new())) {
