@@ -2,8 +2,12 @@
 //!
 //! Texts and numbers are those of Redis 7. This module reads no bytes; see `parse`.
 
-/// Maximum number of arguments of a command: the documented limit of the protocol.
-pub const ARGS_MAX_DEFAULT: usize = 1024 * 1024;
+/// Maximum number of arguments of a command, as in Redis.
+pub const ARGS_MAX_DEFAULT: usize = i32::MAX as usize;
+/// A client may send this many arguments, however small its query buffer is.
+const ARGS_ALWAYS_ALLOWED: usize = 1024 * 1024;
+/// The bytes in which the parser notes the position of an argument.
+const POSITION_LEN: usize = 16;
 /// `proto-max-bulk-len`: 512 MB.
 pub const BULK_LEN_MAX_DEFAULT: usize = 512 * 1024 * 1024;
 /// Maximum length of an inline request or length line, without its line end.
@@ -39,6 +43,13 @@ impl Limits {
     #[must_use]
     pub fn args_max(self, args_max: usize) -> Self {
         Self { args_max, ..self }
+    }
+
+    /// The same limits for a client whose `client-query-buffer-limit` is `len_max`. That also bounds
+    /// the positions of the arguments, which take more memory than short arguments themselves.
+    #[must_use]
+    pub fn query_buffer(self, len_max: usize) -> Self {
+        self.args_max((len_max / POSITION_LEN).clamp(ARGS_ALWAYS_ALLOWED, ARGS_MAX_DEFAULT))
     }
 
     /// The same limits for a client that has not authenticated yet.

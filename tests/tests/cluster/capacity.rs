@@ -1,5 +1,6 @@
 //! Memory, its limits, and what frees it.
 
+mod arguments;
 mod eviction;
 mod expiry;
 mod limits;

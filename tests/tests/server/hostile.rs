@@ -82,7 +82,7 @@ fn announced_sizes_take_no_memory() {
             let mut c = server.client();
             let bytes: &[u8] = match n % 3 {
                 0 => b"*2\r\n$4\r\nECHO\r\n$536870912\r\nstart",
-                1 => b"*1048576\r\n$3\r\nDEL\r\n",
+                1 => b"*67108864\r\n$3\r\nDEL\r\n",
                 _ => b"*1000\r\n$3\r\nDEL\r\n$536870912\r\n",
             };
             c.send_raw(bytes).unwrap();

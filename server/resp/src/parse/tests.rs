@@ -82,7 +82,7 @@ fn errors_are_those_of_redis() {
     let rows: Vec<(Vec<u8>, &[u8])> = vec![
         (b"*3000000000\r\n".into(), b"invalid multibulk length"),
         (b"*03\r\n".into(), b"invalid multibulk length"),
-        (b"*1048577\r\n".into(), b"invalid multibulk length"),
+        (b"*2147483648\r\n".into(), b"invalid multibulk length"),
         (b"*\r\n".into(), b"invalid multibulk length"),
         (b"*+1\r\n".into(), b"invalid multibulk length"),
         (b"*1\r\nfoo\r\n".into(), b"expected '$', got 'f'"),
@@ -119,7 +119,7 @@ fn the_longest_lines_pass() {
     assert_eq!(commands[0][0].len(), LINE_LEN_MAX);
     let (_, status) = whole(&[b'a'; LINE_LEN_MAX]);
     assert_eq!(status, Status::Partial { missing: 1 });
-    assert!(matches!(whole(b"*1048576\r\n").1, Status::Partial { .. }));
+    assert!(matches!(whole(b"*2147483647\r\n").1, Status::Partial { .. }));
     let missing = 512 * 1024 * 1024 + 2;
     assert_eq!(whole(b"*1\r\n$536870912\r\n").1, Status::Partial { missing });
 }
@@ -144,7 +144,7 @@ fn the_limits_before_auth_are_lifted_between_commands() {
     assert_eq!(status, Status::Failed(ProtocolError::UnauthenticatedMultibulkLength));
     let (_, status) = feed(unauthenticated, b"*10\r\n$16385\r\n", &[]);
     assert_eq!(status, Status::Failed(ProtocolError::UnauthenticatedBulkLength));
-    let (_, status) = feed(unauthenticated, b"*1048577\r\n", &[]);
+    let (_, status) = feed(unauthenticated, b"*2147483648\r\n", &[]);
     assert_eq!(status, Status::Failed(ProtocolError::InvalidMultibulkLength));
 
     let mut buf = b"*2\r\n$4\r\nAUTH\r\n$2\r\npw\r\n*11\r\n".to_vec();
@@ -174,6 +174,26 @@ fn a_known_bulk_tells_how_much_is_missing() {
     assert_eq!(parsed, Parsed { consumed: buf.len(), status: Status::Ready });
     assert!(!parser.is_mid_command());
     assert_eq!(batch.command(0, &buf).map(<[u8]>::len).collect::<Vec<_>>(), [3, 100_000]);
+}
+
+#[test]
+fn the_query_buffer_bounds_the_number_of_arguments() {
+    for (len_max, args_max) in [(1 << 20, 1 << 20), (1 << 30, 1 << 26), (usize::MAX, (1 << 31) - 1)]
+    {
+        let limits = Limits::default().query_buffer(len_max);
+        let status = |count: u64| feed(limits, format!("*{count}\r\n").as_bytes(), &[]).1;
+        assert!(matches!(status(args_max), Status::Partial { .. }));
+        assert_eq!(status(args_max + 1), Status::Failed(ProtocolError::InvalidMultibulkLength));
+    }
+}
+
+#[test]
+fn a_command_of_another_server_may_have_over_a_million_arguments() {
+    let count = 1_100_000;
+    let mut input = bytes::BytesMut::from(format!("*{count}\r\n").as_bytes());
+    input.extend_from_slice(&b"$1\r\nk\r\n".repeat(count));
+    let read = crate::CommandReader::new(1).next(&mut input, |args| args.len());
+    assert_eq!(read.map(|(found, _)| found), Ok(Some(count)));
 }
 
 #[test]

@@ -255,9 +255,7 @@ fn protocol_errors_are_those_of_redis() {
     let ping = b"*1\r\n$4\r\nPING\r\n";
     for request in samples(600, requests) {
         let request = request.as_bytes();
-        // 7.0 counts arguments up to 2^31 - 1, the protocol's documentation up to 2^20.
-        let limits = Limits::default().args_max(i32::MAX as usize);
-        let (mut parser, mut batch) = (RequestParser::new(limits), Batch::new());
+        let (mut parser, mut batch) = (RequestParser::new(Limits::default()), Batch::new());
         let parsed = parser.parse(request, &mut batch);
         let mut oracle = Oracle::connect(&redis);
         oracle.0.get_mut().write_all(request).unwrap();
