@@ -180,6 +180,7 @@ pub(super) fn log_in_by_certificate(node: &Node, stream: &Stream, session: &mut 
 
 /// The limits of what a client may send.
 pub(super) fn limits(node: &Node, authenticated: bool) -> Limits {
-    let limits = Limits::with_bulk_len_max(node.settings.proto_max_bulk_len());
+    let limits = Limits::with_bulk_len_max(node.settings.proto_max_bulk_len())
+        .query_buffer(node.settings.client_query_buffer_limit());
     if authenticated { limits.authenticated() } else { limits.unauthenticated() }
 }
