@@ -39,6 +39,8 @@ class Writers:
         with started(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
             next_line(process, "the first writes")
             yield
+            if process.poll() is not None:
+                raise Failure("the other clients have stopped writing")
             print(file=process.stdin, flush=True)
             rate = float(next_line(process, "the last writes"))
         if rate < RATE_SHARE_MIN * self.rate:
