@@ -148,7 +148,9 @@ impl<'a> Stage<'a> {
         };
         let steering = if options.prefers_zone { "preference" } else { "transfers" };
         self.operate(&[level, steering], Ends::WithTheRun);
-        self.start_script("busy", &["torture/busy.js"], Ends::WhenTold);
+        if self.mode == Mode::Faults {
+            self.start_script("busy", &["torture/busy.js"], Ends::WhenTold);
+        }
         self.start_script("ioredis", &["torture/application.js"], Ends::WhenTold);
         self.start_script("redis-py", &["torture/impatient.py"], Ends::WhenTold);
         if self.has_locks() {

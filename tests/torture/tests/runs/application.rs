@@ -5,8 +5,7 @@ use std::process::Command;
 use holdfast_torture::application;
 
 /// What the clients without a library do, each behind the proxy and directly.
-const HABITS: [&str; 8] = [
-    "Await busy",
+const HABITS: [&str; 7] = [
     "Write closed",
     "Write half-closed",
     "Write read-slowly",
@@ -39,7 +38,7 @@ fn assert_counted(text: &str, lines: &[&str]) {
 #[test]
 fn stock_clients_lose_and_repeat_nothing_without_an_excuse() {
     let Some(text) = passed(&["--minutes", "2", "--seed", "1"]) else { return };
-    assert_counted(&text, &["faults in all"]);
+    assert_counted(&text, &["faults in all", "habit: Await busy, directly"]);
 }
 
 #[test]
