@@ -11,6 +11,7 @@ use holdfast_engine::slots::Colocation;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Watch;
+use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::wire::Malformed;
 
 use crate::entry::action::Action;
@@ -82,7 +83,8 @@ impl<'a> Job<'a> {
     pub(crate) fn all(bytes: &'a [u8], engine: &Engine) -> Result<Vec<Self>, Malformed> {
         let (table, colocation) = (engine.table(), engine.keyspace().colocation());
         let mut decoder = Decoder::over(bytes);
-        std::iter::from_fn(|| Self::next(&mut decoder, table, &colocation).transpose()).collect()
+        let jobs = std::iter::from_fn(|| Self::next(&mut decoder, table, &colocation).transpose());
+        run_copy(bytes.len(), || jobs.collect())
     }
 
     /// Decodes the next job; `None` after the last.

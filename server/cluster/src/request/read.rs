@@ -212,6 +212,16 @@ impl Reader {
     /// Runs reads on a replica that is believed to own `slots`, up to the first one that needs the leader.
     pub(crate) fn run(
         &self,
+        state: ReadState,
+        slots: SlotRange,
+        demand: Demand,
+        items: &[u8],
+    ) -> LocalReads {
+        run_copy(items.len(), || self.run_each(state, slots, demand, items))
+    }
+
+    fn run_each(
+        &self,
         ReadState { point, lease, is_stale }: ReadState,
         slots: SlotRange,
         demand: Demand,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use holdfast_config::settings::ClientClass;
+use holdfast_raft::runtime::threads::run_copy;
 use holdfast_resp::{ArgRoom, Batch, Output};
 use tokio::io::AsyncWrite;
 use tokio::time::{Instant, Sleep};
@@ -179,7 +180,7 @@ impl Connection {
                 // an eighth keeps the copying linear while input piles up behind a blocked command.
                 let room = room.max(self.input.len() / 8);
                 let mut roomy = BytesMut::with_capacity(self.input.len() + room);
-                roomy.extend_from_slice(&self.input);
+                run_copy(self.input.len(), || roomy.extend_from_slice(&self.input));
                 self.input = roomy;
             }
         }

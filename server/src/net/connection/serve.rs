@@ -166,7 +166,7 @@ impl Connection {
             let stop = match found == 1 && self.set_aside_large(consumed) {
                 true => self.run_aside(lane),
                 false => {
-                    let stop = self.run_batch(lane);
+                    let stop = run_copy(consumed, || self.run_batch(lane));
                     self.input.advance(consumed);
                     stop
                 }

@@ -9,6 +9,7 @@ use holdfast_engine::keyspace::{LockMode, Plan};
 use holdfast_engine::script::Sha;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::{Step, Watch};
+use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::wire::Malformed;
 use smallvec::SmallVec;
 
@@ -132,6 +133,10 @@ impl<'a> DecodedBatch<'a> {
 
     /// Appends these proposals. In place, because moving a batch costs as much as decoding a command.
     pub(crate) fn decode(&mut self, all: &'a [u8]) -> Result<(), Malformed> {
+        run_copy(all.len(), || self.push_items(all))
+    }
+
+    fn push_items(&mut self, all: &'a [u8]) -> Result<(), Malformed> {
         let mut decoder = Decoder::over(all);
         while !decoder.rest().is_empty()
             && let Some(item) = Item::next(&mut decoder)?

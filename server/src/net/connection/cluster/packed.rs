@@ -1,6 +1,7 @@
 //! A copy of a command in flight, for SLOWLOG and whatever else follows its reply.
 
 use holdfast_cluster::entry::batch::ArgList;
+use holdfast_raft::runtime::threads::run_copy;
 
 /// Each argument follows its length.
 #[derive(Default)]
@@ -26,6 +27,11 @@ impl PackedCommand {
 
     #[inline(always)]
     pub(super) fn args(&self) -> ArgList<'_> {
+        run_copy(self.0.len(), || self.unpack())
+    }
+
+    #[inline(always)]
+    fn unpack(&self) -> ArgList<'_> {
         let mut args = ArgList::new();
         let mut rest = &self.0[..];
         while let Some((len, tail)) = rest.split_first_chunk() {
