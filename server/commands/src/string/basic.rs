@@ -12,13 +12,15 @@ use holdfast_engine::record::{Record, StringValue, Value};
 use holdfast_engine::reply::{Blob, BulkList, CommandResult, Reply};
 use holdfast_engine::value::Object;
 
-use super::bits::BYTES_PER_STEP;
 use crate::lock::spare_lock;
 use crate::overwrite::OldType;
 
 /// Strings from this length on are shared with the reply. Copying a shorter one is cheaper than
 /// sharing it, and APPEND can then still change it in place.
 const SHARE_FROM: usize = 16 << 10;
+
+/// Bytes of a string that take about as long to process as one element of a collection.
+pub(super) const BYTES_PER_STEP: usize = 256;
 
 /// A stored string that a reply also uses.
 struct Shared(Arc<Vec<u8>>);

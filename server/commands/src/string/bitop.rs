@@ -12,8 +12,8 @@ use holdfast_engine::record::{INLINE_VALUE_LEN_MAX, StringValue};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::Object;
 
-use super::basic::string_bytes;
-use super::bits::{BYTES_PER_STEP, len_of};
+use super::basic::{BYTES_PER_STEP, string_bytes};
+use super::bits::len_of;
 use crate::lock::spare_lock;
 use crate::overwrite::OldType;
 

@@ -10,7 +10,7 @@ use holdfast_engine::record::Value;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::integer_text;
 
-use super::basic::{string_bytes, string_len};
+use super::basic::{BYTES_PER_STEP, string_bytes, string_len};
 use super::range::rewrite;
 
 /// `ERR bit offset is not an integer or out of range`
@@ -133,9 +133,6 @@ fn ones(bytes: &[u8]) -> u64 {
         words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
     words + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
 }
-
-/// Bytes of a string that take about as long to process as one element of a collection.
-pub(super) const BYTES_PER_STEP: usize = 256;
 
 /// `BITCOUNT key [start end [BYTE | BIT]]`: the number of set bits. O(N).
 fn bitcount(view: &View<'_>, args: Args<'_>) -> CommandResult {

@@ -8,8 +8,7 @@ use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::basic::string_bytes;
-use super::bits::BYTES_PER_STEP;
+use super::basic::{BYTES_PER_STEP, string_bytes};
 
 /// Length of a digest: 64 bits in hexadecimal digits.
 const DIGEST_LEN: usize = 16;

@@ -19,6 +19,7 @@ mod trimming;
 mod undo;
 mod versions;
 mod whole;
+mod write_set;
 
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
@@ -41,7 +42,9 @@ use crate::time::{DbIndex, UnixMillis};
 use crate::value::Object;
 
 pub(super) use garbage::drop_expired;
-pub use seen::ANY_RECORD;
+
+/// Stands for the last record so far.
+pub const ANY_RECORD: u64 = u64::MAX;
 
 /// Number of steps from which on a command is long. A step is the work for one element of a
 /// collection: 50 to 500 ns. The number must be the same on all nodes, because a command that runs
@@ -125,7 +128,7 @@ pub struct View<'k> {
     checks_token: Cell<bool>,
     last_record: Cell<u64>,
     /// Its keys are collected only for a log.
-    written: seen::WriteSet,
+    written: write_set::WriteSet,
     /// Hits and misses before the current call.
     looks_before: Cell<(u32, u32)>,
     pace: Cell<Pace>,
@@ -201,7 +204,7 @@ impl<'k> View<'k> {
             unreplicated: Cell::new(false),
             checks_token: Cell::new(false),
             last_record: Cell::new(0),
-            written: seen::WriteSet::default(),
+            written: write_set::WriteSet::default(),
             looks_before: Cell::new((0, 0)),
             pace: Cell::default(),
             wrote: false,

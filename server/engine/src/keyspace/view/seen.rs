@@ -6,43 +6,11 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use smallvec::SmallVec;
-
 use super::View;
 use crate::host::Log;
 use crate::keyspace::databases::Keyspace;
 use crate::keyspace::hooks;
 use crate::keyspace::lock::HeldShard;
-use crate::time::DbIndex;
-
-/// Stands for the last record so far.
-pub const ANY_RECORD: u64 = u64::MAX;
-
-/// The shards could not list more keys than this anyway.
-const KEYS_MAX: usize = 4096;
-
-/// What a view may have changed since its last record.
-#[derive(Default)]
-pub(super) struct WriteSet {
-    /// The database and the hash of each key.
-    keys: SmallVec<[(DbIndex, u64); 2]>,
-    has_all_keys: bool,
-}
-
-impl WriteSet {
-    pub(super) fn add(&mut self, db: DbIndex, hash: u64) {
-        if self.keys.len() == KEYS_MAX {
-            self.add_all_keys();
-        } else if self.keys.last() != Some(&(db, hash)) {
-            self.keys.push((db, hash));
-        }
-    }
-
-    /// For a change that any command may notice: a flush, a swap, or one of the functions or the feeds.
-    pub(super) fn add_all_keys(&mut self) {
-        self.has_all_keys = true;
-    }
-}
 
 impl View<'_> {
     /// Notes that the reply may show what the record with this number has changed.
