@@ -2,6 +2,7 @@
 
 mod deadlines;
 mod equal;
+mod estimate;
 pub mod glob;
 pub mod hash;
 pub mod hyperloglog;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::time::UnixMillis;
+use crate::value::estimate::estimated_sum;
 
 /// Fields with their expiries, by name and by time. The maps are ordered, so that the order of
 /// removals depends only on the content.
@@ -140,6 +141,6 @@ impl Expiries {
     pub(super) fn memory_len(&self) -> usize {
         /// Two tree slots, and the two reference counts of the shared field.
         const PER_FIELD: usize = 24 + 24 + 16;
-        self.by_field.keys().map(|field| PER_FIELD + field.len()).sum()
+        estimated_sum(self.by_field.keys().map(|field| PER_FIELD + field.len()))
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_alloc::cow::CowBytes;
 
 use super::id::StreamId;
+use crate::value::estimate::estimated_sum;
 
 /// The messages of a stream that are not due yet.
 ///
@@ -107,7 +108,7 @@ impl Delayed {
         /// A message in the tree, and the overhead of its allocation.
         const MESSAGE: usize = size_of::<(u64, StreamId)>() + size_of::<CowBytes>() + 16;
         const PAIR: usize = 2 * size_of::<StreamId>();
-        let packed: usize = self.messages.values().map(CowBytes::heap_len).sum();
+        let packed = estimated_sum(self.messages.values().map(CowBytes::heap_len));
         let trees = self.messages.len() * MESSAGE + (self.chosen.len() + self.renamed.len()) * PAIR;
         // The nodes of a tree are 2/3 full.
         size_of::<Self>() + packed + trees * 3 / 2

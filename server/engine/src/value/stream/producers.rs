@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::id::StreamId;
 use crate::collections::HiddenMap;
 use crate::time::UnixMillis;
+use crate::value::estimate::estimated_sum;
 
 /// Most producers that one message forgets, because all of their messages are too old.
 const FORGOTTEN_AT_ONCE: usize = 100;
@@ -184,8 +185,11 @@ impl Producers {
         const PRODUCER: usize = size_of::<Producer>() + 2 * size_of::<Arc<[u8]>>() + 8 + 32;
         /// A message in the map and in the queue, and the overhead of its id.
         const MESSAGE: usize = 2 * size_of::<Arc<[u8]>>() + size_of::<StreamId>() + 8 + 32;
-        let names: usize = self.by_name.keys().map(|name| name.len() + PRODUCER).sum();
-        let messages = self.by_name.values().flat_map(|producer| &producer.order);
-        size_of::<Self>() + names + messages.map(|(_, id)| id.len() + MESSAGE).sum::<usize>()
+        let producers = self.by_name.iter().map(|(name, producer)| {
+            // A producer's ids are alike.
+            let id_len = producer.order.back().map_or(0, |(_, id)| id.len());
+            name.len() + PRODUCER + producer.order.len() * (id_len + MESSAGE)
+        });
+        size_of::<Self>() + estimated_sum(producers)
     }
 }

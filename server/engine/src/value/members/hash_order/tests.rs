@@ -1,4 +1,4 @@
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::BuildHasher;
 
 use super::*;
 
@@ -8,9 +8,7 @@ const LEN: u32 = 50_000;
 const STEPS_MAX: usize = 256;
 
 fn random(number: u32) -> u32 {
-    let mut hasher = DefaultHasher::new();
-    hasher.write_u32(number);
-    hasher.finish() as u32
+    foldhash::quality::FixedState::with_seed(0).hash_one(number) as u32
 }
 
 fn random_slots(numbers: std::ops::RangeInclusive<u32>) -> Vec<Slot> {
