@@ -21,6 +21,7 @@ def round_trips(operation: str) -> list[tuple[str, bytes]]:
     keys = KEYS[first:first + 100]
     writes = [f"SET {key} v" for key in keys[:10]]
     return {
+        "ping": [("PING", b"+PONG\r\n")],
         "get": [(f"GET {keys[0]}", VALUE)],
         "mget": [(f"MGET {' '.join(keys)}", b"*100\r\n" + VALUE * 100)],
         "multi": [(f"MULTI; GET {keys[0]}; GET {keys[1]}; EXEC", OK + b"+QUEUED\r\n" * 2 + b"*2\r\n" + VALUE * 2)],

@@ -34,6 +34,8 @@ CHART = "mixed.png"
 # The operations of `clients/latency.py`, with their titles.
 UNCHANGING = {"get": "GET", "mget": "MGET of 100", "multi": "MULTI with two reads", "lock": "SET NX of a held lock",
               "watch": "WATCH, UNWATCH"}
+# This looks at no key, so it shows the cost of TLS and of waiting for a core.
+WITNESS = {"ping": "PING"}
 WRITING = {"behind": "GET behind a SET", "writes": "10 SETs, one by one", "pipeline": "10 SETs in a pipeline"}
 MODERATE = Writers(2_000)
 BUSY = Writers(10_000)
@@ -119,7 +121,7 @@ def measure_commands(scenario: Scenario, bench: Bench) -> None:
         p50s = {side: [each.p50_ms for each in turns] for side, turns in taken.items()}
         cells = {side: f"{middle(p50s[side])} / {middle(each.p99_ms for each in turns)}" for side, turns in taken.items()}
         waited = f"{sum(each.waited for each in taken[OURS]):,} of {sum(each.operations for each in taken[OURS]):,}"
-        verdict = [ratio(p50s[OURS], p50s[EVERYSEC]), waited] if operation in UNCHANGING else []
+        verdict = [ratio(p50s[OURS], p50s[EVERYSEC]), waited] if operation not in WRITING else []
         bench.report(COLUMNS, title, bench.row.title, *(cells.get(side, "") for side in SIDES), *verdict)
     if scenario.removals and not all(int(leaders[side].info("stats")[scenario.removals]) for side in scenario.sides):
         raise Failure(f"a server has no {scenario.removals}")
@@ -163,7 +165,7 @@ def rq(workers: int) -> Client:
 
 
 SUITE = Suite("mixed", "commands and applications beside other writers, and beside Redis with everysec; needs root", [
-    commands("BUSY", BUSY_TITLE, Scenario(BUSY, UNCHANGING, SIDES)),
+    commands("BUSY", BUSY_TITLE, Scenario(BUSY, WITNESS | UNCHANGING, SIDES)),
     commands("EXPIRING", "10,000 that expire",
              Scenario(Writers(BUSY.rate, NEW_KEYS, ["PX", "200"]), UNCHANGING, removals="expired_keys")),
     commands("EVICTED", "10,000 that are evicted",
@@ -175,4 +177,4 @@ SUITE = Suite("mixed", "commands and applications beside other writers, and besi
     application("BULLMQ", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), WAITAOF),
     application("RQ_1", "RQ, one worker", rq(1)),
     application("RQ_8", "RQ, eight workers", rq(8)),
-], rounds=3, seconds=1.5, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
+], rounds=3, seconds=1, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
