@@ -45,7 +45,7 @@ NEW_KEYS = 10**12
 # The writers fill this room within a second.
 CACHE_BYTES = 1 << 20
 # Only the writers' keys have an expiry, so only those are evicted.
-POLICY = ["--maxmemory-policy", "volatile-lru"]
+POLICY = "volatile-lru"
 
 
 @dataclass(frozen=True)
@@ -59,19 +59,24 @@ class Scenario:
 
 class Latency(NamedTuple):
     p50_ms: float
-    p99_ms: float
-    operations: int
+    all_ms: Sequence[float]
     waited: int
 
 
+class Turn(NamedTuple):
+    # The progress of a run shows this figure.
+    highest_p50_ms: float
+    latencies: Mapping[str, Latency]
+
+
 def start_ours(bench: Bench) -> ProductionCluster:
-    ours = ProductionCluster(bench.site, bench.options.ours, bench.disk, [*POLICY, *shlex.split(bench.options.ours_args)])
+    ours = ProductionCluster(bench.site, bench.options.ours, bench.disk, shlex.split(bench.options.ours_args))
     ours.delayed_round_trip_ms(LINK_DELAY_MS)
     return ours
 
 
 def start_redis(bench: Bench, appendfsync: str) -> Deployment:
-    redis = primary_with_replicas(bench.site, bench.peer(*POLICY))
+    redis = primary_with_replicas(bench.site, bench.peer())
     for node in redis.nodes:
         node.ask("CONFIG", "SET", "appendfsync", appendfsync)
     return redis
@@ -81,7 +86,7 @@ def limit_memory(deployment: Deployment) -> None:
     memory = deployment.leader().info("memory")
     counted = int(memory["used_memory"]) - int(memory["mem_not_counted_for_evict"])
     for node in deployment.nodes:
-        node.ask("CONFIG", "SET", "maxmemory", str(counted + CACHE_BYTES))
+        node.ask("CONFIG", "SET", "maxmemory-policy", POLICY, "maxmemory", str(counted + CACHE_BYTES))
 
 
 def time_operation(leader: Node, node: Node, host: Host, operation: str, seconds: float) -> Latency:
@@ -91,7 +96,17 @@ def time_operation(leader: Node, node: Node, host: Host, operation: str, seconds
     before = waited()
     said = output(raw_client("latency.py", host, node, operation, seconds), timeout_s=seconds + TIMEOUT_S)
     latencies = [float(line) for line in said.split()]
-    return Latency(percentile(latencies, 0.5), percentile(latencies, 0.99), len(latencies), waited() - before)
+    return Latency(percentile(latencies, 0.5), latencies, waited() - before)
+
+
+def report_operation(bench: Bench, operation: str, title: str, taken: Mapping[str, Sequence[Latency]]) -> None:
+    p50s = {side: [each.p50_ms for each in turns] for side, turns in taken.items()}
+    # One turn has too few operations for a p99.
+    pooled = {side: [ms for each in turns for ms in each.all_ms] for side, turns in taken.items()}
+    cells = {side: f"{middle(p50s[side])} / {middle([percentile(pooled[side], 0.99)])}" for side in taken}
+    waited = f"{sum(each.waited for each in taken[OURS]):,} of {len(pooled[OURS]):,}"
+    verdict = [ratio(p50s[OURS], p50s[EVERYSEC]), waited] if operation not in WRITING else []
+    bench.report(COLUMNS, title, bench.row.title, *(cells.get(side, "") for side in SIDES), *verdict)
 
 
 def measure_commands(scenario: Scenario, bench: Bench) -> None:
@@ -103,26 +118,24 @@ def measure_commands(scenario: Scenario, bench: Bench) -> None:
     leaders = {side: deployment.leader() for side, deployment in deployments.items()}
     follower = ours.follower()
 
-    def take_turn(side: str, operation: str) -> Latency:
+    def take_turn(side: str, seconds: float) -> Turn:
         leader = leaders[side]
         node, host = (follower, follower.host) if side == FOLLOWER else (leader, leader.clients)
+        share_s = seconds / len(scenario.operations)
         with scenario.writers.writing(leader):
-            return time_operation(leader, node, host, operation, bench.options.seconds)
+            latencies = {name: time_operation(leader, node, host, name, share_s) for name in scenario.operations}
+        return Turn(max(each.p50_ms for each in latencies.values()), latencies)
 
-    for side in scenario.sides:
-        take_turn(side, "get")
-        if scenario.removals == "evicted_keys":
+    if scenario.removals == "evicted_keys":
+        for side in scenario.sides:
+            # The limit must leave room for the keys of the operations, and for the writers' connections.
+            take_turn(side, bench.options.seconds)
             with scenario.writers.writing(leaders[side]):
                 limit_memory(deployments[side])
-            take_turn(side, "get")
-    for operation, title in scenario.operations.items():
-        with ours.without_elections():
-            taken = bench.rounds({side: partial(take_turn, side, operation) for side in scenario.sides})
-        p50s = {side: [each.p50_ms for each in turns] for side, turns in taken.items()}
-        cells = {side: f"{middle(p50s[side])} / {middle(each.p99_ms for each in turns)}" for side, turns in taken.items()}
-        waited = f"{sum(each.waited for each in taken[OURS]):,} of {sum(each.operations for each in taken[OURS]):,}"
-        verdict = [ratio(p50s[OURS], p50s[EVERYSEC]), waited] if operation not in WRITING else []
-        bench.report(COLUMNS, title, bench.row.title, *(cells.get(side, "") for side in SIDES), *verdict)
+    with ours.without_elections():
+        taken = bench.alternate({side: partial(take_turn, side) for side in scenario.sides})
+    for name, title in scenario.operations.items():
+        report_operation(bench, name, title, {side: [each.latencies[name] for each in taken[side]] for side in taken})
     if scenario.removals and not all(int(leaders[side].info("stats")[scenario.removals]) for side in scenario.sides):
         raise Failure(f"a server has no {scenario.removals}")
 
@@ -171,10 +184,9 @@ SUITE = Suite("mixed", "commands and applications beside other writers, and besi
     commands("EVICTED", "10,000 that are evicted",
              Scenario(Writers(BUSY.rate, NEW_KEYS, ["EX", "3600"]), UNCHANGING, removals="evicted_keys")),
     commands("WRITES", "2,000", Scenario(MODERATE, WRITING)),
-    application("GET_1", "GET, one task", shared("get", tasks=1)),
     application("LOCK_1", "lock, one task", shared("lock", tasks=1), WAITAOF),
     application("LOCK", "lock", shared("lock"), WAITAOF),
     application("BULLMQ", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), WAITAOF),
     application("RQ_1", "RQ, one worker", rq(1)),
     application("RQ_8", "RQ, eight workers", rq(8)),
-], rounds=3, seconds=1, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
+], seconds=2, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
