@@ -23,6 +23,8 @@ pub enum Buffer {
     Snapshot,
     /// Large values that were removed, until they are freed.
     Garbage,
+    /// The tables of fixed size in which each database marks its latest changes and deletions.
+    Marks,
     /// The Lua interpreters between scripts, with compiled code and garbage.
     Lua,
     /// What running scripts have allocated so far.

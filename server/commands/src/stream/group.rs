@@ -143,7 +143,7 @@ fn create(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         let mut group = StreamGroup::new(last_id, options.entries_read);
         let letters = options.dead_letters.map(|(to, most)| DeadLetters::new(to, most));
         group.dead_letters = letters.map(Box::new);
-        stream.groups.insert(name.into(), group);
+        stream.groups.insert(name.into(), Box::new(group));
         Ok(())
     };
     if is_there {

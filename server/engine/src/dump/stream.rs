@@ -152,7 +152,7 @@ pub(super) fn decode<R: Read>(kind: u8, source: &mut Source<R>) -> Result<Stream
             _ => Some(source.length()?).filter(|count| *count != UNKNOWN).map(|count| count as i64),
         };
         let group = read_group(kind, source, Group::new(last_id, entries_read))?;
-        if stream.groups.insert(name.into(), group).is_some() {
+        if stream.groups.insert(name.into(), Box::new(group)).is_some() {
             return Err(BAD_GROUP);
         }
     }

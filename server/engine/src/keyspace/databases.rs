@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, TryLockEr
 use dashmap::{DashMap, RwLockReadGuard};
 use foldhash::SharedSeed;
 use foldhash::fast::{FixedState, FoldHasher};
+use holdfast_alloc::buffers::{Buffer, Charge};
 
 use super::capture::Orphan;
 use super::feeds::Feeds;
@@ -17,7 +18,7 @@ use super::libraries::Libraries;
 use super::locks::Locks;
 use super::place::{SHARD_BITS, SHARDS, ShardId};
 use super::priority::PriorityFlag;
-use super::side::{Earliest, Side};
+use super::side::{Earliest, MARKS_BYTES, Side};
 use super::stalls::{self, Stalls};
 use super::told::ReplicaSink;
 use super::turns::Turns;
@@ -67,6 +68,7 @@ pub(crate) struct Db {
     pub(super) map: DashMap<Record, (), FixedState>,
     pub(super) sides: Box<[Side]>,
     earliest: Arc<Earliest>,
+    _marks: Charge,
 }
 
 impl Db {
@@ -78,6 +80,7 @@ impl Db {
             map: DashMap::with_hasher_and_shard_amount(FixedState::default(), SHARDS),
             sides: (0..SHARDS).map(|_| Side::new(&earliest)).collect(),
             earliest,
+            _marks: Buffer::Marks.charge(SHARDS * MARKS_BYTES),
         }
     }
 

@@ -13,6 +13,8 @@ use crate::time::UnixMillis;
 
 /// Length of the result of [`Side::marks`]: the deletion marks and the last SWAPDB.
 pub(super) const MARKS: usize = SHARED_MARKS + 1;
+/// The memory in which a shard marks changes and deletions. It holds no data, so no key is evicted for it.
+pub(super) const MARKS_BYTES: usize = size_of::<Deletions>() + size_of::<RecentChanges>();
 /// In [`Side::evictable`]: the shard has no index of evictable keys.
 const NO_INDEX: u64 = 0;
 /// In [`Side::evictable`]: its index may have some.

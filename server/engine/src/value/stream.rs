@@ -34,7 +34,8 @@ pub struct Stream {
     /// Its entries.
     pub entries: Entries,
     /// Its groups by name.
-    pub groups: BTreeMap<Box<[u8]>, Group>,
+    /// Each is boxed, because a node of the tree has room for eleven, and most streams have one.
+    pub groups: BTreeMap<Box<[u8]>, Box<Group>>,
     /// Its messages that are not due yet.
     pub delayed: Option<Box<Delayed>>,
     /// What producers have sent that may send it again.
@@ -134,7 +135,7 @@ impl Stream {
         const PENDING: usize = size_of::<group::Pending>() + 2 * size_of::<StreamId>();
         /// A consumer, the pointer to its name and two allocations.
         const CONSUMER: usize = size_of::<group::Consumer>() + 48;
-        const GROUP: usize = size_of::<Group>() + 32;
+        const GROUP: usize = size_of::<Box<Group>>() + 32;
         let blocks = self.entries.blocks();
         let mut len = size_of::<Self>() + tree_len(blocks.len(), BLOCK);
         len += blocks.map(|(_, block)| block.memory_len()).sum::<usize>();
@@ -142,7 +143,7 @@ impl Stream {
         len += self.producers.as_ref().map_or(0, |producers| producers.memory_len());
         for (name, group) in &self.groups {
             len += group.dead_letters.as_ref().map_or(0, |letters| letters.stream.len());
-            len += tree_len(1, GROUP) + name.len();
+            len += tree_len(1, GROUP) + size_of::<Group>() + name.len();
             len += tree_len(group.pending().len(), PENDING);
             len += tree_len(group.indexed_len(), size_of::<Delivery>());
             len += tree_len(group.consumers().len(), CONSUMER);

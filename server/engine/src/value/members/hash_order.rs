@@ -26,16 +26,19 @@ const SLOTS_MIN: usize = 16;
 #[derive(Debug, Clone, Default)]
 pub(super) struct HashOrder {
     layout: Layout,
-    len: usize,
+    len: u32,
     /// The number of slots of a probed table. It follows `len` in both layouts, so that a complete
     /// copy of a collection ends in the same table, whatever the order of its members was.
-    size: usize,
+    size: u32,
 }
+
+// Each large set has one, and released data must need no more memory than it did.
+const _: () = assert!(size_of::<HashOrder>() <= 40);
 
 #[derive(Debug, Clone)]
 enum Layout {
     Probed(Probed),
-    Chunks(Chunks),
+    Chunks(Box<Chunks>),
 }
 
 impl Default for Layout {
@@ -49,7 +52,7 @@ impl Layout {
     fn choose(slots: impl Iterator<Item = Slot> + Clone, size: usize) -> Self {
         match Probed::spread_of(slots.clone(), size) {
             Spread::Even => Self::Probed(Probed::new(slots, size)),
-            Spread::Crowded => Self::Chunks(Chunks::new(slots)),
+            Spread::Crowded => Self::Chunks(Box::new(Chunks::new(slots))),
         }
     }
 }
@@ -65,7 +68,12 @@ impl HashOrder {
 
     #[inline]
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.len as usize
+    }
+
+    #[inline]
+    fn size(&self) -> usize {
+        self.size as usize
     }
 
     /// The handle with this hash for which `is_it` returns true.
@@ -102,23 +110,23 @@ impl HashOrder {
     /// Adds a handle that is not in the table.
     pub(super) fn insert(&mut self, hash: u32, handle: Handle) {
         // Up to a load of 13/16 a search reads about three slots, in one or two cache lines.
-        if self.len * 16 >= self.size * 13 {
-            self.rebuild(self.size + self.size / 2);
+        if self.len() * 16 >= self.size() * 13 {
+            self.rebuild(self.size() + self.size() / 2);
         }
         self.len += 1;
         let slot = Slot::new(hash, handle);
         match &mut self.layout {
             Layout::Probed(table) => {
                 if table.insert(slot) == Spread::Crowded {
-                    self.layout = Layout::Chunks(Chunks::new(table.iter_from(0)));
+                    self.layout = Layout::Chunks(Box::new(Chunks::new(table.iter_from(0))));
                 }
             }
             Layout::Chunks(chunks) => {
                 chunks.insert(slot);
                 // The hashes can become even while their number stays. So many insertions pay for
                 // another attempt.
-                if chunks.insertions() > self.size {
-                    self.rebuild(self.size);
+                if chunks.insertions() > self.size as usize {
+                    self.rebuild(self.size());
                 }
             }
         }
@@ -132,21 +140,21 @@ impl HashOrder {
             Layout::Chunks(chunks) => chunks.remove(slot),
         };
         debug_assert!(was_there, "Invariant: every member has a slot");
-        self.len -= usize::from(was_there);
-        if self.len * 8 < self.size && self.size > SLOTS_MIN {
-            self.rebuild(self.len * 2);
+        self.len -= u32::from(was_there);
+        if self.len() * 8 < self.size() && self.size() > SLOTS_MIN {
+            self.rebuild(self.len() * 2);
         }
     }
 
     #[cold]
     fn rebuild(&mut self, size: usize) {
-        let size = size.max(SLOTS_MIN);
+        let size = size.clamp(SLOTS_MIN, u32::MAX as usize);
         self.layout = match &self.layout {
-            Layout::Probed(table) if size > self.size => Layout::Probed(table.grown(size)),
+            Layout::Probed(table) if size > self.size() => Layout::Probed(table.grown(size)),
             Layout::Probed(table) => Layout::choose(table.iter_from(0), size),
             Layout::Chunks(chunks) => Layout::choose(chunks.iter_from(0), size),
         };
-        self.size = size;
+        self.size = size as u32;
     }
 
     pub(super) fn scan(&self, cursor: u64, count: usize, found: impl FnMut(Handle)) -> u64 {

@@ -30,10 +30,10 @@ pub(super) struct Probed {
     /// Invariant: the used slots are sorted by hash; none is before its home; and there is no free
     /// slot between a home and the slots that belong to it.
     slots: Vec<Slot>,
-    homes: usize,
+    homes: u32,
     /// At least this many slots at the start are free. A client that removes what it has scanned,
     /// and then begins another scan, would otherwise pass them again each time.
-    free_prefix: usize,
+    free_prefix: u32,
 }
 
 #[inline]
@@ -44,7 +44,8 @@ fn home_among(homes: usize, hash: u32) -> usize {
 impl Probed {
     /// A table of `size` slots that holds these sorted ones. Free ones among them are ignored.
     pub(super) fn new(sorted: impl Iterator<Item = Slot>, size: usize) -> Self {
-        let mut table = Self { slots: Slot::all_free(size), homes: size - 1, free_prefix: 0 };
+        let mut table =
+            Self { slots: Slot::all_free(size), homes: (size - 1) as u32, free_prefix: 0 };
         let mut free = 0;
         // A free slot is copied to a free place. That is faster than a branch which cannot be
         // predicted, and all clients of the worker wait for this loop.
@@ -80,7 +81,7 @@ impl Probed {
 
     #[inline]
     fn home(&self, hash: u32) -> usize {
-        home_among(self.homes, hash)
+        home_among(self.homes as usize, hash)
     }
 
     /// The slots from the home of `hash` on.
@@ -91,7 +92,7 @@ impl Probed {
 
     /// The used slots with this hash or a greater one.
     pub(super) fn iter_from(&self, hash: u32) -> impl Iterator<Item = Slot> + Clone {
-        let slots = &self.slots[self.home(hash).max(self.free_prefix)..];
+        let slots = &self.slots[self.home(hash).max(self.free_prefix as usize)..];
         slots.iter().copied().filter(move |slot| !slot.is_free() && slot.hash() >= hash)
     }
 
@@ -109,7 +110,7 @@ impl Probed {
     #[inline]
     pub(super) fn insert(&mut self, slot: Slot) -> Spread {
         let home = self.home(slot.hash());
-        self.free_prefix = self.free_prefix.min(home);
+        self.free_prefix = self.free_prefix.min(home as u32);
         let mut at = home;
         while self
             .slots
@@ -159,8 +160,8 @@ impl Probed {
             at += 1;
         }
         self.slots[at] = Slot::FREE;
-        let after_prefix = self.slots[self.free_prefix..].iter().take(PREFIX_STEP);
-        self.free_prefix += after_prefix.take_while(|slot| slot.is_free()).count();
+        let after_prefix = self.slots[self.free_prefix as usize..].iter().take(PREFIX_STEP);
+        self.free_prefix += after_prefix.take_while(|slot| slot.is_free()).count() as u32;
         true
     }
 
@@ -168,7 +169,7 @@ impl Probed {
     #[cold]
     fn overflow(&mut self, slot: Slot) {
         if self.slots.len() == self.slots.capacity() {
-            self.slots.reserve_exact((self.slots.len() - self.homes - 1).max(1));
+            self.slots.reserve_exact((self.slots.len() - self.homes as usize - 1).max(1));
         }
         self.slots.push(slot);
     }
