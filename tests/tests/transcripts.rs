@@ -45,6 +45,8 @@ fn across_groups(name: &str, text: &str) -> String {
     };
     match name {
         "locks" | "lock-queue" => text.lines().map(with_any_token).collect(),
+        // Messages of transactions and scripts keep their order only within one group.
+        "pubsub" => text.replace(r#"KEYS[1], ARGV[1])" 1 tx 3"#, r#"'tx', ARGV[1])" 1 k 3"#),
         "tracking" => text
             .split_inclusive("@read\n")
             .map(|part| match part.split_once("invalidate\"\n  _\n") {
@@ -115,6 +117,7 @@ const OF_ALL_KEYS: &[&str] = &[
     "CLUSTER COUNTKEYSINSLOT",
     "CLUSTER GETKEYSINSLOT",
     "CLUSTER SLOT-STATS",
+    "CLUSTERSCAN",
     "DBSIZE",
     "HOTKEYS",
     "INFO",
