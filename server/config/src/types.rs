@@ -119,13 +119,6 @@ impl EventFlags {
     pub const fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
-
-    /// Whether an event of `class` is published anywhere.
-    #[inline]
-    #[must_use]
-    pub const fn publishes(self, class: Self) -> bool {
-        self.0 & class.0 != 0 && self.0 & (Self::KEYSPACE.0 | Self::KEYEVENT.0) != 0
-    }
 }
 
 impl std::fmt::Display for EventFlags {

@@ -109,17 +109,6 @@ impl CommandStats {
         }
     }
 
-    /// Counts `calls` successful calls of one batch that took `ns` together.
-    #[inline]
-    pub fn record_batch(&self, id: CommandId, calls: u64, ns: u64) {
-        let (cells, access) = self.stripes.mine();
-        let Some(cell) = cells.get(usize::from(id.0)) else {
-            return;
-        };
-        access.add(&cell.calls, calls);
-        access.add(&cell.ns, ns);
-    }
-
     /// Counts a call that was refused before its handler ran.
     pub fn record_rejected(&self, id: CommandId) {
         let (cells, access) = self.stripes.mine();
@@ -239,10 +228,9 @@ mod tests {
         assert_eq!(stats.of(GET).info_line("get"), None);
         stats.record(GET, 1_500, CallResult::Done, Tracking::On);
         stats.record(GET, 2_500, CallResult::Failed, Tracking::Off);
-        stats.record_batch(GET, 2, 1_000);
         stats.record_rejected(GET);
         stats.record(CommandId(99), 1, CallResult::Done, Tracking::On);
-        let line = "cmdstat_get:calls=4,usec=5,usec_per_call=1.25,rejected_calls=1,failed_calls=1";
+        let line = "cmdstat_get:calls=2,usec=4,usec_per_call=2.00,rejected_calls=1,failed_calls=1";
         assert_eq!(stats.of(GET).info_line("get").as_deref(), Some(line));
         assert_eq!(
             stats.percentiles_line(GET, "get", &[50.0, 99.9]).as_deref(),
