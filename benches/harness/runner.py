@@ -99,8 +99,11 @@ def execute(given: Namespace, runs: Sequence[Run], page: Page) -> list[str]:
             measure(run, results, began)
         finally:
             # After an interruption these have the lines that were finished.
-            print(f"\n{markdown(results.tables)}\n\n{describe(run, results, build)}", flush=True)
-            tables = [[dict(zip(columns, line)) for line in lines] for columns, lines in results.tables.items()]
+            for part in markdown(results.tables), markdown(results.details), describe(run, results, build):
+                if part:
+                    print(f"\n{part}", flush=True)
+            tables = [[dict(zip(columns, line)) for line in lines]
+                      for columns, lines in (*results.tables.items(), *results.details.items())]
             dump.append({"command": run.command, "profile": build.profile, "commit": build.commit, "tables": tables,
                          "rounds": results.rounds, "series": results.series})
             if given.json:

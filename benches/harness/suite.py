@@ -61,6 +61,8 @@ class Results:
     """What a run of a suite has found."""
 
     tables: Tables = field(default_factory=dict)
+    # Figures that explain a result. They are printed, but the page leaves them out.
+    details: Tables = field(default_factory=dict)
     # The figures of each turn, for --json.
     rounds: list[dict[str, Any]] = field(default_factory=list)
     # Figures over time, by panel and by side.
@@ -146,6 +148,10 @@ class Bench:
         """Adds a line to the table with these columns."""
         self.results.tables.setdefault(tuple(columns), []).append(list(cells))
         print(f"  {' | '.join(cells)}", flush=True)
+
+    def detail(self, columns: Sequence[str], *cells: str) -> None:
+        """Adds a line to a table that is printed at the end, but not written to the page."""
+        self.results.details.setdefault(tuple(columns), []).append(list(cells))
 
     def compare(self, sides: tuple[str, str], what: str, baseline: Iterable[float], ours: Iterable[float]) -> None:
         """Reports the figures of two sides by round, and the ratio of the second to the first."""

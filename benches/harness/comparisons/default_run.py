@@ -13,7 +13,7 @@ from ..table import number, ratio
 
 # Those of each test, by redis-benchmark's default.
 REQUESTS = 100_000
-COLUMNS = ("relative to Redis", "tests", "geometric mean", "lowest", "highest")
+COLUMNS = ("relative to Redis", "geometric mean", "lowest", "highest")
 
 
 class Side:
@@ -39,7 +39,7 @@ def compare(bench: Bench, redis: Deployment, holdfast: Deployment, pipeline: int
     peer, ours = Side(redis, arguments), Side(holdfast, arguments)
     means = bench.rounds({"Redis": peer.turn, "Holdfast": ours.turn})
     tests = sorted((median(ours.rates[test]) / median(rates), test.split()[0]) for test, rates in peer.rates.items())
-    bench.report(COLUMNS, bench.row.title, str(len(tests)), ratio(means["Holdfast"], means["Redis"]),
+    bench.report(COLUMNS, bench.row.title, ratio(means["Holdfast"], means["Redis"]),
                  *(f"{number(share)}, {test}" for share, test in (tests[0], tests[-1])))
 
 

@@ -23,7 +23,8 @@ REST_S = 3
 SLOW_SYNC_MS = 200
 CHART = "fixed-rate.png"
 PERCENTILES = {"p50, ms": 0.5, "p99": 0.99, "p99.9": 0.999}
-COLUMNS = ("", "server", *PERCENTILES, "snapshots", "MB written by a node", "% of a core, three nodes", "… at rest")
+COLUMNS = ("", "server", *PERCENTILES, "% of a core, three nodes")
+DETAIL_COLUMNS = ("", "server", "snapshots", "MB written by a node", "% of a core at rest, three nodes")
 SLOW_COLUMNS = (f"syncs {SLOW_SYNC_MS} ms late at", *PERCENTILES, "changes of leader")
 WITNESS_COLUMNS = (SLOW_COLUMNS[0], "longest latency, ms", "the witness then: timer", "… sync",
                    "the witness's longest: timer", "… sync")
@@ -97,9 +98,9 @@ def observe(bench: Bench, side: str, deployment: Deployment, load: Load) -> list
     processor_s = deployment.processor_s_with_children() - processor_s
     written = sum(node.written_bytes() for node in nodes) - written
     saved = sum(before != after for before, after in zip(marks, snapshot_marks(deployment), strict=True))
-    bench.report(COLUMNS, bench.row.title, side, *percentiles(latencies), f"on {saved} of {len(nodes)}",
-                 number(written / len(nodes) / 1e6) if written else "",
-                 number(100 * processor_s / load.seconds), number(100 * at_rest))
+    bench.report(COLUMNS, bench.row.title, side, *percentiles(latencies), number(100 * processor_s / load.seconds))
+    bench.detail(DETAIL_COLUMNS, bench.row.title, side, f"on {saved} of {len(nodes)}",
+                 number(written / len(nodes) / 1e6) if written else "", number(100 * at_rest))
     return [percentile(latencies[first:first + RATE], 0.99) for first in range(0, len(latencies), RATE)]
 
 
@@ -143,7 +144,7 @@ def measure_slow_disk(bench: Bench) -> None:
             with witnessed(own.site.directory) as witness:
                 outcome = load.run(cluster.leader())
             bench.report(SLOW_COLUMNS, title, *percentiles(outcome.latencies_ms), str(cluster.term() - term))
-            bench.report(WITNESS_COLUMNS, title, *witness_cells(outcome, witness.timer, witness.syncs))
+            bench.detail(WITNESS_COLUMNS, title, *witness_cells(outcome, witness.timer, witness.syncs))
 
 
 def illustrate(results: Results, directory: Path) -> str:

@@ -10,7 +10,8 @@ from ..loads import Get, Load, Set, noting_elections, turn
 from ..suite import Bench, Row, Suite
 from ..table import middle, ratio
 
-COLUMNS = ("", "through", "Redis", "Holdfast", "ratio", "µs, Redis", "µs, Holdfast")
+COLUMNS = ("", "through", "Redis", "Holdfast", "ratio")
+DETAIL_COLUMNS = ("processor µs of three nodes for a command", "through", "Redis", "Holdfast")
 
 
 def measure(make_load: Callable[[], Load], bench: Bench) -> None:
@@ -24,7 +25,8 @@ def measure(make_load: Callable[[], Load], bench: Bench) -> None:
     for through in "leader", "follower":
         sides = "Redis", through
         bench.report(COLUMNS, bench.row.title, noting_elections(through, samples[through]),
-                     *(middle(rates[side], "/s") for side in sides), ratio(rates[through], rates["Redis"]),
+                     *(middle(rates[side], "/s") for side in sides), ratio(rates[through], rates["Redis"]))
+        bench.detail(DETAIL_COLUMNS, bench.row.title, through,
                      *(middle(sample.processor_us for sample in samples[side]) for side in sides))
 
 

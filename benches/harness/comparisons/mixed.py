@@ -27,7 +27,8 @@ WAITAOF = "… and WAITAOF"
 OURS = "Holdfast"
 FOLLOWER = "at a follower"
 SIDES = (EVERYSEC, ALWAYS, OURS, FOLLOWER)
-COLUMNS = ("p50 / p99, ms", "other writes a second", *SIDES, "p50 ÷ `everysec`", "waited for a commit")
+COLUMNS = ("p50 / p99, ms", "other writes a second", *SIDES)
+DETAIL_COLUMNS = (*COLUMNS, "p50 ÷ `everysec`", "waited for a commit")
 APPLICATION_COLUMNS = ("beside 2,000 writes a second", EVERYSEC, ALWAYS, WAITAOF, OURS)
 CHART = "mixed.png"
 
@@ -99,14 +100,18 @@ def time_operation(leader: Node, node: Node, host: Host, operation: str, seconds
     return Latency(percentile(latencies, 0.5), latencies, waited() - before)
 
 
-def report_operation(bench: Bench, operation: str, title: str, taken: Mapping[str, Sequence[Latency]]) -> None:
+def report_operation(bench: Bench, scenario: Scenario, operation: str, taken: Mapping[str, Sequence[Latency]]) -> None:
     p50s = {side: [each.p50_ms for each in turns] for side, turns in taken.items()}
     # One turn has too few operations for a p99.
     pooled = {side: [ms for each in turns for ms in each.all_ms] for side, turns in taken.items()}
     cells = {side: f"{middle(p50s[side])} / {middle([percentile(pooled[side], 0.99)])}" for side in taken}
     waited = f"{sum(each.waited for each in taken[OURS]):,} of {len(pooled[OURS]):,}"
-    verdict = [ratio(p50s[OURS], p50s[EVERYSEC]), waited] if operation not in WRITING else []
-    bench.report(COLUMNS, title, bench.row.title, *(cells.get(side, "") for side in SIDES), *verdict)
+    line = (scenario.operations[operation], bench.row.title, *(cells.get(side, "") for side in SIDES))
+    # Expiry and eviction affect all operations alike, so the page shows them with GET alone.
+    if operation == "get" or not scenario.removals:
+        bench.report(COLUMNS, *line)
+    if operation not in WRITING:
+        bench.detail(DETAIL_COLUMNS, *line, ratio(p50s[OURS], p50s[EVERYSEC]), waited)
 
 
 def measure_commands(scenario: Scenario, bench: Bench) -> None:
@@ -134,8 +139,8 @@ def measure_commands(scenario: Scenario, bench: Bench) -> None:
                 limit_memory(deployments[side])
     with ours.without_elections():
         taken = bench.alternate({side: partial(take_turn, side) for side in scenario.sides})
-    for name, title in scenario.operations.items():
-        report_operation(bench, name, title, {side: [each.latencies[name] for each in taken[side]] for side in taken})
+    for name in scenario.operations:
+        report_operation(bench, scenario, name, {side: [each.latencies[name] for each in taken[side]] for side in taken})
     if scenario.removals and not all(int(leaders[side].info("stats")[scenario.removals]) for side in scenario.sides):
         raise Failure(f"a server has no {scenario.removals}")
 

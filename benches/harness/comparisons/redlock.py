@@ -25,7 +25,8 @@ SERVERS = 5
 LIBRARIES = ["rslock", "redsync", "redlock-client"]
 SOURCE = ROOT / "benches/lock-load"
 CHART = "redlock.png"
-COLUMNS = ("", "library", "grants", "µs to the next grant", "commands", "fairness")
+COLUMNS = ("", "library", "grants", "µs to the next grant", "fairness")
+DETAIL_COLUMNS = ("", "library", "commands of the busiest server for a grant")
 
 
 @dataclass(frozen=True)
@@ -97,8 +98,9 @@ def measure(load: Load, bench: Bench) -> None:
     found = bench.alternate({name: partial(turn, driver, load, nodes) for name, driver in drivers().items()})
     for name, rounds in found.items():
         rates, *others = zip(*rounds)
-        cells = ("" if any(map(isnan, figures)) else middle(figures) for figures in others)
-        bench.report(COLUMNS, bench.row.title, name, middle(rates, "/s"), *cells)
+        gap_us, commands_each, fairness = ("" if any(map(isnan, figures)) else middle(figures) for figures in others)
+        bench.report(COLUMNS, bench.row.title, name, middle(rates, "/s"), gap_us, fairness)
+        bench.detail(DETAIL_COLUMNS, bench.row.title, name, commands_each)
 
 
 def illustrate(results: Results, directory: Path) -> str:

@@ -57,15 +57,16 @@ def measure(client: Client, peers: Sequence[str], bench: Bench) -> None:
     rates = {side: [sample.rate for sample in taken] for side, taken in samples.items()}
     for place in PLACES:
         theirs = [rates.get(f"{peer}, {NEAR if place == NEAR else FAR}") for peer in PEERS]
-        bench.report(COLUMNS, bench.row.title, place,
-                     *(middle(side, "/s") if side else "" for side in (*theirs, rates[place])),
-                     *(ratio(rates[place], side) if side else "" for side in theirs))
+        add_line = bench.detail if place == FOLLOWER else bench.report
+        add_line(COLUMNS, bench.row.title, place,
+                 *(middle(side, "/s") if side else "" for side in (*theirs, rates[place])),
+                 *(ratio(rates[place], side) if side else "" for side in theirs))
 
 
 def illustrate(results: Results, directory: Path) -> str:
     sides = ["Redis", "Redis with WAITAOF", "Holdfast"]
     panels = {f"{title}: {place}": {side: value_of(cell) for side, cell in zip(sides, cells, strict=False) if cell}
-              for title, place, *cells in results.tables[COLUMNS] if place != FOLLOWER}
+              for title, place, *cells in results.tables[COLUMNS]}
     charts.draw(directory / CHART, panels=panels, sides=sides,
                 title="Three nodes in three zones: operations per second, each panel on its own scale")
     return f"![Operations per second in three zones]({CHART})"

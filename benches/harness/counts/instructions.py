@@ -27,6 +27,8 @@ ALLOCATORS = {f"mi_{name}{suffix}" for name in ("malloc", "zalloc", "realloc") f
 VALUE = "x" * 100
 SCRIPT = "return redis.call('set', KEYS[1], ARGV[1])"
 PLACES = ("one server", "leader", "follower")
+# The page shows the instructions of these loads.
+TABULATED = ("SET", "GET", "EVALSHA", "LOCK.ACQUIRE", "SET, TLS")
 USER, PASSWORD = "application", "benchmark"
 # The user is restricted, so that commands and keys are really checked.
 RULES = ["on", f">{PASSWORD}", "~key*", "+@read", "+@write", "+@connection", "+config|get"]
@@ -117,6 +119,7 @@ def measure(place: str, bench: Bench) -> None:
     node = start(place, bench, profiles, tls)
     node.ask("SCRIPT", "LOAD", SCRIPT)
     node.ask("ACL", "SETUSER", USER, *RULES)
+    instructions = {}
     cells = {}
     for title, work in works(tls).items():
         few, many = (work.clients * bench.scaled(length // work.clients) for length in (SHORT_RUN, LONG_RUN - SHORT_RUN))
@@ -125,9 +128,11 @@ def measure(place: str, bench: Bench) -> None:
         if place != "one server" and node.info("raft")["raft_role"] != place:
             raise Failure("there was an election: measure again on a quiet machine")
         each = Counts(*((more - less) / many for more, less in zip(long, short)))
-        cells[title] = f"{round(each.instructions, -2):,.0f} ({max(0, each.allocations):.1f})"
+        instructions[title] = f"{round(each.instructions, -2):,.0f}"
+        cells[title] = f"{instructions[title]} ({max(0, each.allocations):.1f})"
         print(f"  {title}: {cells[title]}", flush=True)
-    bench.report(("instructions (allocations)", *cells), place, *cells.values())
+    bench.report(("instructions", *TABULATED), place, *(instructions[title] for title in TABULATED))
+    bench.detail(("instructions (allocations)", *cells), place, *cells.values())
 
 
 SUITE = Suite("instructions", "the instructions and allocations of a command, in a cluster and on one server; needs valgrind",

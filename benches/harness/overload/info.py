@@ -10,7 +10,7 @@ from ..processes import Failure, wait_until
 from ..suite import Bench
 from ..table import middle, ratio
 from .crowd import Crowd, Report
-from .services import INCIDENT_COLUMNS, Service, holdfast, single_redis_with_tls
+from .services import Service, describe_incidents, holdfast, single_redis_with_tls
 
 BURST_CLIENTS = 4000
 BURST_TIMEOUT_S = 15
@@ -41,15 +41,12 @@ def measure_burst(bench: Bench) -> None:
     crowds = {service.name: Crowd(bench, service, service.proxy.address, clients, "INFO") for service in services}
     before = {service.name: service.counters() for service in services}
     reports = bench.rounds({service.name: partial(burst, service, crowds[service.name]) for service in services})
-    times_s = {name: [report.seconds for report in taken] for name, taken in reports.items()}
-    peer = services[0].name
-    columns = (f"{clients:,} clients send INFO at once", "s until all have it", f"relative to {bench.peer_name}",
-               "failed requests", "cut clients", *INCIDENT_COLUMNS)
+    columns = (f"{clients:,} clients send INFO at once", "s until all have it", "incidents")
     for service in services:
         name = service.name
-        bench.report(columns, name, middle(times_s[name]), "" if name == peer else ratio(times_s[name], times_s[peer]),
-                     f"{sum(report.failures for report in reports[name]):,}", f"{crowds[name].cuts:,}",
-                     *service.incidents_since(before[name]))
+        incidents = service.incidents_since(before[name])
+        incidents.update({"failed requests": sum(report.failures for report in reports[name]), "cut clients": crowds[name].cuts})
+        bench.report(columns, name, middle(report.seconds for report in reports[name]), describe_incidents(incidents))
 
 
 def block(node: Node, crowd: Crowd) -> None:
@@ -82,8 +79,8 @@ def measure_latency(bench: Bench) -> None:
         before = services[1].counters()
         taken = bench.rounds({name: partial(median_ms, asker, TURN_SHARE * bench.options.seconds)
                               for name, asker in askers.items()})
-        bench.report(("median latency of INFO, ms", peer, ours, "ratio", *INCIDENT_COLUMNS), title, middle(taken[peer]),
-                     middle(taken[ours]), ratio(taken[ours], taken[peer]), *services[1].incidents_since(before))
+        bench.report(("median latency of INFO, ms", peer, ours, "ratio", "incidents"), title, middle(taken[peer]),
+                     middle(taken[ours]), ratio(taken[ours], taken[peer]), describe_incidents(services[1].incidents_since(before)))
 
     compare("alone")
     crowds = {service.name: Crowd(bench, service, nodes[service.name].address, clients, "BLPOP queue:{n} 0")

@@ -16,6 +16,7 @@ from .services import Service, holdfast, single_redis, single_redis_with_tls
 
 CLIENTS = 1000
 RETURN_TIMEOUT_S = 30
+COST_COLUMNS = ("during the return", "processor s: clients", "… proxy", "… servers", "elections")
 PHASE_COLUMNS = ("a client's mean time, s", "until its last attempt", "connecting", "AUTH and INFO", "the write", "attempts")
 
 
@@ -71,11 +72,10 @@ def kill_leader(bench: Bench, service: Service, count: int) -> None:
         spent_s[-1] += leader.processor_s()
     if returned.errors:
         print(f"  the clients' errors: {returned.errors}", flush=True)
-    columns = (f"{count:,} ioredis clients return, s", "half", "99 %", "all", "one in another process",
-               "processor s: clients", "… proxy", "… servers", "elections")
-    bench.report(columns, service.name, *map(returned.time_of, (count // 2, count * 99 // 100, count - 1)),
-                 read_return(lone).time_of(0), *map(number, spent_s), str(service.term() - term) if is_cluster else "")
-    bench.report(PHASE_COLUMNS, service.name, *map(number, (*returned.phases_s, returned.attempts)))
+    columns = (f"{count:,} clients write again after a kill, s", "half of them", "all", "a client in its own process")
+    bench.report(columns, service.name, returned.time_of(count // 2), returned.time_of(count - 1), read_return(lone).time_of(0))
+    bench.detail(COST_COLUMNS, service.name, *map(number, spent_s), str(service.term() - term) if is_cluster else "")
+    bench.detail(PHASE_COLUMNS, service.name, *map(number, (*returned.phases_s, returned.attempts)))
 
 
 def measure(bench: Bench) -> None:

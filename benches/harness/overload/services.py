@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections import Counter
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -12,7 +13,10 @@ from ..production import ClusterFiles, ProductionCluster
 from ..proxy import Proxy
 from ..suite import Bench
 
-INCIDENT_COLUMNS = ("elections", "failed checks")
+
+def describe_incidents(incidents: Counter[str]) -> str:
+    """Returns one cell that names each kind of incident that has happened."""
+    return "; ".join(f"{kind}: {count:,}" for kind, count in incidents.items() if count) or "none"
 
 
 class Counters(NamedTuple):
@@ -48,9 +52,12 @@ class Service:
         self.proxy.wait_until_ready()
         return Counters(self.term(), self.proxy.failed_checks())
 
-    def incidents_since(self, before: Counters) -> list[str]:
-        """Returns the cells of `INCIDENT_COLUMNS`. Redis has neither elections nor checks here."""
-        return [str(now - then) if self.proxy.has_checks else "" for now, then in zip(self.counters(), before, strict=True)]
+    def incidents_since(self, before: Counters) -> Counter[str]:
+        """Redis has neither elections nor health checks here."""
+        now = self.counters()
+        if not self.proxy.has_checks:
+            return Counter()
+        return Counter({"elections": now.term - before.term, "failed checks": now.failed_checks - before.failed_checks})
 
 
 def holdfast(bench: Bench) -> Service:

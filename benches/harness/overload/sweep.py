@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from statistics import median
@@ -13,14 +14,15 @@ from ..processes import Failure
 from ..suite import WARM_UP_S, Bench
 from ..table import number
 from .crowd import Crowd, Report
-from .services import INCIDENT_COLUMNS, Service, holdfast, replicated_redis
+from .services import Service, describe_incidents, holdfast, replicated_redis
 
 CONNECTIONS = 1000
 # The first one defines normal latency.
 MULTIPLES = (0.5, 1, 2, 5, 10)
 # The plot has them all. The table has these, and any at which something failed.
 TABULATED = (0.5, 10)
-# Nothing is shed, so a high load is offered for a shorter time: its work takes at most this many times --seconds.
+# A server refuses no request, so its backlog grows with the load. A high load is therefore offered for a shorter time,
+# such that its work takes at most this many times --seconds.
 WORK_MAX = 3
 # Clients give up when a step has taken this many times as long as its work should, and `GRACE_S` more.
 TIMEOUT_FACTOR = 1.5
@@ -32,8 +34,8 @@ NORMAL_FACTOR = 2
 # Intersecting two sets of this size takes milliseconds, and the short reply costs the proxy and the clients nothing.
 MEMBERS = 30_000
 MEMBERS_PER_COMMAND = 5000
-COLUMNS = ("", "server", "offered", "useful rate", "of its peak", "p99, ms", "normal after, s", "resident peak, MiB",
-           "failed requests", "cut clients", *INCIDENT_COLUMNS, "generator, % of a core")
+COLUMNS = ("", "server", "offered", "useful rate", "p99, ms", "normal after, s", "incidents")
+DETAIL_COLUMNS = (*COLUMNS[:3], "share of its peak rate", "resident peak, MiB", "generator, % of a core")
 
 
 @dataclass(frozen=True)
@@ -69,13 +71,8 @@ class Step:
     # The multiple that defines normal latency has none.
     recovery_s: float | None
     peak_bytes: int
-    cuts: int
-    # Redis has neither elections nor checks, so its cells are empty.
-    incidents: Sequence[str]
+    incidents: Counter[str]
     generator_share: float
-
-    def has_failures(self) -> bool:
-        return any((self.report.failures, self.cuts, *(int(count or 0) for count in self.incidents)))
 
 
 def summary(rounds: Sequence[Step]) -> list[str]:
@@ -83,14 +80,8 @@ def summary(rounds: Sequence[Step]) -> list[str]:
     recovery = ""
     if recoveries := [step.recovery_s for step in rounds if step.recovery_s is not None]:
         recovery = f"over {RECOVERY_MAX_S}" if math.inf in recoveries else f"{max(recoveries):.1f}"
-    incidents = zip(*(step.incidents for step in rounds), strict=True)
-    return [number(median(step.report.p99_ms for step in rounds)),
-            recovery,
-            number(max(step.peak_bytes for step in rounds) / 2**20),
-            f"{sum(step.report.failures for step in rounds):,}",
-            f"{sum(step.cuts for step in rounds):,}",
-            *(str(sum(map(int, counts))) if all(counts) else "" for counts in incidents),
-            number(100 * median(step.generator_share for step in rounds))]
+    incidents = sum((step.incidents for step in rounds), Counter[str]())
+    return [number(median(step.report.p99_ms for step in rounds)), recovery, describe_incidents(incidents)]
 
 
 def offered_s(multiple: float, seconds: float) -> float:
@@ -140,12 +131,12 @@ class Sweep:
         recovery_s = self.recovery(normal) if normal else None
         incidents = self.service.incidents_since(before)
         self.crowd.connect()
+        incidents.update({"failed requests": report.failures, "cut clients": self.crowd.cuts - cuts})
         elapsed_s = max(seconds, report.seconds)
         peak_bytes = max(node.memory_bytes("VmHWM") for node in self.service.deployment.nodes)
         print(f"  {self.service.name}, {multiple:g} × for {seconds:.1f} s: done after {elapsed_s:.1f} s; "
               f"the generator was at most {report.lag_ms:.0f} ms late", flush=True)
-        return Step(report, report.successes / elapsed_s, recovery_s, peak_bytes, self.crowd.cuts - cuts, incidents,
-                    generator_s / elapsed_s)
+        return Step(report, report.successes / elapsed_s, recovery_s, peak_bytes, incidents, generator_s / elapsed_s)
 
     def run(self) -> list[Step]:
         first = self.step(MULTIPLES[0], None)
@@ -176,9 +167,11 @@ class Side:
         bench.results.series.setdefault(bench.row.title, {})[name] = shares
         capacity = number(median(self.capacities))
         for (multiple, rounds), rate, share in zip(self.steps.items(), rates, shares, strict=True):
-            if multiple in TABULATED or any(step.has_failures() for step in rounds):
-                bench.report(COLUMNS, self.workload.command.split()[0], name, f"{multiple:g} × {capacity}/s",
-                             f"{number(rate)}/s", number(share), *summary(rounds))
+            load = (self.workload.command.split()[0], name, f"{multiple:g} × {capacity}/s")
+            if multiple in TABULATED or any(any(step.incidents.values()) for step in rounds):
+                bench.report(COLUMNS, *load, f"{number(rate)}/s", *summary(rounds))
+            bench.detail(DETAIL_COLUMNS, *load, number(share), number(max(step.peak_bytes for step in rounds) / 2**20),
+                         number(100 * median(step.generator_share for step in rounds)))
 
 
 def measure(workload: Workload, bench: Bench) -> None:

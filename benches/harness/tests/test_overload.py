@@ -2,6 +2,7 @@
 
 import math
 import unittest
+from collections import Counter
 from dataclasses import replace
 
 from harness import proxy
@@ -26,11 +27,12 @@ class Sweep(unittest.TestCase):
                 self.assertFalse(sweep.is_normal(NORMAL._replace(**change), NORMAL))
 
     def test_one_bad_round_shows_among_good_ones(self):
-        good = sweep.Step(NORMAL, useful_rate=100, recovery_s=0, peak_bytes=100 << 20, cuts=0, incidents=["0", ""],
+        good = sweep.Step(NORMAL, useful_rate=100, recovery_s=0, peak_bytes=100 << 20, incidents=Counter(elections=0),
                           generator_share=0.1)
-        bad = replace(good, report=NORMAL._replace(errors=3, p99_ms=900), recovery_s=math.inf, peak_bytes=300 << 20,
-                      cuts=2, incidents=["1", ""])
-        self.assertEqual(sweep.summary([good, bad, good]), ["20.0", "over 4", "300", "3", "2", "1", "", "10.0"])
+        bad = replace(good, report=NORMAL._replace(p99_ms=900), recovery_s=math.inf,
+                      incidents=Counter({"elections": 1, "failed checks": 0, "cut clients": 2}))
+        self.assertEqual(sweep.summary([good, good]), ["20.0", "0.0", "none"])
+        self.assertEqual(sweep.summary([good, bad, good, bad, good]), ["20.0", "over 4", "elections: 2; cut clients: 4"])
 
 
 class PackagedFile(unittest.TestCase):

@@ -46,7 +46,7 @@ class Writing(unittest.TestCase):
         stack.enter_context(mock.patch.dict(SUITES, suites))
         stack.enter_context(mock.patch.multiple(runner, find_build=lambda *_: Build("", self.profile, self.commit),
                                                 prepare=lambda _: [], check_data=lambda _: None))
-        stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
+        self.printed = stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
 
     def measure(self, bench):
         name = f"{bench.options.suite} {bench.row.name}"
@@ -54,6 +54,7 @@ class Writing(unittest.TestCase):
         if name in self.broken:
             raise Failure("broken")
         bench.compare(("peer", "ours"), rf"{name} \1 of {self.commit}", [2], [bench.options.seconds])
+        bench.detail(("", "threads"), name, "4")
 
     def bench(self, line):
         given = parse(arguments := line.split())
@@ -70,6 +71,11 @@ class Writing(unittest.TestCase):
         self.assertIn("| 7.00 | 3.50 |", second.text)
         self.assertIn("`scripts/bench second --only A --seconds 7`: one run; profile `release`; commit aaaaaaaa; ", second.text)
         self.assertEqual(self.page.path.read_text().replace(first.text, "").replace(second.text, ""), PAGE)
+
+    def test_details_are_printed_but_not_written(self):
+        self.bench("all --write")
+        self.assertIn("| first A | 4 |", self.printed.getvalue())
+        self.assertNotIn("threads", self.page.path.read_text())
 
     def test_without_write_the_page_stays(self):
         self.assertEqual(self.bench("all"), [])
@@ -145,6 +151,10 @@ class ThePage(unittest.TestCase):
             if block.text.strip().startswith("Not measured yet"):
                 continue
             self.assertRegex(block.text, r"; profile `(release|dist)`[^;]*; commit [0-9a-f]{8}(-dirty)?; .*\d+ cores of ")
+
+    def test_no_table_has_more_than_seven_columns(self):
+        lines = Page().path.read_text().splitlines()
+        self.assertEqual([line for line in lines if line.startswith("|") and len(line.split("|")[1:-1]) > 7], [])
 
     def test_it_has_no_targets(self):
         self.assertNotRegex(Page().path.read_text(), r"(?i)\b(goals?|aims?|missed)\b")
