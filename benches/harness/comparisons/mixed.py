@@ -87,7 +87,7 @@ def limit_memory(deployment: Deployment) -> None:
     memory = deployment.leader().info("memory")
     counted = int(memory["used_memory"]) - int(memory["mem_not_counted_for_evict"])
     for node in deployment.nodes:
-        node.ask("CONFIG", "SET", "maxmemory-policy", POLICY, "maxmemory", str(counted + CACHE_BYTES))
+        node.ask("CONFIG", "SET", "maxmemory", str(counted + CACHE_BYTES))
 
 
 def time_operation(leader: Node, node: Node, host: Host, operation: str, seconds: float) -> Latency:
@@ -133,6 +133,9 @@ def measure_commands(scenario: Scenario, bench: Bench) -> None:
 
     if scenario.removals == "evicted_keys":
         for side in scenario.sides:
+            # A cluster evicts nothing until its leader knows that all members have the policy, so that is set well ahead.
+            for node in deployments[side].nodes:
+                node.ask("CONFIG", "SET", "maxmemory-policy", POLICY)
             # The limit must leave room for the keys of the operations, and for the writers' connections.
             take_turn(side, bench.options.seconds)
             with scenario.writers.writing(leaders[side]):
