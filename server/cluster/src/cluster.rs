@@ -23,6 +23,7 @@ use crate::groups::orders::Orders;
 use crate::groups::rollback::RollbackRepair;
 use crate::groups::table::Groups;
 use crate::groups::{probe, pulse};
+use crate::membership::copies;
 use crate::membership::joins::Joins;
 use crate::multi::Multi;
 use crate::multi::placement::ReplicaFactory;
@@ -133,6 +134,7 @@ impl Cluster {
             tasks::spawn_urgent(probe::watch_for_outages(Arc::clone(&cluster.groups)));
             tasks::spawn_urgent(pulse::run(Arc::clone(&cluster.groups)));
             tasks::spawn(rollback.repair());
+            tasks::spawn_urgent(copies::guard_seat(Arc::clone(cluster.groups.peers())));
             Ok(cluster)
         })
     }
@@ -168,6 +170,12 @@ impl Cluster {
             let Some(multi) = self.several_groups() else { return Ok(()) };
             multi.operator.fill().await
         })
+    }
+
+    /// Why this process must end, if it has found another one in its member's seat.
+    #[must_use]
+    pub fn lost_seat(&self) -> Option<&str> {
+        self.groups.peers().reach().seat.loss()
     }
 
     /// Why a replica has stopped or could not start, if one has.

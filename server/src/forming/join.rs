@@ -33,7 +33,9 @@ pub(crate) async fn join(
     loop {
         tries += 1;
         let joined = match ask_for_leader(node, raft, addr).await {
-            Ok(leader) => enter(node, Entering::Joins, enrollment(node)?.join(&leader, None)).await,
+            Ok((cluster, leader)) => {
+                enter(node, Entering::Joins, enrollment(node)?.join(cluster, &leader, None)).await
+            }
             Err(error) => Err(error),
         };
         match joined {

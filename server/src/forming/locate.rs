@@ -33,12 +33,12 @@ pub(crate) fn proof_of(secret: &Secret) -> u64 {
 }
 
 /// Asks the node whose clients connect to `addr` where the leader listens for members, and checks that
-/// this node may join there.
+/// this node may join there. Returns the cluster's id too, or 0 if the node does not tell it.
 pub(crate) async fn ask_for_leader(
     node: &Node,
     raft: &LocalGroup,
     addr: &str,
-) -> Result<String, OperationError> {
+) -> Result<(u64, String), OperationError> {
     use OperationError::{Election, Rejected};
     let failed =
         |what: &str| Rejected(format!("{addr} cannot be asked where the leader is: {what}"));
@@ -55,14 +55,15 @@ pub(crate) async fn ask_for_leader(
     }
     admission::check(node, &[contact(addr, &answer)])
         .map_err(|faults| format!("ERR this node would harm the cluster: {faults}"))?;
+    let cluster = card(&answer).and_then(|card| card.cluster()).unwrap_or(0);
     match (field(&answer, "raft_role"), field(&answer, "raft_leader_raft")) {
         (Some("none"), _) => {
             Err(Rejected(format!("the node at {addr} belongs to no cluster itself")))
         }
         (Some(_), Some(leader)) if is_remote && is_loopback(leader) => {
-            Ok(beside(addr, leader).await?)
+            Ok((cluster, beside(addr, leader).await?))
         }
-        (Some(_), Some(leader)) if !leader.is_empty() => Ok(leader.to_owned()),
+        (Some(_), Some(leader)) if !leader.is_empty() => Ok((cluster, leader.to_owned())),
         (Some(_), _) => Err(Election(format!("the node at {addr} knows of no leader"))),
         _ if error.contains(WRONG_SECRET) => Err(failed(
             "it does not know this node's raft-secret: it must be the same on all members",
@@ -96,6 +97,10 @@ struct Told {
 
 fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
+}
+
+fn card(info: &str) -> Option<Card> {
+    Card::from_bytes(&BASE64_STANDARD.decode(field(info, "raft_card")?).ok()?)
 }
 
 fn contact(addr: &str, info: &str) -> Contact {
@@ -146,14 +151,14 @@ pub(super) async fn ask_for_card(node: &Node, addr: &str) -> Result<(Card, Conta
         }
         _ => reason_of(&error).into_owned(),
     })?;
-    let card = field(&told.text, "raft_card")
-        .and_then(|text| Card::from_bytes(&BASE64_STANDARD.decode(text).ok()?));
-    card.map(|card| (card, contact(addr, &told.text))).ok_or_else(|| match told.error.as_str() {
-        error if error.contains(WRONG_SECRET) => "it has another raft-secret".to_owned(),
-        error if error.starts_with("-DENIED") => {
-            "it is in protected mode: set requirepass on all nodes".to_owned()
+    card(&told.text).map(|card| (card, contact(addr, &told.text))).ok_or_else(|| {
+        match told.error.as_str() {
+            error if error.contains(WRONG_SECRET) => "it has another raft-secret".to_owned(),
+            error if error.starts_with("-DENIED") => {
+                "it is in protected mode: set requirepass on all nodes".to_owned()
+            }
+            "" => "that is no client port of this release, or only one side uses TLS".to_owned(),
+            error => format!("it answers {:.200}", error.escape_debug().to_string()),
         }
-        "" => "that is no client port of this release, or only one side uses TLS".to_owned(),
-        error => format!("it answers {:.200}", error.escape_debug().to_string()),
     })
 }

@@ -145,14 +145,19 @@ impl Site for Peers<'_> {
 
     fn join<'a>(
         &'a self,
+        cluster: u64,
         leader: &'a str,
         own_addr: Option<&'a str>,
     ) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async move {
             profile::check_joining(self.node)?;
-            enter(self.node, Entering::Joins, enrollment(self.node)?.join(leader, own_addr))
-                .await
-                .map(drop)
+            enter(
+                self.node,
+                Entering::Joins,
+                enrollment(self.node)?.join(cluster, leader, own_addr),
+            )
+            .await
+            .map(drop)
         })
     }
 }

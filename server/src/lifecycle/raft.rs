@@ -126,7 +126,12 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
 
 /// Ends the process if Raft has stopped, because its log could not be written, say. Only a new start
 /// helps, which a service manager then makes; the other members go on.
+/// It also ends a process that runs on a copy of another one's directory.
 pub fn end_if_stopped(node: &Node) {
+    if let Some(why) = node.groups.get().and_then(|cluster| cluster.lost_seat()) {
+        tracing::error!("{why}");
+        std::process::exit(1);
+    }
     if let Some(why) = node.groups.get().and_then(|groups| groups.failure()) {
         /// A fault that comes back at once must not make the node restart without a pause.
         const UPTIME_US_MIN: u64 = 2_000_000;

@@ -1,6 +1,7 @@
 //! Members, their settings and credentials, and upgrades.
 
 pub(crate) mod agreement;
+mod copies;
 mod logins;
 mod members;
 mod notices;

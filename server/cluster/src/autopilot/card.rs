@@ -65,6 +65,15 @@ wire_enum!(Standing:
 );
 
 impl Card {
+    /// The id of the node's cluster, if it is a member.
+    #[must_use]
+    pub fn cluster(&self) -> Option<u64> {
+        match self.standing {
+            Standing::Member { cluster, .. } => Some(cluster),
+            _ => None,
+        }
+    }
+
     /// Encodes it.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {

@@ -45,9 +45,10 @@ pub trait Site: Send + Sync {
     /// As RAFT.CLUSTER INIT, for the node at this address.
     fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), OperationError>>;
 
-    /// As RAFT.CLUSTER JOIN, with the leader's address for members.
+    /// As RAFT.CLUSTER JOIN, with the cluster's id and its leader's address for members.
     fn join<'a>(
         &'a self,
+        cluster: u64,
         leader: &'a str,
         own_addr: Option<&'a str>,
     ) -> BoxFuture<'a, Result<(), OperationError>>;
@@ -86,7 +87,7 @@ pub async fn wait_until_dispensable(site: &dyn Site) {
 /// The rules of founding and joining. The error says what to wait for.
 async fn judge<'a>(site: &dyn Site, own: &Card, peers: &'a [Peer]) -> Result<Verdict<'a>, String> {
     let verdict = verdict::of(own, peers)?;
-    let has_data = matches!(verdict, Verdict::Join(_)) || verdict::any_has_data(peers);
+    let has_data = matches!(verdict, Verdict::Join(..)) || verdict::any_has_data(peers);
     site.may_enter(if has_data { Contents::Data } else { Contents::Empty }).await?;
     Ok(verdict)
 }
@@ -149,11 +150,11 @@ impl Former<'_> {
             return Err(format!("{founder} to found the cluster"));
         }
         let failed = |what: &str, text: &str| format!("{what}: {text}");
-        if let Verdict::Join(majority) = verdict {
+        if let Verdict::Join(cluster, majority) = verdict {
             self.site
                 .presence()
                 .note(Some(format!("the data of the leader at {}", majority.leader)));
-            return match self.site.join(&majority.leader, own_addr).await {
+            return match self.site.join(cluster, &majority.leader, own_addr).await {
                 Err(OperationError::NewSeed) => {
                     Ok(Some(Restart::AsItIs("it has taken over the cluster's hash seed".into())))
                 }

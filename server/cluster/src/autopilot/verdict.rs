@@ -13,7 +13,8 @@ pub(super) enum Verdict<'a> {
     Found(Vec<u64>),
     /// The node at this address is.
     Await(&'a str),
-    Join(&'a Majority),
+    /// The cluster with this id is to be joined.
+    Join(u64, &'a Majority),
 }
 
 fn cards(peers: &[Peer]) -> impl Iterator<Item = (&str, &Card)> + Clone {
@@ -101,7 +102,7 @@ pub(super) fn of<'a>(own: &Card, peers: &'a [Peer]) -> Result<Verdict<'a>, Strin
                  all other nodes and start them with empty directories"
             ));
         }
-        Some((_, majority)) => return Ok(Verdict::Join(majority)),
+        Some((cluster, majority)) => return Ok(Verdict::Join(cluster, majority)),
         None => silent(peers).map_or(Ok(()), Err)?,
     }
     let mut nodes = BTreeMap::new();

@@ -26,6 +26,7 @@ use tokio::time::Instant;
 use super::local::LocalGroup;
 use crate::error::{OperationError, StartError, refused};
 use crate::host::Environment;
+use crate::membership::copies;
 use crate::membership::disaster::new_cluster_id;
 use crate::peers::Peers;
 use crate::replica::Replica;
@@ -100,6 +101,10 @@ impl Enrollment {
                         tracing::warn!(
                             "this node has not finished joining its cluster: RAFT.CLUSTER JOIN again"
                         );
+                    }
+                    copies::refuse_copy(&node.peers.options().dir, identity.id)?;
+                    if identity.member {
+                        node.peers.reach().seat.question();
                     }
                     node.run(&identity).await?;
                 }
@@ -244,6 +249,8 @@ impl Enrollment {
         if self.home.leads() {
             return self.home.changes.update(identity.id, member.clone()).await;
         }
+        let confirmed = tokio::time::timeout(ANSWER_TIMEOUT, self.peers.reach().seat.confirmed());
+        confirmed.await.map_err(|_| refused("no other member answers"))?;
         let mut why = refused("this node knows no other member");
         for other in
             self.home.monitor.status().members.iter().filter(|other| other.id != identity.id)
@@ -274,13 +281,15 @@ impl Enrollment {
         expect(answer, msg::PROMOTED).map(drop)
     }
 
-    /// RAFT.CLUSTER JOIN: becomes a member of the cluster whose leader listens at `leader_raft`. `own_addr` is
-    /// where `raft-peers` has this node.
+    /// RAFT.CLUSTER JOIN: becomes a member of the cluster whose leader listens at `leader_raft`. That must
+    /// be the cluster `wanted`, unless that is 0: one that was made from a copy may still have the original's address.
+    /// `own_addr` is where `raft-peers` has this node.
     ///
     /// # Errors
     /// A text for the operator.
     pub fn join<'a>(
         self: &'a Arc<Self>,
+        wanted: u64,
         leader_raft: &'a str,
         own_addr: Option<&'a str>,
     ) -> BoxFuture<'a, Result<NodeId, OperationError>> {
@@ -302,7 +311,7 @@ impl Enrollment {
                     .map_err(failed);
             }
             let known_id = known.as_ref().map_or(0, |known| known.id);
-            let cluster = known.as_ref().map_or(0, |known| known.cluster);
+            let cluster = known.as_ref().map_or(wanted, |known| known.cluster);
             let (purpose, versions) = (Purpose::Join, self.peers.versions());
             let hello = Hello { purpose, cluster, group: 0, from: known_id, to: 0, versions };
             let encryption = &self.peers.options().encryption;

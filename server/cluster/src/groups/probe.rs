@@ -89,6 +89,7 @@ pub(crate) async fn answer_probe(
     (from, bytes): (NodeId, &[u8]),
     connection: &mut Connection,
 ) -> io::Result<()> {
+    groups.peers().reach().seat.note_call();
     note_vitals(groups, from, bytes)?;
     let vitals = vitals_for(groups, from);
     connection.writer.send(msg::PROBED, |out| vitals.put(out)).await
@@ -337,6 +338,7 @@ pub(crate) async fn watch_for_outages(groups: Arc<Groups>) {
 /// Probes every other member of group 0, until the process ends.
 pub(crate) async fn run(groups: Arc<Groups>) {
     let peers = groups.peers();
+    peers.reach().seat.confirmed().await;
     let mut changes = peers.addresses().changes();
     let mut probed: BTreeMap<(NodeId, String), oneshot::Sender<()>> = BTreeMap::new();
     loop {

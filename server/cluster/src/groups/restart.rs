@@ -120,12 +120,18 @@ impl Restart {
     /// Ends once no leader can be expected to bring this node up to date without an operator.
     async fn left_alone(&self) {
         let home = &self.home;
-        let mut followed_at = self.began;
+        let mut began = self.began;
+        let mut followed_at = began;
         while home.held().is_none() && !home.disks().waits_for_room() {
+            // Probes begin only once this process is confirmed as its member.
+            if home.peers().reach().seat.awaits_answer() {
+                began = Instant::now();
+                followed_at = began;
+            }
             if home.monitor.sees_quorum() && home.election.assurance().is_some() {
                 followed_at = Instant::now();
             }
-            let reached_at = home.majority_reached().map_or(self.began, |at| at.max(self.began));
+            let reached_at = home.majority_reached().map_or(began, |at| at.max(began));
             if reached_at.elapsed() > PROBES_TIMEOUT || followed_at.elapsed() > LEADER_TIMEOUT {
                 return;
             }

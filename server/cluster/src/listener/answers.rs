@@ -17,6 +17,7 @@ use crate::entry::tickets::Ticket;
 use crate::groups::local::LocalGroup;
 use crate::groups::probe::answer_probe;
 use crate::groups::table::Groups;
+use crate::membership::visit::answer_visit;
 use crate::replica::running::Running;
 
 type Append = AppendEntriesRequest<TypeConfig>;
@@ -119,6 +120,9 @@ pub(crate) async fn control(
                     node.pulses().note_ballot();
                 }
                 writer.send(msg::TRANSFERRED, |out| msg::put_transferred(out, &answer)).await?;
+            }
+            msg::PROBE if hello.from == running.id => {
+                answer_visit(node.peers(), &bytes, &mut connection).await?
             }
             msg::PROBE => answer_probe(groups, (hello.from, &bytes), &mut connection).await?,
             msg::RELAY => {

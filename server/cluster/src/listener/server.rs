@@ -117,13 +117,12 @@ pub(crate) async fn serve_member(
     if hello.purpose == Purpose::Join {
         return cluster.joins.admit(socket, version).await;
     }
+    let peers = cluster.home().peers();
+    if hello.to == peers.id() && hello.from != hello.to {
+        peers.reach().seat.note_call();
+    }
     if hello.purpose == Purpose::Abort {
-        return cluster
-            .home()
-            .peers()
-            .reach()
-            .aborts
-            .report_to(hello.from, socket.into_tcp()?.into_std()?);
+        return peers.reach().aborts.report_to(hello.from, socket.into_tcp()?.into_std()?);
     }
     let connection = Connection::accepted(socket, (&hello, version));
     if hello.purpose != Purpose::Trunk {

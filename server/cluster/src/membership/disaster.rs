@@ -21,6 +21,7 @@ use openraft::EntryPayload;
 use crate::entry::batch::{self, Header, Items};
 use crate::error::StartError;
 use crate::state::directory::has_groups;
+use crate::state::marks;
 
 /// Distance between the last known token of a lock and the first one after data was lost. Lost
 /// members, or the time since a backup, may have used tokens that nobody here knows of. At 100,000
@@ -90,6 +91,7 @@ pub fn force_new_cluster(dir: &Path) -> Result<Forced, StartError> {
     let entries =
         entries(leader_id, last.index, ([identity.id].into(), members), Items::default())?;
     log.append_offline(Vote { leader_id, committed: true }, entries)?;
+    marks::forget_copy(dir)?;
     Ok(Forced { lost, cluster: identity.cluster, node: identity.id, last_index: last.index })
 }
 

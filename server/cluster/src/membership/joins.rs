@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::addresses::is_loopback;
 use super::changes::{CHANGE_RETRY, CHANGE_TIMEOUT, Change, MemberChanges};
+use super::copies;
 use super::monitor::Monitor;
 use crate::entry::batch::Items;
 use crate::entry::outcome::Outcome;
@@ -224,7 +225,7 @@ impl Joins {
             Member { raft_addr: from.text("address")?, client_addr: from.text("address")? };
         let wall_ms = from.u64("clock")? as i64;
         let admitted = match clocks_differ(self.replica.env().wall_ms(), wall_ms) {
-            _ if kind == msg::MOVED => self.changes.has_moved(known, member).await,
+            _ if kind == msg::MOVED => self.admit_move(known, member).await,
             Some(text) => Err(refused(text)),
             None => self.admit_member((&mut connection, local), known, member).await,
         };
@@ -240,6 +241,11 @@ impl Joins {
                 msg::fail(&mut connection.writer, &text.reason()).await
             }
         }
+    }
+
+    async fn admit_move(&self, id: NodeId, member: Member) -> Result<(), OperationError> {
+        copies::check_move(&self.peers, id, &member).await?;
+        self.changes.has_moved(id, member).await
     }
 
     async fn admit_member(

@@ -5,7 +5,9 @@
 
 pub mod addresses;
 pub mod changes;
+pub(crate) mod copies;
 pub mod disaster;
 pub(crate) mod joins;
 pub mod monitor;
 pub mod status;
+pub(crate) mod visit;

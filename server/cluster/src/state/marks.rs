@@ -1,4 +1,4 @@
-//! What a node with `raft-peers` keeps in its Raft directory while it founds a cluster, or returns to one.
+//! What a node keeps in its Raft directory while it founds a cluster, returns to one, or must stay out of one.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -10,6 +10,20 @@ use holdfast_store::files;
 const FOUNDING: &str = "founding";
 /// Has the files of the node's last membership.
 const SET_ASIDE: &str = "set-aside";
+/// Exists once the directory has been found to be the copy of a member that runs.
+const COPY: &str = "copy";
+
+pub(crate) fn copy_mark(dir: &Path) -> PathBuf {
+    dir.join(COPY)
+}
+
+pub(crate) fn note_copy(dir: &Path) -> io::Result<()> {
+    files::replace(&copy_mark(dir), |_| Ok(()))
+}
+
+pub(crate) fn forget_copy(dir: &Path) -> io::Result<()> {
+    remove(&copy_mark(dir))
+}
 
 pub(crate) fn begin_founding(dir: &Path) -> io::Result<()> {
     files::create_dir(dir)?;

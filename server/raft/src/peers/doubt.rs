@@ -81,6 +81,11 @@ impl Doubt {
         self.path.with_file_name("mark")
     }
 
+    /// The random number that stands for this process.
+    pub fn run(&self) -> u64 {
+        self.run
+    }
+
     /// The mark of this run, if its log lacks the frame `next_frame`.
     pub fn mark(&self, next_frame: u64) -> Mark {
         Mark { run: self.run, frame: self.base.load(Acquire).saturating_add(next_frame) }

@@ -11,6 +11,7 @@ pub mod identity;
 pub mod promises;
 pub mod pulses;
 pub mod reach;
+pub mod seat;
 pub mod versions;
 pub mod vitals;
 pub mod voters;

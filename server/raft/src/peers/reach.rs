@@ -18,6 +18,7 @@ use super::aborts::Aborts;
 use super::backoff::Backoff;
 use super::breaker::Breaker;
 use super::full_disks::FullDisks;
+use super::seat::Seat;
 use super::vitals::{Mark, Vitals};
 use crate::types::NodeId;
 
@@ -89,6 +90,8 @@ pub struct Reach {
     pub aborts: Aborts,
     /// The nodes whose disks are full.
     pub full_disks: FullDisks,
+    /// Whether this process may connect to them as its member.
+    pub seat: Seat,
 }
 
 impl Reach {

@@ -23,8 +23,23 @@ pub async fn open(
     hello: &Hello,
     (secret, encryption): Credentials<'_>,
 ) -> io::Result<Connection> {
-    let to_relay = Hello { purpose: Purpose::Control, group: 0, to: 0, ..*hello };
-    let mut connection = Connection::open(relay_addr, &to_relay, secret, encryption).await?;
+    let mut connection =
+        Connection::open(relay_addr, &first_hop(hello), secret, encryption).await?;
+    extend(&mut connection, hello).await?;
+    connection.show_as_link_to(hello.to);
+    Ok(connection)
+}
+
+/// The beginning of the connection to a relay, for the connection that `hello` asks for.
+pub fn first_hop(hello: &Hello) -> Hello {
+    Hello { purpose: Purpose::Control, group: 0, to: 0, ..*hello }
+}
+
+/// Turns a connection to a relay into the one that `hello` asks for.
+///
+/// # Errors
+/// Of the kind `Other` if the relay answers that it could not connect.
+pub async fn extend(connection: &mut Connection, hello: &Hello) -> io::Result<()> {
     let asked = connection.ask(msg::RELAY, |out| {
         out.extend_from_slice(&[hello.purpose.number(), hello.versions.oldest]);
         out.push(hello.versions.newest);
@@ -33,8 +48,7 @@ pub async fn open(
     });
     let answer = tokio::time::timeout(2 * HANDSHAKE_TIMEOUT, asked).await?;
     connection.version = Reader::new(&msg::expect(answer, msg::RELAYED)?).u8("version")?;
-    connection.show_as_link_to(hello.to);
-    Ok(connection)
+    Ok(())
 }
 
 /// Serves a request for a relay, until either side ends its connection. `of_sender` is the hello of

@@ -46,6 +46,10 @@ impl Traffic {
     }
 }
 
+/// A process that has just started is usually confirmed as its member within this time. A failure instead would
+/// cost the caller its delay between two attempts.
+const SEAT_TIMEOUT: Duration = Duration::from_millis(50);
+
 /// A trunk; locked while it is being opened.
 type Place = Arc<tokio::sync::Mutex<Option<Arc<Trunk>>>>;
 
@@ -104,6 +108,9 @@ impl Trunks {
 
     /// Opens a connection on the way that reaches the node at present.
     async fn connect(&self, addr: &str, hello: &Hello) -> io::Result<Connection> {
+        if self.reach.seat.is_in_question() {
+            tokio::time::timeout(SEAT_TIMEOUT, self.reach.seat.confirmed()).await?;
+        }
         if !self.reach.try_attempt(hello.to) {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the link is silent"));
         }

@@ -64,10 +64,13 @@ impl Site for Host {
 
     fn join<'a>(
         &'a self,
+        cluster: u64,
         leader: &'a str,
         own_addr: Option<&'a str>,
     ) -> BoxFuture<'a, Result<(), OperationError>> {
-        Box::pin(async move { self.node.enrollment.join(leader, own_addr).await.map(drop) })
+        Box::pin(
+            async move { self.node.enrollment.join(cluster, leader, own_addr).await.map(drop) },
+        )
     }
 }
 

@@ -73,7 +73,7 @@ impl Nodes {
                 node.enrollment.init("").await?;
                 return if groups > 1 { node.multi.operator.divide(groups).await } else { Ok(()) };
             };
-            assert_eq!(node.enrollment.join(&leader.raft_addr, None).await?, id);
+            assert_eq!(node.enrollment.join(0, &leader.raft_addr, None).await?, id);
             node.fill_replicas().await
         });
         entered.await.expect("no crash").expect("a member");

@@ -10,6 +10,7 @@ mod autopilot;
 mod backup;
 mod clients;
 mod cluster;
+mod copies;
 mod deposals;
 mod distance;
 mod faults;

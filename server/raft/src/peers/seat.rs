@@ -1,0 +1,87 @@
+//! Whether this process may act in the name of the member whose files it has. The files may be a copy.
+//!
+//! Invariant: between [`Seat::question`] and [`Seat::confirm`], the process connects to others only to ask who has the seat.
+//! It answers the members that call it, because only the member itself gets their calls.
+
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// A process's claim to be its member. A node that founds or joins a cluster has it from the start.
+#[derive(Debug, Default)]
+pub struct Seat {
+    is_in_question: watch::Sender<bool>,
+    times: Mutex<Times>,
+    /// Why this process must end.
+    loss: OnceLock<String>,
+}
+
+#[derive(Debug, Default)]
+struct Times {
+    /// When another member last called this process.
+    called: Option<Instant>,
+    /// Until when this process waits for the answer of a member that it has reached.
+    answer_due: Option<Instant>,
+}
+
+impl Seat {
+    fn times(&self) -> MutexGuard<'_, Times> {
+        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Holds back the connections of a process that starts from a member's files.
+    pub fn question(&self) {
+        self.is_in_question.send_replace(true);
+    }
+
+    /// Lets this process act as the member, unless it has lost the seat.
+    pub fn confirm(&self) {
+        self.is_in_question.send_if_modified(|is_in_question| {
+            self.loss().is_none() && std::mem::take(is_in_question)
+        });
+    }
+
+    /// Whether this process must not act as the member.
+    pub fn is_in_question(&self) -> bool {
+        *self.is_in_question.borrow()
+    }
+
+    /// Waits until this process may act as the member.
+    pub async fn confirmed(&self) {
+        // This fails only if `self` is gone.
+        let _ = self.is_in_question.subscribe().wait_for(|is_in_question| !is_in_question).await;
+    }
+
+    /// Notes that another member has found this process at the member's address.
+    pub fn note_call(&self) {
+        self.times().called = Some(Instant::now());
+        self.confirm();
+    }
+
+    /// Whether another member has done so since that time.
+    pub fn was_called_since(&self, since: Instant) -> bool {
+        self.times().called >= Some(since)
+    }
+
+    /// Notes that a member was reached, and will have told by this time who has the seat.
+    pub fn expect_answer(&self, due: Instant) {
+        self.times().answer_due = Some(due);
+    }
+
+    /// Whether only the wait for such an answer keeps this process from the other members.
+    pub fn awaits_answer(&self) -> bool {
+        self.is_in_question() && self.times().answer_due > Some(Instant::now())
+    }
+
+    /// Gives the seat up for good. `why` is a text for the operator.
+    pub fn lose(&self, why: String) {
+        let _ = self.loss.set(why);
+        self.question();
+    }
+
+    /// Why this process must end, if it must.
+    pub fn loss(&self) -> Option<&str> {
+        self.loss.get().map(String::as_str)
+    }
+}
