@@ -4,6 +4,7 @@
 mod hosts_file;
 mod leaving;
 mod name_server;
+mod process;
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -184,6 +185,17 @@ fn haproxy_follows_the_leader_through_a_hand_over_and_a_failover() {
     let third = cluster.leader();
     assert_eq!(balancer.wait_until_it_prefers(&cluster.nodes[third]).line("INCR n").int(), 3);
     assert_eq!(early.line("INCR n").int(), 4, "a survivor keeps its clients");
+}
+
+/// HAProxy pauses for `timeout connect` between attempts if it knows the nodes only by their second entries.
+#[test]
+fn haproxy_retries_soon_and_for_long() {
+    let value = |name| CONFIGURATION.lines().find_map(|line| line.trim().strip_prefix(name));
+    let attempt_ms: u32 =
+        value("timeout connect ").unwrap().trim_end_matches("ms").parse().unwrap();
+    let retries: u32 = value("retries ").unwrap().parse().unwrap();
+    assert!(attempt_ms <= 250);
+    assert!(attempt_ms * (1 + retries) >= 4000);
 }
 
 #[test]

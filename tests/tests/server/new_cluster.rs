@@ -179,6 +179,23 @@ fn the_file_for_haproxy_has_every_machine_and_keeps_edits() {
 }
 
 #[test]
+fn a_file_for_haproxy_that_is_not_safe_to_reload_is_mended_once() {
+    let desk = Process::new("a desk");
+    run(&desk, "--new-cluster a b c --out .").unwrap();
+    let file = desk.dir().join("haproxy.cfg");
+    let text = || fs::read_to_string(&file).unwrap();
+    // The file of 0.5.0 has no global section.
+    fs::write(&file, &text()[text().find("resolvers dns\n").unwrap()..]).unwrap();
+    assert!(run(&desk, "--add-machine d --out .").unwrap().contains("restart HAProxy"));
+    assert!(text().starts_with("global\n    hard-stop-after 5s\n\nresolvers dns\n"));
+
+    fs::write(&file, text().replace("after 5s", "after 9s")).unwrap();
+    let printed = run(&desk, "--add-machine e --out .").unwrap();
+    assert!(printed.contains("reload HAProxy") && printed.contains("reconnect once"));
+    assert!(text().starts_with("global\n    hard-stop-after 9s\n\nresolvers dns\n"));
+}
+
+#[test]
 fn certificates_of_an_authority_that_ends_soon_come_with_a_warning() {
     let desk = Process::new("a desk");
     run(&desk, "--new-cluster a b c --out .").unwrap();

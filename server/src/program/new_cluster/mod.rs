@@ -19,7 +19,7 @@ use kept::{
     BACKUP_KEY, CA_CERT, CA_KEY, CLIENT_NAMES, CONFIGURATION, configurations, read, shell_word,
 };
 use output::Output;
-use proxy::PROXY;
+use proxy::{Activation, PROXY};
 use template::{CLIENT_PORT, Secrets, Template, address};
 
 /// What a machine's folder is made of.
@@ -108,7 +108,8 @@ fn create(folders: &Folders, plan: &ClusterPlan) -> Result<String, String> {
          {install}\n\
          3. The cluster forms once all of them run. Write to it:\n\n    \
          REDISCLI_AUTH=$(cat {out}/password) redis-cli -h {first} --tls --cacert {out}/{CA_CERT} SET greeting hello\n\n\
-         4. Give clients one address: copy {out}/{PROXY} to /etc/haproxy on another machine, and reload HAProxy.\n\n\
+         4. On each machine of your application, copy {out}/{PROXY} to /etc/haproxy, and restart HAProxy.\n   \
+         Clients connect to localhost there. A single proxy for all would take them down with it.\n\n\
          docs/production.md goes on from here.",
         maxmemory = plan.maxmemory,
         install = install_steps(folders, &kit.template),
@@ -148,8 +149,15 @@ fn add(folders: &Folders) -> Result<String, String> {
     kit.write(folders, Output::default())?;
     let added: Vec<_> = machines.iter().map(address).collect();
     let proxy_step = match proxy::update(out, &kit.peers, &added) {
-        Ok(()) => format!(
-            "Copy {}/{PROXY}, which now has them, to your proxies, and reload HAProxy",
+        Ok(Activation::Reload) => format!(
+            "Copy {}/{PROXY}, which now has them, to your proxies, and reload HAProxy.\n   \
+             Its clients reconnect once",
+            shell_word(out)
+        ),
+        Ok(Activation::Restart) => format!(
+            "Copy {}/{PROXY}, which now has them, to your proxies, and restart HAProxy.\n   \
+             Its clients reconnect once. The file has also gained hard-stop-after, which makes later reloads safe.\n   \
+             docs/upgrade.md says what else is new for HAProxy",
             shell_word(out)
         ),
         Err(why) => format!("Add them to your proxies yourself, because {why}"),
