@@ -1,10 +1,10 @@
 # shellcheck shell=bash
 # The Debian package under its unit. Each member is a container with a systemd of its own, and nsenter stands in for ssh.
-# The guest itself is the reader's computer, the proxy `lb`, and the Redis `old`.
+# The guest itself is the reader's computer, the application's machines, and the Redis `old`.
 
 ssh() {
     case $1 in
-    lb | old) sh -c "${*:2}" ;;
+    app1 | app2 | old) sh -c "${*:2}" ;;
     *) nsenter --all --target "$(pgrep --parent "$(systemctl show --value -p MainPID "member-$1")" -x systemd)" sh -c "${*:2}" ;;
     esac
 }
@@ -32,7 +32,7 @@ server_pid() { ssh "$1" systemctl show --value -p MainPID holdfast; }
 say "three machines, of which a and b get the earlier package"
 ip link add lan up type bridge
 ip address add 192.0.2.1/24 dev lan
-printf '192.0.2.%s\n' '1 lb old holdfast.example.com' '2 a' '3 b' '4 c' >>/etc/hosts
+printf '192.0.2.%s\n' '1 old' '2 a' '3 b' '4 c' >>/etc/hosts
 mkdir -p /var/backups/holdfast
 start_machine a 192.0.2.2
 start_machine b 192.0.2.3

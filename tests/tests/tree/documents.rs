@@ -13,6 +13,7 @@ mod hosts;
 mod machines;
 mod migration;
 mod production;
+mod proxies;
 mod second_year;
 
 use std::fs;
@@ -267,6 +268,23 @@ fn going_to_production_works_word_for_word() {
     second_year::renew_certificates(&blocks(renewal)[0], &mut machines);
     second_year::replace_a_machine(&mut machines);
     production::lose_all_machines(&mut machines);
+}
+
+#[test]
+fn clients_in_production_end_at_the_leader_and_survive_any_machine() {
+    let Some(_turn) = turn() else { return };
+    let Some(mut machines) = Machines::new() else { return };
+    if Command::new("haproxy").arg("-v").output().is_err() {
+        return skip::missing_tool("the proxies in production: haproxy is missing");
+    }
+    let production = blocks(&page(PRODUCTION_PAGE));
+    machines.run(&production[..3].join("\n"));
+    proxies::wait_until_all_serve(&mut machines);
+    proxies::assert_unprivileged(&mut machines);
+    let shell = production.iter().find(|block| block.contains("alias ")).unwrap();
+    let restart = format!("{shell}\n{}", blocks(&page("docs/upgrade.md"))[0]);
+    proxies::restart_under_a_pool(&restart, &mut machines);
+    proxies::lose_each_machine(&mut machines);
 }
 
 #[test]

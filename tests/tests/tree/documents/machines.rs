@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use holdfast_tests::netns::Net;
+use holdfast_tests::netns::{Link, Net};
 use holdfast_tests::process::Process;
 use holdfast_tests::server::Kind;
 use holdfast_tests::skip;
@@ -16,7 +16,7 @@ use holdfast_tests::skip;
 use super::hosts::write_program;
 
 /// The last one is the reader's.
-const NAMES: [&str; 7] = ["a", "b", "c", "d", "lb", "old", "desk"];
+const NAMES: [&str; 8] = ["a", "b", "c", "d", "app1", "app2", "old", "desk"];
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(90);
 const PACKAGED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../holdfast.conf");
 const POSTINST: &str = include_str!("../../../../server/packaging/debian/postinst");
@@ -33,9 +33,10 @@ cd "$MACHINE/home"
 exec sh -ec "$0"' "$*"
 "#;
 
-/// The server holds the lock on `running` until it has ended.
+/// The server holds the lock on `running` until it has ended. HAProxy gets the variable of Debian's unit.
 const SYSTEMCTL: &str = r#"#!/bin/sh -e
 if [ "$2" = haproxy ]; then
+    export PIDFILE=/run/haproxy.pid
     exec haproxy -q -D -f /etc/haproxy/haproxy.cfg -p "$MACHINE/pid" -st $(cat "$MACHINE/pid" 2>/dev/null)
 fi
 [ "$1" != disable ] || set -- stop
@@ -96,7 +97,7 @@ impl Machines {
 
     fn install(&self, at: usize, name: &str) {
         let root = self.path(name);
-        for dir in ["etc/haproxy", "etc/redis", "etc/ssl", "lib", "home"] {
+        for dir in ["etc/haproxy", "etc/redis", "etc/ssl", "lib/haproxy", "home"] {
             fs::create_dir_all(root.join(dir)).unwrap();
         }
         // Debian gives a machine's own name a loopback address.
@@ -110,8 +111,11 @@ impl Machines {
             ("enter", network.as_str()),
             ("etc/hosts", &hosts),
             ("etc/nsswitch.conf", "hosts: files\n"),
-            ("etc/passwd", "root:x:0:0:::\nholdfast:x:987:987:::\nredis:x:986:986:::\n"),
-            ("etc/group", "root:x:0:\nholdfast:x:987:\n"),
+            (
+                "etc/passwd",
+                "root:x:0:0:::\nholdfast:x:987:987:::\nredis:x:986:986:::\nhaproxy:x:985:985:::\n",
+            ),
+            ("etc/group", "root:x:0:\nholdfast:x:987:\nhaproxy:x:985:\n"),
             ("etc/resolv.conf", "nameserver 127.0.0.1\n"),
             ("etc/ssl/openssl.cnf", "[req]\ndistinguished_name = name\n[name]\n"),
         ] {
@@ -130,6 +134,16 @@ impl Machines {
         self.shell.spawn(&mut ssh);
         assert_eq!(self.shell.wait_exit(BLOCK_TIMEOUT), Some(0), "{block}");
         self.shell.log()
+    }
+
+    /// Cuts all links of this machine, and restores those of the others.
+    pub(super) fn cut_off(&mut self, name: &str) {
+        let is_cut = |from: usize, to: usize| NAMES[from] == name || NAMES[to] == name;
+        self.net.set_links(|from, to| if is_cut(from, to) { Link::CUT } else { Link::UP });
+    }
+
+    pub(super) fn heal(&mut self) {
+        self.net.heal();
     }
 
     /// What the server of a machine has logged since its start.

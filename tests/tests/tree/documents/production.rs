@@ -3,6 +3,7 @@
 use holdfast_tests::wait::wait_until;
 
 use super::machines::Machines;
+use super::proxies;
 
 pub(super) const CLI: &str =
     "REDISCLI_AUTH=$(cat cluster/password) redis-cli --tls --cacert cluster/ca.pem";
@@ -29,7 +30,7 @@ pub(super) fn go_to_production(blocks: &[String], machines: &mut Machines) {
     assert_no_warning(&printed.concat());
     assert!(printed.concat().contains("restored 1 keys"), "{printed:?}");
 
-    wait_for_greeting(machines, CLI, "lb");
+    proxies::wait_until_all_serve(machines);
     machines.run("ssh a sh $MACHINES/postinst configure 0.1; ssh a cat /etc/holdfast/holdfast.conf | cmp - cluster/a/holdfast.conf");
 
     // The last block adds a machine, and prints the commands that start it.
@@ -50,7 +51,7 @@ pub(super) fn go_to_production(blocks: &[String], machines: &mut Machines) {
     }
 
     machines.run(blocks.iter().find(|block| block.contains("haproxy")).unwrap());
-    wait_for_greeting(machines, CLI, "lb");
+    proxies::wait_until_all_serve(machines);
 
     let status = |url: &str| {
         format!(
