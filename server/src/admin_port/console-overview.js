@@ -2,7 +2,7 @@
 // It only shows what it is given, and sends no request.
 
 /**
- * @typedef {{id: number, addr: string, zone: string, role: string, lost: boolean}} Member
+ * @typedef {{id: number, addr: string, zone: string, role: string, lost: boolean, clients: ?number}} Member
  * @typedef {{error: ?string, held_entry: ?number}} Replica
  * @typedef {{id: number, leader: ?number, quorum: boolean, replica: ?Replica}} Group
  * @typedef {{count: number, sum_ms: number}} Timings
@@ -13,6 +13,7 @@
  * @property {?string} error
  * @property {Member[]} members
  * @property {{name: string, text: string}[]} differing_settings
+ * @property {?string} preferred_zone_state
  * @property {?Group[]} groups
  * @property {{state: "off" | "on" | "paused"}} autopilot
  * @property {Timings} commits
@@ -20,6 +21,8 @@
  * @typedef {object} Status What `/status` answers, as far as it is used here.
  * @property {boolean} ready
  * @property {?string} reason
+ * @property {?string} replica_of
+ * @property {boolean} read_only
  * @property {number} ops_per_s
  * @property {{used: number, counted: number, max: number}} memory
  * @property {?{free: number, total: number}} disk
@@ -100,6 +103,19 @@ function judge({ ready, reason, raft, memory, disk, locks, backup, last_panic })
   return { level: "good", text: `Healthy: ${nodes}, and ${leaders}.` };
 }
 
+/**
+ * A replica may be healthy and still refuse every write, so the verdict says that first.
+ * @param {Verdict} verdict
+ * @param {Status} status
+ * @returns {Verdict}
+ */
+function withReplication(verdict, { replica_of, read_only, raft }) {
+  if (!replica_of) return verdict;
+  const kind = read_only ? "read-only replica" : "replica";
+  const replica = `This ${raft ? "cluster" : "server"} is a ${kind} of ${replica_of}, until a cut-over or REPLICAOF NO ONE.`;
+  return { level: verdict.level === "bad" ? "bad" : "warn", text: `${replica} ${verdict.text}` };
+}
+
 /** @param {Verdict} verdict */
 export function showVerdict({ level, text }) {
   const place = byId("verdict");
@@ -118,6 +134,33 @@ function showDifferences(raft) {
   list.hidden = !texts.length;
   if (list.textContent === texts.join("")) return;
   list.replaceChildren(...texts.map((textContent) => Object.assign(document.createElement("li"), { textContent })));
+}
+
+/**
+ * Says which followers have clients, and how to move those; empty if there are none.
+ * @param {?Raft} raft
+ * @returns {string}
+ */
+function describeFollowerClients(raft) {
+  // With several groups, no node leads for all keys.
+  if (!raft?.quorum || severalGroups(raft).length) return "";
+  const followers = raft.members.filter((member) => member.id !== raft.leader && member.clients);
+  if (!followers.length) return "";
+  const counts = followers.map(({ id, addr, clients }) => `${clients} at node ${id} (${addr})`).join(", ");
+  const which = followers.length > 1 ? "those nodes, one at a time" : "that node";
+  let advice = `If they come through HAProxy, restart ${which}, and they reconnect to the leader.`;
+  if (!["off", "met"].includes(raft.preferred_zone_state ?? "off")) advice = "Leave them until the preferred zone leads.";
+  // A restart could cost the majority now.
+  if (raft.members.some((member) => member.lost)) advice = "Leave them until all nodes answer.";
+  return `Clients of a follower pay an extra round trip: ${counts}. ${advice}`;
+}
+
+/** @param {?Raft} raft */
+function showFollowerClients(raft) {
+  const text = describeFollowerClients(raft);
+  const place = byId("follower-clients");
+  place.hidden = !text;
+  if (place.textContent !== text) place.textContent = text;
 }
 
 // ---- Nodes ----
@@ -236,8 +279,9 @@ function plotCommits({ raft, journal }) {
 
 /** @param {Status} status */
 export function showOverview(status) {
-  showVerdict(judge(status));
+  showVerdict(withReplication(judge(status), status));
   showDifferences(status.raft);
+  showFollowerClients(status.raft);
   byId("nodes-section").hidden = !status.raft?.members.length;
   if (status.raft) drawNodes(status.raft);
   plot("plot-commands", status.ops_per_s);
