@@ -100,11 +100,36 @@ async function main() {
   await page.locator("#elections li", { hasText: "node 2 leads" }).first().waitFor();
   await page.locator("#nodes .leads .id", { hasText: "2" }).waitFor();
 
+  // This program has one connection to each node.
+  const left = (hasText) => page.locator("#follower-clients", { hasText }).waitFor();
+  await left(`1 at node 1 (${addr(1)})`);
+  await left(`1 at node 3 (${addr(3)}). If they come through HAProxy, restart those nodes`);
+  if (screenshots) await page.screenshot({ path: `${screenshots}/console-followers.png` });
+  await nodes[1].client.config("SET", "raft-preferred-zone", "elsewhere");
+  await left("Leave them until the preferred zone leads");
+  await nodes[1].client.config("SET", "raft-preferred-zone", "");
+
   nodes[2].child.kill("SIGSTOP");
+  await left("Leave them until all nodes answer");
   await page.locator("#verdict", { hasText: "Degraded: no answer from node 3" }).waitFor();
   await page.locator("#nodes .lost .id", { hasText: "3" }).waitFor();
   nodes[2].child.kill("SIGCONT");
   await page.locator("#verdict", { hasText: "Healthy" }).waitFor();
+
+  for (const node of [nodes[0], nodes[2]]) node.client.disconnect();
+  await page.locator("#follower-clients").waitFor({ state: "hidden" });
+
+  // A follower's console also says that the cluster is a replica.
+  await startNode(() => ({ raft: "no" }));
+  await nodes[1].client.replicaof("127.0.0.1", nodes[3].port);
+  await page.locator("#verdict.warn", { hasText: `This cluster is a read-only replica of ${addr(4)}` }).waitFor();
+  for (let tries = 0; !(await nodes[1].client.info("replication")).includes("master_link_status:up"); tries++) {
+    assert.ok(tries < 600, "the cluster has not copied its source");
+    await page.waitForTimeout(100);
+  }
+  if (screenshots) await page.screenshot({ path: `${screenshots}/console-replica.png` });
+  await nodes[1].client.replicaof("NO", "ONE");
+  await page.locator("#verdict.good", { hasText: /^Healthy/ }).waitFor();
 
   // Node 3 is removed only after its address has been typed.
   const remove = row(3).getByRole("button", { name: /^Remove/ });

@@ -49,7 +49,7 @@ async fn send(node: Arc<Node>, user: Arc<User>, sender: mpsc::Sender<Bytes>) {
         let Some(user) = user.filter(|user| user.is_enabled() && info::is_open_to(user)) else {
             return;
         };
-        let mut text = event("status", &status::of(&node));
+        let mut text = event("status", &status::of(&node).await);
         let mut events = node.observe.lock_events.after(seen);
         seen = events.last().map_or(seen, |last| last.number);
         events.retain(|event| user.may_read_key(DbIndex(event.db), &event.key));

@@ -147,7 +147,7 @@ async fn respond_to(
     match request.uri().path() {
         metrics::PATH => metrics::page(node),
         events::PATH => events::open(node, user),
-        _ => json(StatusCode::OK, &status::of(node)),
+        _ => json(StatusCode::OK, &status::of(node).await),
     }
 }
 

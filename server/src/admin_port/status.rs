@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use holdfast_cluster::{Cluster, LocalGroup, Route};
+use holdfast_raft::types::NodeId;
 use holdfast_store::durations::{Counts, Durations};
 use serde_json::{Value, json};
 
@@ -12,13 +15,16 @@ use crate::admin::autopilot;
 use crate::backup;
 use crate::node::{Node, steady_us};
 use crate::observe::panics;
-use crate::route::cluster::{agreement, groups};
+use crate::route::cluster::{agreement, groups, peers};
 
 /// Seconds of a day: the console shows the elections of the last one.
 const DAY_S: u64 = 86_400;
+/// The status matters most while a member hangs, so it waits only briefly for that member's count of clients.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Everything that `/status` shows.
-pub(super) fn of(node: &Node) -> Value {
+pub(super) async fn of(node: &Node) -> Value {
+    let clients = client_counts(node).await;
     let unready = health::unready(node);
     let disk = rustix::fs::statvfs(node.settings.dir()).ok();
     json!({
@@ -30,6 +36,8 @@ pub(super) fn of(node: &Node) -> Value {
         "clock_offset_ms": node.clock.wall_offset_ms(),
         "ready": unready.is_none(),
         "reason": unready,
+        "replica_of": node.source.link().map(|link| link.address.to_string()),
+        "read_only": node.persist.is_read_only(),
         "clients": node.clients.len(),
         "ops_per_s": node.observe.stats.instantaneous().ops_per_s,
         "memory": {
@@ -49,8 +57,20 @@ pub(super) fn of(node: &Node) -> Value {
         "locks": locks(node),
         "journal": node.persist.journal.is_on().then(|| syncs(&node.persist.journal.syncs)),
         "backup": backup::state(node).map(|of| json!({ "url": of.url, "age_s": of.age_s, "branch": of.branch, "error": of.error })),
-        "raft": node.replica.raft().map(|raft| self::raft(node, raft)),
+        "raft": node.replica.raft().map(|raft| self::raft(node, raft, &clients)),
     })
+}
+
+/// How many clients each member has. Members that are silent, or of an earlier release, are left out.
+async fn client_counts(node: &Node) -> BTreeMap<NodeId, usize> {
+    let Some(raft) = node.replica.raft() else { return BTreeMap::new() };
+    let status = raft.monitor.status();
+    let others = status.members.iter().filter(|member| member.id != status.id && !member.is_lost);
+    let calls = others.map(|member| async move {
+        Some((member.id, peers::ask_for_client_count(raft, member.id, COUNT_TIMEOUT).await?))
+    });
+    let answers = join_all(calls).await;
+    answers.into_iter().flatten().chain([(status.id, peers::client_count(node))]).collect()
 }
 
 /// Error replies by code.
@@ -106,7 +126,7 @@ fn timings(all: impl IntoIterator<Item = Counts>) -> Value {
     json!({ "count": count, "sum_ms": sum_s * 1000.0 })
 }
 
-fn raft(node: &Node, raft: &LocalGroup) -> Value {
+fn raft(node: &Node, raft: &LocalGroup, clients: &BTreeMap<NodeId, usize>) -> Value {
     let mut commits = Vec::new();
     groups::each(node, |group| {
         commits
@@ -125,6 +145,7 @@ fn raft(node: &Node, raft: &LocalGroup) -> Value {
             "lag_bytes": other.lag.map(|lag| lag.bytes),
             "version": other.own.version,
             "last_contact_ms": other.silent_ms,
+            "clients": clients.get(&other.id),
             "lost": other.is_lost,
             "zone": raft.peers().zone_of(other.id),
         })

@@ -28,6 +28,8 @@ use crate::route::memory::members;
 const PORTS: &[u8] = b"member.ports";
 /// Asks for a [`backup::Report`].
 const BACKUP: &[u8] = b"member.backup";
+/// Asks for [`client_count`].
+const CLIENT_COUNT: &[u8] = b"member.client-count";
 /// Asks for [`hold_writes`].
 const HOLD_WRITES: &[u8] = b"member.hold-writes";
 /// Brings a [`Report`]. The answer is OK if it was accepted.
@@ -48,6 +50,7 @@ pub(in crate::route) async fn serve(node: &Arc<Node>, args: &[Vec<u8>]) -> Optio
     match args.first()?.as_slice() {
         PORTS => Some(Ports::of(&node.settings).into_response()),
         BACKUP => Some(node.backup.report().into_response()),
+        CLIENT_COUNT => Some(Response::Reply(Reply::count(client_count(node)))),
         HOLD_WRITES => {
             hold_writes(node).await;
             Some(Response::Reply(Reply::Ok))
@@ -71,6 +74,22 @@ pub(in crate::route) async fn serve(node: &Arc<Node>, args: &[Vec<u8>]) -> Optio
             let is_accepted = Report::from_args(&args[1..]).is_some_and(accept);
             Some(Response::Reply(if is_accepted { Reply::Ok } else { Reply::Nil }))
         }
+        _ => None,
+    }
+}
+
+/// How many clients stay connected to this node. Probes and the console's own requests are too brief to count.
+#[must_use]
+pub fn client_count(node: &Node) -> usize {
+    const AGE_MIN_US: u64 = 2_000_000;
+    let latest_us = node.clock.monotonic_us().saturating_sub(AGE_MIN_US);
+    node.clients.all().iter().filter(|client| client.connected_us < latest_us).count()
+}
+
+/// Asks a member for its [`client_count`]; `None` if it does not tell it within `limit`.
+pub async fn ask_for_client_count(raft: &LocalGroup, id: NodeId, limit: Duration) -> Option<usize> {
+    match raft.call(id, &RunCommand(vec![CLIENT_COUNT.to_vec()]), limit).await {
+        Ok(Reply::Integer(count)) => count.try_into().ok(),
         _ => None,
     }
 }
