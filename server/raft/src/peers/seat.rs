@@ -3,15 +3,19 @@
 //! Invariant: between [`Seat::question`] and [`Seat::confirm`], the process connects to others only to ask who has the seat.
 //! It answers the members that call it, because only the member itself gets their calls.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// A process's claim to be its member. A node that founds or joins a cluster has it from the start.
 #[derive(Debug, Default)]
 pub struct Seat {
-    is_in_question: watch::Sender<bool>,
+    is_unconfirmed: AtomicBool,
+    /// A watch channel would wake its waiters in a random order, which a simulation cannot replay.
+    confirmation: Notify,
     times: Mutex<Times>,
     /// Why this process must end.
     loss: OnceLock<String>,
@@ -32,25 +36,30 @@ impl Seat {
 
     /// Holds back the connections of a process that starts from a member's files.
     pub fn question(&self) {
-        self.is_in_question.send_replace(true);
+        self.is_unconfirmed.store(true, SeqCst);
     }
 
     /// Lets this process act as the member, unless it has lost the seat.
     pub fn confirm(&self) {
-        self.is_in_question.send_if_modified(|is_in_question| {
-            self.loss().is_none() && std::mem::take(is_in_question)
-        });
+        if self.is_unconfirmed.swap(false, SeqCst) {
+            self.confirmation.notify_waiters();
+        }
     }
 
     /// Whether this process must not act as the member.
     pub fn is_in_question(&self) -> bool {
-        *self.is_in_question.borrow()
+        self.is_unconfirmed.load(SeqCst) || self.loss().is_some()
     }
 
     /// Waits until this process may act as the member.
     pub async fn confirmed(&self) {
-        // This fails only if `self` is gone.
-        let _ = self.is_in_question.subscribe().wait_for(|is_in_question| !is_in_question).await;
+        loop {
+            let confirmation = self.confirmation.notified();
+            if !self.is_in_question() {
+                return;
+            }
+            confirmation.await;
+        }
     }
 
     /// Notes that another member has found this process at the member's address.
@@ -77,7 +86,6 @@ impl Seat {
     /// Gives the seat up for good. `why` is a text for the operator.
     pub fn lose(&self, why: String) {
         let _ = self.loss.set(why);
-        self.question();
     }
 
     /// Why this process must end, if it must.
