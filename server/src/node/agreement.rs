@@ -114,6 +114,15 @@ impl State {
         Some(Difference { name, safest: safest(name, &texts), values, since })
     }
 
+    /// Every ACL command changes the digest of the users, so that of a member which has just stopped says nothing.
+    fn has_lasted(&self, difference: &Difference) -> bool {
+        let has_told_again = |(id, _): &(NodeId, Vec<u8>)| {
+            self.members.get(id).is_some_and(|(_, at)| *at > difference.since + REPORT_AFTER / 2)
+        };
+        difference.since.elapsed() >= REPORT_AFTER
+            && (difference.name != USERS || difference.values.iter().all(has_told_again))
+    }
+
     /// The policy of a member without a limit says nothing.
     fn scope_of_policies(&self) -> EvictionScope {
         let members = self.members.values();
@@ -247,8 +256,9 @@ impl Agreement {
 
     /// The differences that have lasted.
     pub fn differences(&self) -> Vec<Difference> {
-        let mut all = self.state.lock().differences.clone();
-        all.retain(|difference| difference.since.elapsed() >= REPORT_AFTER);
+        let state = self.state.lock();
+        let mut all = state.differences.clone();
+        all.retain(|difference| state.has_lasted(difference));
         all
     }
 }
