@@ -56,7 +56,7 @@ def measure(bench: Bench) -> None:
         for place in range(len(nodes)):
             add_client(service, clients, nodes[(nth + place) % len(nodes)])
         clients.ask("report")
-        # As in the manual, the next node stops as soon as the last one has caught up.
+        # The next node stops as soon as the last one has caught up.
         found.extend(restart(clients, node, bench.options.seconds if node is nodes[-1] else 0) for node in nodes)
     for kind, title in KINDS.items():
         waits_ms = [waits[kind] for waits in found]

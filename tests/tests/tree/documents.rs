@@ -15,6 +15,7 @@ mod migration;
 mod production;
 mod proxies;
 mod second_year;
+mod staging;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -110,11 +111,17 @@ fn members_section(title: &str) -> String {
     section.unwrap_or_else(|| panic!("{MEMBERS_PAGE} has no section '{title}'")).to_owned()
 }
 
+/// The block of the backup page that makes a separate cluster from copies of the disks.
+fn staging_block() -> String {
+    blocks(&page("docs/backup.md")).into_iter().find(|block| block.contains("staging")).unwrap()
+}
+
 /// A page without the sections that run on another cluster.
 fn common_part(name: &str) -> String {
     page(name)
         .replace(&members_section(GROUPS_SECTION), "")
         .replace(&members_section(PRODUCTION_SECTION), "")
+        .replace(&staging_block(), "true")
 }
 
 #[test]
@@ -285,6 +292,16 @@ fn clients_in_production_end_at_the_leader_and_survive_any_machine() {
     let restart = format!("{shell}\n{}", blocks(&page("docs/upgrade.md"))[0]);
     proxies::restart_under_a_pool(&restart, &mut machines);
     proxies::lose_each_machine(&mut machines);
+}
+
+#[test]
+fn copies_of_the_disks_leave_production_and_its_backup_alone() {
+    let Some(_turn) = turn() else { return };
+    let Some(mut machines) = Machines::new() else { return };
+    machines.run(&blocks(&page(PRODUCTION_PAGE))[..2].join("\n"));
+    machines.run("for host in a c; do until curl -sf http://$host:9121/health/ready; do sleep 0.1; done; done");
+    staging::start_copies_by_mistake(&mut machines);
+    staging::separate_the_copies(&staging_block(), &mut machines);
 }
 
 #[test]

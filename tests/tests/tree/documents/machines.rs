@@ -16,7 +16,7 @@ use holdfast_tests::skip;
 use super::hosts::write_program;
 
 /// The last one is the reader's.
-const NAMES: [&str; 8] = ["a", "b", "c", "d", "app1", "app2", "old", "desk"];
+const NAMES: [&str; 11] = ["a", "b", "c", "d", "x", "y", "z", "app1", "app2", "old", "desk"];
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(90);
 const PACKAGED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../holdfast.conf");
 const POSTINST: &str = include_str!("../../../../server/packaging/debian/postinst");
@@ -41,7 +41,7 @@ if [ "$2" = haproxy ]; then
 fi
 [ "$1" != disable ] || set -- stop
 if [ "$1" = stop ] || [ "$1" = restart ]; then
-    kill "$(cat "$MACHINE/pid")"
+    flock -n "$MACHINE/running" true || kill "$(cat "$MACHINE/pid")"
     flock "$MACHINE/running" true
 fi
 [ "$1" != stop ] || exit 0
