@@ -3,17 +3,22 @@
 //! From the first entry to the last, clients of all members are answered `LOADING`, as those of a
 //! Redis replica are. If the leader is lost on the way, the next one begins with a new snapshot.
 
+use std::fs::File;
+use std::io::Seek;
 use std::sync::Arc;
 
 use holdfast_cluster::entry::batch::Items;
 use holdfast_commands::feed;
 use holdfast_engine::context::{Context, Touch};
+use holdfast_engine::dump::payload;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
+use holdfast_engine::record::Record;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, Reply};
+use holdfast_store::rdb::{self, Pick, ReadOptions};
 
 use super::kept::{Kept, Progress, SETTING};
 use super::wire::Failure;
@@ -24,16 +29,26 @@ use crate::route::cluster::repropose::{is_full, submit};
 /// Keys that have expired are copied too: a change that extends their life may be on its way.
 const BEFORE_ALL_EXPIRIES: UnixMillis = UnixMillis(0);
 
-/// Replaces the data of the cluster by that of `staged`, after which it has `reached` a position.
+/// A snapshot that has arrived whole.
+pub(super) struct Received<'a> {
+    pub(super) file: File,
+    pub(super) options: ReadOptions,
+    /// Has its functions, and those of its keys that are named like a change feed here.
+    pub(super) staged: &'a Engine,
+}
+
+/// Replaces the data of the cluster by that of `snapshot`, after which it has `reached` a position.
 /// The source made its snapshot after `asked`.
 pub(super) fn push(
     node: &Arc<Node>,
     turn: Turn,
     address: &Address,
-    staged: &Engine,
+    snapshot: Received<'_>,
     reached: Progress,
     asked: UnixMillis,
 ) -> Result<(), Failure> {
+    let Received { mut file, options, staged } = snapshot;
+    file.rewind()?;
     let state = |progress| Kept { address: address.clone(), progress }.text();
     let propose = |items: Items| -> Result<(), Failure> {
         let submitted = node.source.apply(turn, || submit(node, items));
@@ -60,40 +75,35 @@ pub(super) fn push(
         items.command(DbIndex(0), Touch::No, &restore);
     }
     propose(std::mem::replace(&mut items, empty()))?;
-    for db in (0..staged.keyspace().databases()).map(DbIndex) {
-        let mut cursor = b"0".to_vec();
-        loop {
-            let found = read(staged, db, &[b"SCAN", &cursor, b"COUNT", b"500"])?;
-            let Reply::Array(parts) = found else { break };
-            let [Reply::Bulk(next), Reply::Bulks(keys)] = parts.as_slice() else { break };
-            for key in keys.iter().flatten() {
-                add(staged, db, key, &mut items)?;
-                if is_full(&items) {
-                    propose(std::mem::replace(&mut items, empty()))?;
-                }
-            }
-            cursor = next.as_slice().to_vec();
-            if cursor == b"0" {
-                break;
-            }
+    let mut proposed = Ok(());
+    let reread = rdb::read_picked(staged.stage().keyspace(), file, options, &mut |db, record| {
+        // A full batch waits for the next key, so that a large value is freed before the log makes its copies.
+        if is_full(&items) {
+            proposed = propose(std::mem::replace(&mut items, empty()));
         }
-    }
+        add(db, record, &mut items);
+        if proposed.is_ok() { Pick::Skip } else { Pick::Stop }
+    });
+    proposed?;
+    reread.map_err(|error| Failure::Lost(format!("its snapshot cannot be read again {error}")))?;
     items.settings(&[SETTING, state(reached).as_bytes()]);
     propose(items)
 }
 
 /// Adds the proposal that creates a key.
-fn add(staged: &Engine, db: DbIndex, key: &[u8], items: &mut Items) -> Result<(), Failure> {
-    let Reply::Bulk(payload) = read(staged, db, &[b"DUMP", key])? else { return Ok(()) };
-    let expires_at = match read(staged, db, &[b"PEXPIRETIME", key])? {
-        Reply::Integer(at) if at > 0 => at,
-        _ => 0,
-    };
-    let expires_at = expires_at.to_string();
-    let restore: [&[u8]; 6] =
-        [b"RESTORE", key, expires_at.as_bytes(), payload.as_slice(), b"REPLACE", b"ABSTTL"];
+fn add(db: DbIndex, record: &Record, items: &mut Items) {
+    let payload = payload::dump(record);
+    // For RESTORE, 0 means that the key never expires.
+    let expires_at = record.expires_at().map_or(0, |at| at.0.max(1)).to_string();
+    let restore: [&[u8]; 6] = [
+        b"RESTORE",
+        record.key(),
+        expires_at.as_bytes(),
+        payload.as_slice(),
+        b"REPLACE",
+        b"ABSTTL",
+    ];
     items.command(db, Touch::No, &restore);
-    Ok(())
 }
 
 /// Runs a read on the staged data.

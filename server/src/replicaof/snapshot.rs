@@ -1,10 +1,11 @@
 //! Receives the source's snapshot and replaces this server's data with it.
 //!
-//! The snapshot is loaded into a second keyspace while it arrives, and only then takes the place of
-//! the old data. So a broken or damaged transfer changes nothing. Both copies are in memory for a
-//! time.
+//! The snapshot is checked while it arrives, and only then takes the place of the old data. So a
+//! broken or damaged transfer changes nothing. A single server loads it into a second keyspace
+//! meanwhile. A leader keeps it in a file instead, because the log will create each key once more.
 
-use std::io::{self, Read};
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -14,20 +15,24 @@ use bytes::{Buf, BytesMut};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
-use holdfast_store::rdb::{self, Expired, Loaded, ReadOptions};
+use holdfast_store::files::{self, InSteps};
+use holdfast_store::rdb::{self, Expired, Loaded, Pick, ReadOptions};
 use tokio::runtime::Handle;
 
 use super::bounds::Bounds;
 use super::handshake::Position;
 use super::kept::Progress;
-use super::push::push;
+use super::push::{Received, push};
 use super::wire::{Failure, Wire};
 use crate::lifecycle::saves::replace_data;
-use crate::node::Node;
 use crate::node::source::{Address, Stage, Turn};
+use crate::node::{Node, random_hex};
 
 /// How often a busy replica shows its source that it is alive.
 const SIGN_EVERY: Duration = Duration::from_secs(1);
+
+/// An RDB file ends with a mark of one byte, and a checksum.
+const TRAILER_LEN: u64 = 9;
 
 /// How the writer of a snapshot with these fields sends expiries.
 fn time_of(aux: &[(Vec<u8>, Vec<u8>)], asked: UnixMillis) -> SourceTime {
@@ -74,32 +79,50 @@ pub(super) fn sync(
     let bounds = Bounds::announced(&line)
         .ok_or_else(|| Failure::Lost(format!("it sent '{line}' in place of a snapshot")))?;
     let staged = node.replica.engine.stage();
-    let arriving = Arriving { node, turn, wire, bounds, part: BytesMut::new(), failure: None };
-    let loaded = load(&staged, arriving)?;
-    tracing::info!("MASTER <-> REPLICA sync: {} keys received", loaded.keys);
+    // The source still has keys that have expired, and will send a DEL for each.
+    let options = ReadOptions {
+        skips_modules: node.settings.rdb_skip_modules(),
+        is_of_source: true,
+        ..ReadOptions::new(node.now(), Expired::Kept)
+    };
+    let file = node.replica.log_time().map(|_| unnamed_file(node)).transpose();
+    let file = file.map_err(|error| not_stored(&error))?;
+    let copy = file.as_ref().map(InSteps::new);
+    let arriving =
+        Arriving { node, turn, wire, bounds, part: BytesMut::new(), copy, failure: None };
+    let loaded = load(&staged, arriving, options)?;
+    let keys = loaded.keys + loaded.skipped;
+    tracing::info!("MASTER <-> REPLICA sync: {keys} keys received");
     node.source.update(turn, |link| link.stage = Stage::Loading);
     let (db, time) = (database_of(node, &loaded.aux)?, time_of(&loaded.aux, asked));
     // Redis 5 and 6 cannot read this server's snapshots.
     let is_reversible = time != SourceTime::Relative && loaded.lost.is_empty();
     with_signs_of_life(wire, move || {
-        if node.replica.log_time().is_some() {
-            return push(
-                node,
-                turn,
-                address,
-                &staged,
-                Progress::At(position.clone(), db, time),
-                asked,
-            );
+        if let Some(file) = file {
+            let snapshot = Received { file, options, staged: &staged };
+            let reached = Progress::At(position.clone(), db, time);
+            return push(node, turn, address, snapshot, reached, asked);
         }
         let replaced = node.source.apply(turn, || replace_data(node, staged.keyspace()));
         Ok(replaced.ok_or(Failure::Replaced)??)
     })?;
-    node.persist.note_load(loaded.keys, loaded.expired);
-    node.changes.fetch_add(loaded.keys, Relaxed);
+    node.persist.note_load(keys, loaded.expired);
+    node.changes.fetch_add(keys, Relaxed);
     wire.excuse_silence();
     tracing::info!("MASTER <-> REPLICA sync: Finished with success");
     Ok(Sequel { db, time, is_reversible })
+}
+
+/// Creates a file in `dir` that is gone once it is closed, also by a crash.
+fn unnamed_file(node: &Node) -> io::Result<File> {
+    let path = files::temporary(&node.settings.dir().join(format!("{}.rdb", random_hex(16))));
+    let file = File::create_new(&path)?;
+    fs::remove_file(&path)?;
+    Ok(file)
+}
+
+fn not_stored(error: &io::Error) -> Failure {
+    Failure::Lost(format!("its snapshot cannot be stored in 'dir': {error}"))
 }
 
 /// The bytes of a snapshot, as they arrive.
@@ -110,6 +133,8 @@ struct Arriving<'a> {
     bounds: Bounds,
     /// What has arrived and is not read yet.
     part: BytesMut,
+    /// On a leader, the file that gets every byte that is read.
+    copy: Option<InSteps<&'a File>>,
     /// Why the connection has ended.
     failure: Option<Failure>,
 }
@@ -131,21 +156,30 @@ impl Read for Arriving<'_> {
         }
         let len = out.len().min(self.part.len());
         self.part.copy_to_slice(&mut out[..len]);
+        if let Some(copy) = &mut self.copy {
+            copy.write_all(&out[..len])
+                .inspect_err(|error| self.failure = Some(not_stored(error)))?;
+        }
         Ok(len)
     }
 }
 
-/// Loads a snapshot into `staged`.
-fn load(staged: &Engine, mut arriving: Arriving<'_>) -> Result<Loaded, Failure> {
-    let node = arriving.node;
-    // The source still has keys that have expired, and will send a DEL for each.
-    let options = ReadOptions {
-        skips_modules: node.settings.rdb_skip_modules(),
-        is_of_source: true,
-        ..ReadOptions::new(node.now(), Expired::Kept)
+/// Loads a snapshot into `staged`. A leader loads only what [`Received`] needs.
+fn load(
+    staged: &Engine,
+    mut arriving: Arriving<'_>,
+    options: ReadOptions,
+) -> Result<Loaded, Failure> {
+    let loaded = if arriving.copy.is_some() {
+        let feeds = arriving.node.replica.engine.keyspace().feeds();
+        rdb::read_picked(staged.keyspace(), &mut arriving, options, &mut |db, record| {
+            let collides =
+                feeds.iter().any(|feed| feed.place.db == db && feed.key[..] == *record.key());
+            if collides { Pick::Load } else { Pick::Skip }
+        })
+    } else {
+        rdb::read(staged.keyspace(), &mut arriving, options, |_, _| {})
     };
-    let mut len = 0;
-    let loaded = rdb::read(staged.keyspace(), &mut arriving, options, |offset, _| len = offset);
     // Waits for the mark at the end, if there is one.
     let has_ended = loaded.is_ok() && matches!(arriving.read(&mut [0]), Ok(0));
     if let Some(failure) = arriving.failure {
@@ -153,7 +187,7 @@ fn load(staged: &Engine, mut arriving: Arriving<'_>) -> Result<Loaded, Failure> 
     }
     let loaded =
         loaded.map_err(|error| Failure::Lost(format!("its snapshot cannot be loaded {error}")))?;
-    if !has_ended || len != arriving.bounds.received() {
+    if !has_ended || loaded.body_len + TRAILER_LEN < arriving.bounds.received() {
         // What follows may be changes, which would be lost.
         return Err(Failure::Lost("its snapshot is shorter than it has announced".to_owned()));
     }
