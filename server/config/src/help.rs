@@ -99,6 +99,7 @@ pub const FLAGS: &[Flag] = &[
         "Finish a migration. The source is paused, and the target promoted once it has every write.",
     ),
     Flag::new("replace", "", "Let a migration erase the data of its target."),
+    Flag::new("one-shard", "", "Let a migration copy just one shard of a Redis Cluster."),
     Flag::new(
         "pause",
         "SECONDS",

@@ -31,6 +31,8 @@ pub struct Migration {
     pub cuts_over: bool,
     /// `--replace`
     pub replaces: bool,
+    /// `--one-shard`
+    pub takes_one_shard: bool,
     /// `--pause`
     pub pause: Duration,
 }
@@ -46,7 +48,7 @@ pub(super) fn read(args: &[Vec<u8>]) -> Option<Result<Migration, String>> {
     };
     Some(parse(direction, args).map_err(|why| {
         format!(
-            "{why}. Usage: holdfast-server {command} SOURCE TARGET [--cut-over] [--replace] [--pause SECONDS]"
+            "{why}. Usage: holdfast-server {command} SOURCE TARGET [--cut-over] [--replace] [--one-shard] [--pause SECONDS]"
         )
     }))
 }
@@ -57,11 +59,13 @@ fn parse(
 ) -> Result<Migration, String> {
     let mut servers = Vec::new();
     let (mut cuts_over, mut replaces) = (false, false);
+    let mut takes_one_shard = false;
     let mut pause = PAUSE_DEFAULT;
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--cut-over" => cuts_over = true,
             "--replace" => replaces = true,
+            "--one-shard" => takes_one_shard = true,
             "--pause" => {
                 let seconds: u32 = args.next().and_then(|text| text.parse().ok()).unwrap_or(0);
                 pause = Duration::from_secs(seconds.into());
@@ -78,5 +82,5 @@ fn parse(
         }
     }
     let [source, target] = servers.try_into().map_err(|_| "name two servers, as HOST[:PORT]")?;
-    Ok(Migration { direction, source, target, cuts_over, replaces, pause })
+    Ok(Migration { direction, source, target, cuts_over, replaces, takes_one_shard, pause })
 }

@@ -452,6 +452,8 @@ settings! {
         replicaof_state = "replicaof-state",
         /// Whether the leader of a cluster is connected to the source.
         replicaof_link = "replicaof-link",
+        /// The other side of the last migration's cut-over.
+        last_cut_over = "last-cut-over",
         /// How far the founder of a cluster is with the keys of its backup.
         restore_state = "restore-state",
         /// The name of the service in SENTINEL.

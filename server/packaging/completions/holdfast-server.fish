@@ -14,6 +14,7 @@ complete --command holdfast-server --long-option migrate --require-parameter --d
 complete --command holdfast-server --long-option migrate-back --require-parameter --description 'Copy Holdfast to a running Redis, as --migrate does the other way'
 complete --command holdfast-server --long-option cut-over --description 'Finish a migration'
 complete --command holdfast-server --long-option replace --description 'Let a migration erase the data of its target'
+complete --command holdfast-server --long-option one-shard --description 'Let a migration copy just one shard of a Redis Cluster'
 complete --command holdfast-server --long-option pause --require-parameter --description 'Hold the source'\''s writes back for this long after a cut-over'
 complete --command holdfast-server --long-option repair-journal --require-parameter --description 'Truncate a damaged journal at its first fault'
 complete --command holdfast-server --long-option restore --require-parameter --description 'Write a backup into the directory that --dir names'

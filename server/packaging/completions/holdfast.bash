@@ -5,10 +5,10 @@
 _holdfast_server_options() {
     echo --new-cluster --add-machine --renew-certificates --out --zones --preferred-zone \
         --client-names --check --check-migration --migrate --migrate-back --cut-over --replace \
-        --pause --repair-journal --restore --until --branch --verify-backup --list-backups \
-        --retire-branch --force-new-cluster --version --help --bind --port --admin-port \
-        --admin-bind --admin-tls-only --admin-token --metrics-token --tcp-backlog --tcp-keepalive \
-        --timeout --unixsocket --unixsocketperm --protected-mode --worker-threads \
+        --one-shard --pause --repair-journal --restore --until --branch --verify-backup \
+        --list-backups --retire-branch --force-new-cluster --version --help --bind --port \
+        --admin-port --admin-bind --admin-tls-only --admin-token --metrics-token --tcp-backlog \
+        --tcp-keepalive --timeout --unixsocket --unixsocketperm --protected-mode --worker-threads \
         --worker-threads-min --daemonize --supervised --pidfile --loglevel --logfile --log-format \
         --syslog-enabled --syslog-ident --syslog-facility --compat-version --databases \
         --disable-thp --shutdown-on-sigint --shutdown-on-sigterm --shutdown-timeout \

@@ -59,6 +59,27 @@ fn with_ending(path: &Path, ending: &str) -> PathBuf {
     name.into()
 }
 
+fn single_path(node: &Node) -> PathBuf {
+    node.settings.dir().join(holdfast_config::settings::path(&node.settings.appendfilename()))
+}
+
+fn is_of_redis(manifest: &str) -> bool {
+    manifest.starts_with("file ")
+}
+
+/// The append-only files of Redis in `dir`, in either form. Unlike [`find`], this renames nothing.
+pub(super) fn present(node: &Node) -> Vec<PathBuf> {
+    let location = node.persist.location();
+    let manifest = location.names.manifest();
+    // `cp -r` puts Redis's directory inside the journal's, if that exists.
+    let nested = location.dir.join(location.dir.file_name().unwrap_or_default());
+    let mut found = vec![location.dir, nested];
+    found
+        .retain(|dir| fs::read_to_string(dir.join(&manifest)).is_ok_and(|text| is_of_redis(&text)));
+    found.extend(Some(single_path(node)).filter(|path| path.is_file()));
+    found
+}
+
 /// Finds an append-only file of Redis that is not imported yet.
 ///
 /// # Errors
@@ -71,7 +92,7 @@ pub(super) fn find(node: &Node) -> io::Result<Option<Files>> {
     if !importing.join(&manifest).exists() {
         let path = location.dir.join(&manifest);
         match fs::read_to_string(&path) {
-            Ok(text) if text.starts_with("file ") => {
+            Ok(text) if is_of_redis(&text) => {
                 // Malformed manifests are found before anything is renamed.
                 files_of(&text).map_err(|what| invalid(&path, &what))?;
                 if imported.exists() {
@@ -96,8 +117,7 @@ pub(super) fn find(node: &Node) -> io::Result<Option<Files>> {
 fn find_single(node: &Node, journal_dir: &Path) -> io::Result<Option<Files>> {
     let has_journal = Manifest::read(journal_dir, &node.persist.location().names)?
         .is_some_and(|manifest| !manifest.is_empty());
-    let name = holdfast_config::settings::path(&node.settings.appendfilename());
-    let path = node.settings.dir().join(name);
+    let path = single_path(node);
     let found = !has_journal && path.is_file();
     Ok(found.then(|| Files { paths: vec![path], dirs: None }))
 }

@@ -19,7 +19,7 @@ use holdfast_store::rdb::{Written, write_functions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 use holdfast_store::{Job, JobEnd, files};
 
-use super::{import, limits, profile, redis_aof};
+use super::{ignored_files, import, limits, profile, redis_aof};
 use crate::context::next_sequence;
 use crate::node::Node;
 use crate::route::deliver;
@@ -383,8 +383,10 @@ pub(crate) fn replace_data(node: &Arc<Node>, staged: &Keyspace) -> io::Result<()
 pub fn load_at_start(node: &Arc<Node>) -> io::Result<()> {
     if node.replica.raft().is_some_and(|raft| raft.running().is_some()) {
         // A member's data is in its Raft log. Other files are from before it joined.
+        ignored_files::warn_on_member(node);
         return Ok(());
     }
+    ignored_files::warn_on_single_server(node);
     import::forget(node);
     if node.settings.appendonly()
         && let Some(files) = redis_aof::find(node)?

@@ -12,7 +12,7 @@ use holdfast_store::claim::Claims;
 use tokio::time::timeout;
 
 use super::restart::{Files, restart};
-use super::{feeds, groups, import, limits, logins, raft, saves};
+use super::{feeds, groups, ignored_files, import, last_cut_over, limits, logins, raft, saves};
 use crate::acl::Catalogue;
 use crate::node::{Node, random_u64};
 use crate::route::{memory, table};
@@ -63,8 +63,10 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
     groups::start(node);
     tokio::runtime::Handle::current().block_on(catch_up(node));
     before_data();
+    last_cut_over::keep(node);
     if has_peers && marks::is_returning(&raft::raft_dir(&node.settings)) {
         // Other files are backups, or from before the node's first membership.
+        ignored_files::warn_on_member(node);
         return Ok(());
     }
     let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());

@@ -6,6 +6,8 @@ use super::error::MigrationError::{self, Stopped};
 use super::info::Info;
 use super::progress::report;
 use super::remote::Remote;
+use super::settings::Values;
+use super::{history, memory};
 use crate::outbound::Reply;
 
 /// Older releases of Redis cannot load Holdfast's snapshot.
@@ -28,32 +30,91 @@ pub(super) fn before_copy(
     match migration.direction {
         Direction::In if !at_target.is_holdfast() => return Err(wrong_order(target)),
         Direction::Back if !at_source.is_holdfast() => return Err(wrong_order(source)),
-        Direction::In => {}
-        Direction::Back => {
-            require_master(source, &at_source)?;
-            require_recent(target, &at_target)?;
-            require_no_sentinel(target)?;
-        }
-    }
-    require_matching_tls(source, target)?;
-    if migration.cuts_over {
-        before_cut_over(source)?;
+        Direction::In | Direction::Back => {}
     }
     let is_resumed = at_target.master().as_ref() == Some(&source.endpoint().address)
         || at_target.shares_history(&at_source);
+    if !is_resumed {
+        history::refuse_repeat(source, target)?;
+    }
+    if migration.direction == Direction::Back {
+        require_master(source, &at_source)?;
+        require_recent(target, &at_target)?;
+        require_no_sentinel(target)?;
+    }
+    require_matching_tls(source, target)?;
+    match migration.cuts_over {
+        true => before_cut_over(migration, source)?,
+        false => require_all_slots(migration, source, &at_source)?,
+    }
     if !migration.replaces && !is_resumed && has_data(target)? {
         return Err(Stopped(format!(
             "{target} has data of its own, which the data of {source} would replace. Nothing has changed. \
              To erase it, add --replace"
         )));
     }
+    memory::require_limit_ignored(target)?;
+    // A target that has the data already is judged by what happens, not by a forecast.
+    if !is_resumed {
+        memory::forecast(source, target)?;
+        if migration.cuts_over {
+            require_pause(source)?;
+        }
+    }
+    report_missing_settings(source, target)?;
     report_missing_users(source, target)
 }
 
-pub(super) fn before_cut_over(source: &mut Remote) -> Result<(), MigrationError> {
+pub(super) fn before_cut_over(
+    migration: &Migration,
+    source: &mut Remote,
+) -> Result<(), MigrationError> {
     let info = source.info()?;
     require_master(source, &info)?;
+    require_all_slots(migration, source, &info)?;
     require_no_sentinel(source)
+}
+
+/// A node of a Redis Cluster sends only the keys of its own shard. Holdfast can pose as one, but sends all.
+fn require_all_slots(
+    migration: &Migration,
+    source: &mut Remote,
+    info: &Info,
+) -> Result<(), MigrationError> {
+    if migration.takes_one_shard
+        || info.is_holdfast()
+        || !info.is_set("cluster_enabled")
+        || is_only_shard(source.ask(&["CLUSTER", "NODES"])?.text())
+    {
+        return Ok(());
+    }
+    Err(Stopped(format!(
+        "{source} is one shard of a Redis Cluster, so the keys of the other shards would be missing. To move only this \
+         shard, add --one-shard. To move all, see 'Hosted Redis and Redis Cluster' in docs/migration.md"
+    )))
+}
+
+/// Whether this reply to CLUSTER NODES gives no slot to any node but the one that answers, or its master.
+fn is_only_shard(nodes: &str) -> bool {
+    /// A line begins with the id, the address, the flags and the master's id. Slots follow after this many words.
+    const SLOTS_FROM: usize = 8;
+    let nodes: Vec<Vec<&str>> = nodes.lines().map(|line| line.split(' ').collect()).collect();
+    let own = nodes.iter().find_map(|words| match words[..] {
+        [id, _, flags, master, ..] if flags.contains("myself") => Some([id, master]),
+        _ => None,
+    });
+    own.is_some_and(|own| {
+        nodes.iter().all(|words| words.len() <= SLOTS_FROM || own.contains(&words[0]))
+    })
+}
+
+fn require_pause(source: &mut Remote) -> Result<(), MigrationError> {
+    source.pause_refusal()?.map_or(Ok(()), |refusal| {
+        Err(Stopped(format!(
+            "{source} refuses CLIENT PAUSE, which the cut-over needs: {refusal}. Nothing has changed. Allow that \
+             command, or copy without --cut-over, stop your writers, and send REPLICAOF NO ONE to the target"
+        )))
+    })
 }
 
 /// A pause at a replica would stop no writes.
@@ -95,11 +156,9 @@ fn require_no_sentinel(server: &mut Remote) -> Result<(), MigrationError> {
 }
 
 fn require_matching_tls(source: &Remote, target: &mut Remote) -> Result<(), MigrationError> {
-    let reply = target.ask(&["CONFIG", "GET", "tls-replication"])?;
     // Where CONFIG is disabled, the copy shows whether the link works.
-    let Reply::List(pair) = reply else { return Ok(()) };
-    let is_on = pair.get(1).is_some_and(|value| value.text() == "yes");
-    match (source.endpoint().tls.is_some(), is_on) {
+    let Some(value) = target.setting("tls-replication")? else { return Ok(()) };
+    match (source.endpoint().tls.is_some(), value == "yes") {
         (true, false) => Err(Stopped(format!(
             "{source} uses TLS: give {target}, and any other nodes of its cluster, 'tls-replication yes', a \
              certificate, and the authority of {source} in tls-ca-cert-file"
@@ -112,10 +171,19 @@ fn require_matching_tls(source: &Remote, target: &mut Remote) -> Result<(), Migr
 }
 
 fn has_data(server: &mut Remote) -> Result<bool, MigrationError> {
-    // INFO comes after a read, so that a follower has caught up with its leader.
-    Ok(server.query(&["DBSIZE"])?.text() != "0"
-        || !server.query(&["FUNCTION", "LIST"])?.items().is_empty()
-        || server.info()?.keys() > 0)
+    Ok(server.has_keys()? || !server.query(&["FUNCTION", "LIST"])?.items().is_empty())
+}
+
+fn report_missing_settings(source: &mut Remote, target: &mut Remote) -> Result<(), MigrationError> {
+    let lines = Values::read(source)?.lines_for(&Values::read(target)?);
+    if !lines.is_empty() {
+        report(&format!(
+            "Applications can notice these settings of {source}, which are not carried over. Set them at {target}, \
+             and any other nodes of its cluster:\n  {}",
+            lines.join("\n  ")
+        ));
+    }
+    Ok(())
 }
 
 fn report_missing_users(source: &mut Remote, target: &mut Remote) -> Result<(), MigrationError> {

@@ -4,11 +4,15 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::migration::{Direction, Migration};
 
+use super::endpoint::Endpoint;
 use super::error::MigrationError::{self, Stopped};
 use super::info::Info;
-use super::login;
 use super::progress::report;
 use super::remote::Remote;
+use super::signals::Signals;
+use super::undo::Undo;
+use super::{history, login};
+use crate::node::source::Address;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -18,32 +22,73 @@ const FAILING_MAX: Duration = Duration::from_secs(40);
 const LAG_MAX: u64 = 1_000_000;
 
 enum Progress {
-    CaughtUp { keys: u64 },
-    Behind { bytes: u64 },
+    CaughtUp {
+        keys: u64,
+    },
+    Behind {
+        bytes: u64,
+    },
+    /// The target has the data, but work is left from the load.
+    Settling(&'static str),
     Copying(String),
     Failing(String),
 }
 
-pub(super) fn begin(
+/// How far `wait` waits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Goal {
+    /// The target has loaded the source's snapshot.
+    Loaded,
+    CaughtUp,
+}
+
+pub(super) fn run(
     migration: &Migration,
-    source: &Remote,
+    source: &mut Remote,
     target: &mut Remote,
+    signals: &mut Signals,
 ) -> Result<(), MigrationError> {
-    let endpoint = source.endpoint();
-    if migration.direction == Direction::In {
-        // Neither the source's Sentinel nor its FAILOVER may promote the target before the cut-over.
-        target.order(&["CONFIG", "SET", "replica-priority", "0"])?;
-    }
+    let began = Instant::now();
     let info = target.info()?;
-    if !info.has_link() || info.master().as_ref() != Some(&endpoint.address) {
-        login::provide(source, target)?;
-        target.order(&["REPLICAOF", &endpoint.address.host, &endpoint.address.port.to_string()])?;
-    }
-    let may_have_been_source = migration.direction == Direction::Back || migration.replaces;
+    let is_linked = info.has_link() && info.master().as_ref() == Some(&source.endpoint().address);
+    let login = if is_linked { None } else { login::choose(source, target)? };
+    let mut undo = Undo::new(target)?;
+    let loaded = configure(migration, login, target, &mut undo).and_then(|()| {
+        if !is_linked {
+            let Address { host, port } = &source.endpoint().address;
+            target.order(&["REPLICAOF", host, &port.to_string()])?;
+        }
+        wait(Goal::Loaded, began, source, target, signals)
+    });
+    loaded.map_err(|error| undo.run(target, &error))?;
+    // An earlier pause lasts until here, because a target that is restored must not take writes again.
+    let may_have_been_source = migration.direction == Direction::Back
+        || migration.replaces
+        || history::has_handed_over(target)?;
     if may_have_been_source && let Err(error) = end_earlier_pause(target) {
         report(&format!(
             "{error}. If an earlier cut-over has paused the target, send CLIENT UNPAUSE to each node"
         ));
+    }
+    wait(Goal::CaughtUp, began, source, target, signals).map_err(|error| {
+        Stopped(format!("{error}. Nothing was promoted, and {target} stays a replica"))
+    })
+}
+
+fn configure(
+    migration: &Migration,
+    login: Option<Endpoint>,
+    target: &mut Remote,
+    undo: &mut Undo,
+) -> Result<(), MigrationError> {
+    if migration.direction == Direction::In {
+        // Neither the source's Sentinel nor its FAILOVER may promote the target before the cut-over.
+        undo.set(target, "replica-priority", "0")?;
+    }
+    if let Some(Endpoint { address, user, password, .. }) = login {
+        undo.set(target, "masteruser", &user.unwrap_or_default())?;
+        undo.set(target, "masterauth", &password.unwrap_or_default())?;
+        report(&format!("{target} now has the login of {address} in masterauth and masteruser"));
     }
     Ok(())
 }
@@ -55,16 +100,26 @@ fn end_earlier_pause(target: &mut Remote) -> Result<(), MigrationError> {
     target.open_other_members()?.iter_mut().try_for_each(unpause)
 }
 
-pub(super) fn wait(source: &mut Remote, target: &mut Remote) -> Result<(), MigrationError> {
-    let began = Instant::now();
-    let mut reported = began;
+fn wait(
+    goal: Goal,
+    began: Instant,
+    source: &mut Remote,
+    target: &mut Remote,
+    signals: &mut Signals,
+) -> Result<(), MigrationError> {
+    let mut reported = Instant::now();
     let mut failing_for = Duration::ZERO;
     loop {
         let round = Instant::now();
-        std::thread::sleep(POLL_INTERVAL);
+        signals.sleep(POLL_INTERVAL)?;
         let progress =
             look(source, target).unwrap_or_else(|error| Progress::Failing(error.to_string()));
         let line = match progress {
+            Progress::CaughtUp { .. } | Progress::Behind { .. } | Progress::Settling(_)
+                if goal == Goal::Loaded =>
+            {
+                return Ok(());
+            }
             Progress::CaughtUp { keys } => {
                 report(&format!("{target} has caught up with {source}: {keys} keys"));
                 return Ok(());
@@ -73,11 +128,12 @@ pub(super) fn wait(source: &mut Remote, target: &mut Remote) -> Result<(), Migra
                 failing_for = Duration::ZERO;
                 format!("{bytes} bytes behind")
             }
+            Progress::Settling(line) => line.to_owned(),
             Progress::Copying(line) => line,
             Progress::Failing(why) if failing_for > FAILING_MAX => {
                 return Err(Stopped(format!(
-                    "{target} cannot copy {source}: {why}. Nothing was promoted, and a replica keeps trying. \
-                     Correct that, and run the command again: after a failover, with the new master"
+                    "{target} cannot copy {source}: {why}. Correct that, and run the command again: after a \
+                     failover, with the new master"
                 )));
             }
             Progress::Failing(why) => {
@@ -92,17 +148,9 @@ pub(super) fn wait(source: &mut Remote, target: &mut Remote) -> Result<(), Migra
     }
 }
 
-/// A long copy must outlast a broken connection.
-fn fresh_info(server: &mut Remote) -> Result<Info, MigrationError> {
-    server.info().or_else(|_| {
-        *server = server.reopen()?;
-        server.info()
-    })
-}
-
 fn look(source: &mut Remote, target: &mut Remote) -> Result<Progress, MigrationError> {
-    let replica = fresh_info(target)?;
-    Ok(judge(&fresh_info(source)?, &replica))
+    let replica = target.fresh_info()?;
+    Ok(judge(&source.fresh_info()?, &replica))
 }
 
 fn judge(source: &Info, target: &Info) -> Progress {
@@ -111,15 +159,20 @@ fn judge(source: &Info, target: &Info) -> Progress {
         Some(bytes) if bytes > LAG_MAX => Progress::Behind { bytes },
         // Until then, a restart would bring back the target's earlier data.
         Some(_) if target.is_set("aof_rewrite_in_progress") || target.is_set("aof_rewrite_scheduled") => {
-            Progress::Copying("the target writes its append-only file".into())
+            Progress::Settling("the target writes its append-only file")
         }
+        // Redis counts its earlier data until that is freed.
+        Some(_) if target.is_freeing_excess() => Progress::Settling("the target frees its earlier data"),
         Some(_) => Progress::CaughtUp { keys: target.keys() },
         None if target.master().is_none() => Progress::Failing("the target is no replica any more".into()),
-        None if target.is_set("master_sync_in_progress") => {
+        None if target.is_receiving_snapshot() => {
             Progress::Copying(match target.number("master_sync_read_bytes") {
                 Some(bytes) => format!("{bytes} bytes received"),
                 None => format!("loading, {} keys", target.keys()),
             })
+        }
+        None if source.is_sending_snapshot() && target.has_link() && target.shares_history(source) => {
+            Progress::Settling("the source completes its snapshot")
         }
         None if source.is_sending_snapshot() => Progress::Copying("the source sends its snapshot".into()),
         None if target.has_link() => Progress::Failing(

@@ -3,36 +3,37 @@
 //! Invariant: the target is promoted only if it has every write that the source has acknowledged. After a failure the
 //! pause ends, unless the target may have been promoted: the two must never both take writes.
 
-use std::io;
 use std::time::{Duration, Instant};
 
-use futures_util::future::select_all;
 use holdfast_config::migration::PAUSE_MIN;
-use tokio::runtime::{Builder, Runtime};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 
 use super::checks::require_master;
 use super::error::MigrationError::{self, Refused, Stopped, Unanswered};
+use super::memory::MemoryCheck;
 use super::progress::report;
 use super::remote::Remote;
+use super::signals::Signals;
 
 /// This leaves half of the first pause as a margin.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(PAUSE_MIN.as_secs() / 2);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Returns what the operator must do next.
+/// Returns what the operator must do next. The error is `Unanswered` only if the target may have been promoted.
 pub(super) fn run(
     source: &Remote,
     target: &mut Remote,
     pause: Duration,
+    memory: &mut MemoryCheck,
+    signals: &mut Signals,
 ) -> Result<String, MigrationError> {
     let mut nodes = SourceNodes::open(source)?;
-    let mut signals =
-        Signals::catch().map_err(|error| Stopped(format!("signals cannot be caught: {error}")))?;
+    signals.catch(SignalKind::hangup())?;
     let names = nodes.names();
     report(&format!("Pausing writes at {names}"));
     let began = Instant::now();
-    if let Err(error) = drain(&mut nodes, target, &mut signals, pause) {
+    let ready = drain(&mut nodes, target, signals, pause).and_then(|()| memory.run(target));
+    if let Err(error) = ready {
         return Err(nodes.abort(&error));
     }
     let seconds = pause.as_secs();
@@ -66,9 +67,7 @@ fn drain(
     nodes.pause(PAUSE_MIN)?;
     let mut catch_up = |nodes: &mut SourceNodes| loop {
         let is_complete = nodes.have_sent_all_to(target)?;
-        if signals.arrive_within(POLL_INTERVAL) {
-            return Err(Stopped("The command was interrupted".into()));
-        }
+        signals.sleep(POLL_INTERVAL)?;
         if began.elapsed() > CATCH_UP_TIMEOUT {
             let seconds = CATCH_UP_TIMEOUT.as_secs();
             return Err(Stopped(format!(
@@ -94,7 +93,8 @@ struct SourceNodes {
 
 impl SourceNodes {
     fn open(source: &Remote) -> Result<Self, MigrationError> {
-        let mut feeding = source.reopen()?;
+        let mut feeding =
+            source.reopen().map_err(|error| Stopped(format!("{error}. Nothing was promoted")))?;
         let mut nodes = feeding.open_other_members().map_err(|error| {
             Stopped(format!(
                 "{error}. Nothing was promoted, because every member must be paused. Remove a lost one with RAFT.NODE REMOVE"
@@ -151,28 +151,5 @@ impl SourceNodes {
             ),
         };
         Stopped(format!("{cause}. Nothing was promoted, {state}"))
-    }
-}
-
-/// The signals that would otherwise end the process, and leave the source paused.
-struct Signals {
-    caught: Vec<Signal>,
-    runtime: Runtime,
-}
-
-impl Signals {
-    fn catch() -> io::Result<Self> {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
-        let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-        let caught = {
-            let _entered = runtime.enter();
-            kinds.into_iter().map(signal).collect::<io::Result<_>>()?
-        };
-        Ok(Self { caught, runtime })
-    }
-
-    fn arrive_within(&mut self, duration: Duration) -> bool {
-        let any = select_all(self.caught.iter_mut().map(|signal| Box::pin(signal.recv())));
-        self.runtime.block_on(async { tokio::time::timeout(duration, any).await.is_ok() })
     }
 }

@@ -55,6 +55,10 @@ impl Endpoint {
         Ok(endpoint)
     }
 
+    pub(super) fn without_login(&self) -> Self {
+        Self { user: None, password: None, ..self.clone() }
+    }
+
     /// Applies options of redis-cli.
     fn apply(&mut self, options: &str) -> Result<(), String> {
         let words = words::split(options.as_bytes()).ok_or("a quote is not closed")?;

@@ -25,6 +25,11 @@ impl Info {
         self.get(name) == Some("1")
     }
 
+    /// A field with an id, unless it is all zeros, which stands for none.
+    pub(super) fn id(&self, name: &str) -> Option<&str> {
+        self.get(name).filter(|id| id.bytes().any(|digit| digit != b'0'))
+    }
+
     /// The number and one part of each line like `db0:keys=1,expires=0`.
     fn numbered(&self, prefix: &str, part: &str) -> Vec<(u64, &str)> {
         let found = self.0.iter().filter_map(|(name, line)| {
@@ -40,6 +45,37 @@ impl Info {
 
     pub(super) fn keys(&self) -> u64 {
         self.numbered("db", "keys").iter().filter_map(|(_, keys)| keys.parse::<u64>().ok()).sum()
+    }
+
+    /// The highest database that has keys.
+    pub(super) fn last_database(&self) -> Option<u64> {
+        self.numbered("db", "keys").iter().map(|(db, _)| *db).max()
+    }
+
+    /// The bytes that it compares with `maxmemory`.
+    pub(super) fn counted_memory(&self) -> u64 {
+        let buffers = self.number("mem_not_counted_for_evict").unwrap_or(0);
+        self.number("used_memory").unwrap_or(0).saturating_sub(buffers)
+    }
+
+    pub(super) fn memory_limit(&self) -> Option<u64> {
+        self.number("maxmemory_enforced").or(self.number("maxmemory")).filter(|bytes| *bytes > 0)
+    }
+
+    /// Whether it is above its limit while it frees values in the background.
+    pub(super) fn is_freeing_excess(&self) -> bool {
+        self.number("lazyfree_pending_objects").is_some_and(|count| count > 0)
+            && self.memory_limit().is_some_and(|limit| self.counted_memory() > limit)
+    }
+
+    pub(super) fn has_several_groups(&self) -> bool {
+        self.number("raft_groups").is_some_and(|count| count > 1)
+    }
+
+    /// The addresses of its replicas.
+    pub(super) fn replicas(&self) -> Vec<String> {
+        let parts = self.numbered("slave", "ip").into_iter().zip(self.numbered("slave", "port"));
+        parts.map(|((_, ip), (_, port))| format!("{ip}:{port}")).collect()
     }
 
     /// The id and the address of each member of its Raft cluster.
@@ -70,9 +106,18 @@ impl Info {
             || self.numbered("slave", "state").iter().any(|(_, state)| *state != "online")
     }
 
+    pub(super) fn is_receiving_snapshot(&self) -> bool {
+        self.is_set("master_sync_in_progress")
+    }
+
+    /// Whether this Redis was a replica of `source` before its last promotion. A restart of either ends that knowledge.
+    pub(super) fn was_promoted_from(&self, source: &Self) -> bool {
+        self.id("master_replid2").is_some_and(|id| source.id("master_replid") == Some(id))
+    }
+
     /// Whether it is a replica with data of `source`, also by way of the master that `source` has replaced.
     pub(super) fn shares_history(&self, source: &Self) -> bool {
-        let own = self.get("master_replid").filter(|id| id.bytes().any(|digit| digit != b'0'));
+        let own = self.id("master_replid");
         self.master().is_some()
             && own.is_some()
             && [source.get("master_replid"), source.get("master_replid2")].contains(&own)

@@ -1,46 +1,48 @@
-//! Gives the target a login with which it may replicate the source. One that works is never replaced.
+//! Finds a login with which the target may replicate the source. One that works is never replaced.
 
 use super::endpoint::Endpoint;
-use super::error::MigrationError;
+use super::error::MigrationError::{self, Stopped};
 use super::progress::report;
 use super::remote::Remote;
-use crate::outbound::Reply;
 
-pub(super) fn provide(source: &Remote, target: &mut Remote) -> Result<(), MigrationError> {
+/// What to do about a source that refuses PSYNC.
+pub(super) const ADVICE: &str = "Allow your user +psync and +replconf, or give the target another in masteruser and \
+     masterauth. Most hosted services allow neither: for those, see 'Hosted Redis and Redis Cluster' in docs/migration.md";
+
+/// Returns the login to give the target, or `None` if it keeps its own. Changes nothing.
+pub(super) fn choose(
+    source: &Remote,
+    target: &mut Remote,
+) -> Result<Option<Endpoint>, MigrationError> {
     let operator = source.endpoint();
-    let Some(password) = &operator.password else { return Ok(()) };
+    let password = target.setting("masterauth")?;
+    let is_own_unknown = password.is_none();
     let own = Endpoint {
-        user: setting(target, "masteruser")?,
-        password: setting(target, "masterauth")?,
+        user: target.setting("masteruser")?.filter(|user| !user.is_empty()),
+        password: password.filter(|password| !password.is_empty()),
         ..operator.clone()
     };
-    if own.password.is_some() && Remote::may_replicate(own.clone())? {
+    if own.password.is_some() && Remote::psync_refusal(own.clone())?.is_none() {
         report(&format!("{target} keeps its masterauth and masteruser, which {source} accepts"));
-        return Ok(());
+        return Ok(None);
     }
+    let unless_own =
+        |login: Endpoint| (login.password.is_some() || own.password.is_some()).then_some(login);
+    let Some(refusal) = Remote::psync_refusal(operator.clone())? else {
+        return Ok(unless_own(operator.clone()));
+    };
     // The target may have been given only its user, and expect the password from here.
-    let mut users = vec![operator.user.clone()];
-    if own.user.is_some() && own.user != operator.user {
-        users.push(own.user);
-    }
-    for user in users {
-        if Remote::may_replicate(Endpoint { user: user.clone(), ..operator.clone() })? {
-            let user = user.unwrap_or_default();
-            target.order(&["CONFIG", "SET", "masterauth", password, "masteruser", &user])?;
-            report(&format!("{target} now has the login of {source} in masterauth and masteruser"));
-            return Ok(());
+    let completed = own.user.clone().map(|user| Endpoint { user: Some(user), ..operator.clone() });
+    for login in completed.into_iter().chain([operator.without_login()]) {
+        if Remote::psync_refusal(login.clone())?.is_none() {
+            return Ok(unless_own(login));
         }
     }
-    // The source may still serve a replica that does not log in.
-    report(&format!(
-        "{source} refuses PSYNC to your login. If the copy fails, allow that user +psync and +replconf, or give \
-         {target} another in masteruser and masterauth"
-    ));
-    Ok(())
-}
-
-/// Returns `None` if the directive is empty, or the server does not tell.
-fn setting(server: &mut Remote, name: &str) -> Result<Option<String>, MigrationError> {
-    let reply = server.ask(&["CONFIG", "GET", name])?;
-    Ok(reply.items().get(1).map(Reply::text).filter(|value| !value.is_empty()).map(str::to_owned))
+    if is_own_unknown && refusal.starts_with("NOPERM") {
+        report(&format!("{source} refuses PSYNC to your login, so {target} tries its own"));
+        return Ok(None);
+    }
+    Err(Stopped(format!(
+        "{source} cannot be replicated, because it refuses PSYNC: {refusal}. Nothing has changed. {ADVICE}"
+    )))
 }

@@ -1,36 +1,48 @@
 //! `--migrate`, `--migrate-back` and `--check-migration`: a client of two running servers.
 //!
 //! The data does not pass through it. After the `checks`, the target replicates the source (`copy`), and then takes
-//! its place (`cut_over`). An operator can interrupt any step, and run the command again.
+//! its place (`cut_over`). An operator can interrupt any step, and run the command again. Once it has succeeded,
+//! `history` refuses a repeat.
 
 mod checks;
 mod copy;
 mod cut_over;
 mod endpoint;
 mod error;
+mod history;
 mod info;
 mod login;
+mod memory;
 mod progress;
 mod remote;
+mod settings;
+mod signals;
 mod stream;
 pub(crate) mod survey;
+mod undo;
 
 use holdfast_config::migration::Migration;
 
 use endpoint::{Endpoint, Side};
 use error::MigrationError;
+use memory::MemoryCheck;
 use remote::Remote;
+use signals::Signals;
 
 /// Returns what the operator must do next.
 pub(crate) fn migrate(migration: &Migration) -> Result<String, MigrationError> {
     let mut source = Remote::open(Endpoint::read(Side::Source, &migration.source)?)?;
     let mut target = Remote::open(Endpoint::read(Side::Target, &migration.target)?)?;
     checks::before_copy(migration, &mut source, &mut target)?;
-    copy::begin(migration, &source, &mut target)?;
-    copy::wait(&mut source, &mut target)?;
+    let mut signals = Signals::new()?;
+    copy::run(migration, &mut source, &mut target, &mut signals)?;
+    let mut memory = MemoryCheck::open(&mut target)?;
+    memory.run(&mut target)?;
     if !migration.cuts_over {
         return Ok("It stays a replica. To finish, run the command again with --cut-over".into());
     }
-    checks::before_cut_over(&mut source)?;
-    cut_over::run(&source, &mut target, migration.pause)
+    checks::before_cut_over(migration, &mut source)?;
+    history::record_around(&mut source, &mut target, |source, target| {
+        cut_over::run(source, target, migration.pause, &mut memory, &mut signals)
+    })
 }

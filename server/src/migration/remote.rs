@@ -1,4 +1,4 @@
-//! A connection to one side. It never reconnects by itself, because a server that has restarted has lost its pause.
+//! A connection to one side. It reconnects only when asked to, because a server that has restarted has lost its pause.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -15,6 +15,8 @@ use crate::outbound::{Client, Reply, put_command};
 
 /// Time for connecting, and for each reply. A cluster without a majority answers sooner.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// A server that has just answered INFO, and then is silent for this long, counts as paused.
+const PAUSED_AFTER: Duration = Duration::from_secs(2);
 /// Maximum length of a reply, in bytes.
 const REPLY_LEN_MAX: usize = 64 << 20;
 
@@ -56,23 +58,40 @@ impl Remote {
         }
     }
 
-    /// Whether the server accepts the password of this endpoint, and allows its user PSYNC. No copy begins.
-    pub(super) fn may_replicate(endpoint: Endpoint) -> Result<bool, MigrationError> {
-        let login = [Some("AUTH"), endpoint.user.as_deref(), endpoint.password.as_deref()];
+    /// Why the server refuses PSYNC to the login of this endpoint, if it does. No copy begins.
+    pub(super) fn psync_refusal(endpoint: Endpoint) -> Result<Option<String>, MigrationError> {
+        let logs_in = endpoint.password.is_some();
         let mut commands = BytesMut::new();
-        put_command(&mut commands, &Vec::from_iter(login.into_iter().flatten()));
+        match (endpoint.user.as_deref(), endpoint.password.as_deref()) {
+            (Some(user), Some(password)) => put_command(&mut commands, &["AUTH", user, password]),
+            (None, Some(password)) => put_command(&mut commands, &["AUTH", password]),
+            (_, None) => put_command(&mut commands, &["PING"]),
+        }
         // A server checks the permission, and then refuses this offset. Redis 6 would begin a copy all the same, but
-        // not while it owes the reply to AUTH, so both go in one packet.
+        // not while it owes a reply, so both commands go in one packet.
         put_command(&mut commands, &["PSYNC", "?", "none"]);
-        let mut remote = Self::connect(endpoint)?;
-        let client = &mut remote.client;
+        let mut client = Self::connect(endpoint)?.client;
         let replies = client
             .send_bytes(&commands)
             .and_then(|()| Ok([client.reply(REPLY_LEN_MAX)?, client.reply(REPLY_LEN_MAX)?]));
-        let [auth, psync] = replies.map_err(|error| {
-            Unanswered(format!("{remote} does not answer AUTH and PSYNC: {}", reason(&error)))
-        })?;
-        Ok(auth.text() == "OK" && !psync.text().starts_with("NOPERM"))
+        Ok(match replies {
+            Ok([Reply::Error(error), _]) if logs_in => Some(error),
+            Ok([_, psync]) => refusal(&psync),
+            // Some proxies hang up on a command that they lack.
+            Err(error) => Some(reason(&error)),
+        })
+    }
+
+    /// Why it refuses CLIENT PAUSE, if it does. The timeout is invalid, so no pause begins.
+    pub(super) fn pause_refusal(&mut self) -> Result<Option<String>, MigrationError> {
+        self.ask(&["CLIENT", "PAUSE", "none"]).map(|reply| refusal(&reply))
+    }
+
+    /// Whether it holds writes back. INFO does not tell, but a pause also delays this command, which changes nothing.
+    pub(super) fn is_paused(&self) -> Result<bool, MigrationError> {
+        let mut probe = self.reopen()?;
+        let sent = probe.client.send(&["PFCOUNT", "holdfast-migration-probe"]);
+        Ok(sent.is_err() || probe.next_line(PAUSED_AFTER).is_none())
     }
 
     fn log_in(&mut self) -> Result<(), MigrationError> {
@@ -98,18 +117,27 @@ impl Remote {
     /// Connects to the other members of its Raft cluster, with the same login. A single server has none.
     pub(super) fn open_other_members(&mut self) -> Result<Vec<Self>, MigrationError> {
         let info = self.info()?;
-        let open = |(id, addr): (u64, &str)| {
-            let elsewhere = || Stopped(format!("From this machine, {addr} is not node {id}"));
-            let address = parse_address(addr).ok_or_else(elsewhere)?;
-            let mut node =
-                Self::open(Endpoint { address, route: Route::default(), ..self.endpoint.clone() })?;
-            let found = node.info()?;
-            let is_member =
-                found.is_same_service(&info) && found.number("raft_node_id") == Some(id);
-            is_member.then_some(node).ok_or_else(elsewhere)
-        };
         let own = info.number("raft_node_id");
-        info.members().into_iter().filter(|(id, _)| Some(*id) != own).map(open).collect()
+        let others = info.members().into_iter().filter(|(id, _)| Some(*id) != own);
+        others.map(|(id, addr)| self.open_member(&info, id, addr)).collect()
+    }
+
+    /// Connects to the leader, if `info` shows this server as a follower, and the leader can be reached.
+    pub(super) fn open_leader(&self, info: &Info) -> Option<Self> {
+        let own = info.number("raft_node_id");
+        let leader = info.number("raft_leader_id").filter(|id| Some(*id) != own)?;
+        let (id, addr) = info.members().into_iter().find(|(id, _)| *id == leader)?;
+        self.open_member(info, id, addr).ok()
+    }
+
+    fn open_member(&self, info: &Info, id: u64, addr: &str) -> Result<Self, MigrationError> {
+        let elsewhere = || Stopped(format!("From this machine, {addr} is not node {id}"));
+        let address = parse_address(addr).ok_or_else(elsewhere)?;
+        let mut node =
+            Self::open(Endpoint { address, route: Route::default(), ..self.endpoint.clone() })?;
+        let found = node.info()?;
+        let is_member = found.is_same_service(info) && found.number("raft_node_id") == Some(id);
+        is_member.then_some(node).ok_or_else(elsewhere)
     }
 
     pub(super) fn endpoint(&self) -> &Endpoint {
@@ -129,9 +157,7 @@ impl Remote {
     pub(super) fn query(&mut self, args: &[&str]) -> Result<Reply, MigrationError> {
         match self.ask(args)? {
             Reply::Error(error) => {
-                // The error for an unknown command repeats its arguments, which may be secret.
-                let error =
-                    error.split(", with args").next().unwrap_or_default().trim_end_matches('.');
+                let error = without_arguments(&error);
                 let text = format!("{self} answers {} with: {error}", shown(args));
                 let code = error.split(' ').next();
                 Err(if code == Some("UNKNOWN") { Unanswered(text) } else { Refused(text) })
@@ -152,11 +178,45 @@ impl Remote {
         self.query(&["INFO"]).map(|reply| Info::parse(reply.text()))
     }
 
-    /// Returns the next line of MONITOR, if it comes in time.
+    /// As `info`, but on a new connection if this one is broken. Never use it for a server that must stay paused.
+    pub(super) fn fresh_info(&mut self) -> Result<Info, MigrationError> {
+        self.info().or_else(|_| {
+            *self = self.reopen()?;
+            self.info()
+        })
+    }
+
+    /// Returns `None` if the server lacks the directive, or does not tell.
+    pub(super) fn setting(&mut self, name: &str) -> Result<Option<String>, MigrationError> {
+        let reply = self.ask(&["CONFIG", "GET", name])?;
+        Ok(reply.items().get(1).map(|value| value.text().to_owned()))
+    }
+
+    pub(super) fn has_keys(&mut self) -> Result<bool, MigrationError> {
+        // INFO comes after a read, so that a follower has caught up with its leader.
+        Ok(self.query(&["DBSIZE"])?.text() != "0" || self.info()?.keys() > 0)
+    }
+
+    /// Returns the next reply or line of MONITOR, if it comes in time.
     pub(super) fn next_line(&mut self, timeout: Duration) -> Option<String> {
         self.client.stream().socket().set_read_timeout(Some(timeout)).ok()?;
         Some(self.client.reply(REPLY_LEN_MAX).ok()?.text().to_owned())
     }
+}
+
+/// The error, if the reply to a command with an invalid number shows that a valid one would be refused too.
+fn refusal(reply: &Reply) -> Option<String> {
+    let Reply::Error(error) = reply else { return None };
+    // Servers word the lack of a command in many ways, so the harmless errors are listed instead.
+    let has_run = ["not an integer", "pending output"].iter().any(|text| error.contains(text));
+    let passes = ["LOADING", "BUSY", "NOMASTERLINK", "MASTERDOWN", "TRYAGAIN", "CLUSTERDOWN"];
+    let is_temporary = passes.iter().any(|code| error.starts_with(code));
+    (!has_run && !is_temporary).then(|| without_arguments(error).to_owned())
+}
+
+/// The error for an unknown command repeats its arguments, which may be secret.
+fn without_arguments(error: &str) -> &str {
+    error.split(", with args").next().unwrap_or_default().trim_end_matches('.')
 }
 
 /// What to check if a server does not answer.

@@ -2,7 +2,7 @@
 //! here.
 //!
 //! It only reads: INFO, CONFIG GET, MODULE LIST, FUNCTION LIST, ACL USERS, PUBSUB NUMSUB, and for a
-//! moment MONITOR if scripts are in use.
+//! moment MONITOR if scripts are in use. It tries PSYNC and CLIENT PAUSE with arguments that no server accepts.
 
 use std::time::{Duration, Instant};
 
@@ -18,12 +18,17 @@ use holdfast_engine::script::{Collision, add_library};
 
 use super::endpoint::{Endpoint, Side, variable};
 use super::error::MigrationError;
+use super::login;
 use super::remote::Remote;
+use super::settings::Values;
 use crate::outbound::Reply;
 use crate::route::table;
 
 /// How long scripts are watched. MONITOR slows the server down meanwhile.
 const WATCHED_FOR: Duration = Duration::from_secs(2);
+/// Every Redis 6 lists these directives, which later versions have dropped.
+const RETIRED_DEFAULTS: [(&str, &str); 2] =
+    [("gopher-enabled", "no"), ("lua-replicate-commands", "yes")];
 
 /// What was found.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -32,6 +37,8 @@ pub(crate) struct Survey {
     pub(crate) problems: Vec<String>,
     /// What would work differently.
     differences: Vec<String>,
+    /// The lines of configuration without which applications would notice the move.
+    settings: Vec<String>,
     uses_scripts: bool,
 }
 
@@ -40,13 +47,14 @@ impl std::fmt::Display for Survey {
         for (title, lines) in [
             ("Would not work here:", &self.problems),
             ("Would work differently:", &self.differences),
+            ("Applications can notice these settings. Set them on every node:", &self.settings),
         ] {
             if !lines.is_empty() {
                 writeln!(f, "{title}")?;
                 lines.iter().try_for_each(|line| writeln!(f, "  {line}"))?;
             }
         }
-        if self.problems.is_empty() {
+        if self.problems.is_empty() && self.settings.is_empty() {
             writeln!(f, "Nothing was found that would not work here.")?;
         }
         Ok(())
@@ -60,6 +68,8 @@ pub(crate) fn survey(address: &str) -> Result<Survey, MigrationError> {
     let mut server = Remote::open(endpoint)?;
     let mut found = Survey::default();
     judge_info(server.query(&["INFO", "all"])?.text(), &mut found);
+    judge_replication(&mut server, &mut found)?;
+    found.settings = Values::read(&mut server)?.lines_for(&Values::defaults());
     for module in server.ask(&["MODULE", "LIST"])?.items() {
         let name = module.items().get(1).map_or("", Reply::text);
         match name {
@@ -72,7 +82,8 @@ pub(crate) fn survey(address: &str) -> Result<Survey, MigrationError> {
     }
     match server.ask(&["CONFIG", "GET", "*"])? {
         Reply::Error(error) => {
-            found.differences.push(format!("unknown: its configuration cannot be read ({error})"));
+            found.differences.push(format!("unknown: CONFIG GET is refused, so compare notify-keyspace-events, timeout and the limits of \
+                 clients yourself ({error})"));
         }
         answer => judge_config(answer.items(), &mut found),
     }
@@ -92,6 +103,24 @@ pub(crate) fn survey(address: &str) -> Result<Survey, MigrationError> {
         watch_scripts(server, &mut found)?;
     }
     Ok(found)
+}
+
+/// Tries the commands that `--migrate` needs at its source.
+fn judge_replication(server: &mut Remote, found: &mut Survey) -> Result<(), MigrationError> {
+    if let Some(refusal) = Remote::psync_refusal(server.endpoint().clone())? {
+        if Remote::psync_refusal(server.endpoint().without_login())?.is_some() {
+            let advice = login::ADVICE;
+            found
+                .problems
+                .push(format!("--migrate, because PSYNC is refused: {refusal}. {advice}"));
+        }
+    } else if let Reply::Error(refusal) = server.ask(&["REPLCONF", "capa", "eof"])? {
+        found.problems.push(format!("--migrate, because REPLCONF is refused: {refusal}"));
+    }
+    if let Some(refusal) = server.pause_refusal()? {
+        found.problems.push(format!("--cut-over, because CLIENT PAUSE is refused: {refusal}"));
+    }
+    Ok(())
 }
 
 /// Loads each library of FUNCTION LIST. One that fails would keep the replication from beginning.
@@ -151,7 +180,7 @@ fn judge_info(info: &str, found: &mut Survey) {
     for line in info.lines() {
         if line == "cluster_enabled:1" {
             found.problems.push(
-                "it is a node of a Redis Cluster: REPLICAOF gets the slots of one master only"
+                "it is a node of a Redis Cluster: --migrate gets the keys of one shard only"
                     .to_owned(),
             );
         }
@@ -180,6 +209,9 @@ fn judge_config(pairs: &[Reply], found: &mut Survey) {
     let (pairs, _) = pairs.as_chunks::<2>();
     for [name, value] in pairs {
         let name = name.text();
+        if RETIRED_DEFAULTS.contains(&(name, value.text())) {
+            continue;
+        }
         let Some(row) = find(name.as_bytes()).map(|index| rows()[index]) else {
             found.problems.push(format!("the directive {name}, which is unknown here"));
             continue;
@@ -189,10 +221,6 @@ fn judge_config(pairs: &[Reply], found: &mut Survey) {
             continue;
         }
         match row.class {
-            Class::Active if name == "proto-max-bulk-len" => found.differences.push(format!(
-                "{name} limits the changes of a source here, too: set it to {}",
-                value.text()
-            )),
             Class::Active => {}
             Class::Inert(why) => found.differences.push(format!("{name} has no effect: {why}")),
             Class::Refused(instead) => found.problems.push(format!("{name}: {instead}")),
@@ -221,7 +249,8 @@ mod tests {
         let mut found = Survey::default();
         let info = "cmdstat_get:calls=3,usec=1\r\ncmdstat_ft.search:calls=7,usec=1\r\n";
         judge_info(info, &mut found);
-        let answers = ["port", "1", "cluster-enabled", "yes"].map(|s| Reply::Text(s.to_owned()));
+        let answers = ["port", "1", "gopher-enabled", "no", "cluster-enabled", "yes"]
+            .map(|s| Reply::Text(s.to_owned()));
         judge_config(&answers, &mut found);
         assert_eq!(found.problems[0], "the command ft.search (7 calls)");
         assert!(found.problems[1].starts_with("cluster-enabled: "), "{found:?}");

@@ -1,5 +1,8 @@
 //! Moving data from and to Redis.
 
 mod cut_over;
+mod files;
 mod later_servers;
+mod refusals;
+mod repeats;
 mod replicaof;

@@ -202,6 +202,10 @@ pub(super) const RAFT: &[Directive] = &[
         .hidden()
         .shared()
         .about("State of the leader's link to that source. Only the members set it."),
+    Directive::text("last-cut-over", "")
+        .hidden()
+        .shared()
+        .about("The other side of the last cut-over. Only --migrate and --migrate-back set it."),
     Directive::text("restore-state", "")
         .hidden()
         .shared()

@@ -13,14 +13,14 @@ use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server, is_available};
 use holdfast_tests::wait::{TIME_LIMIT, wait_until, wait_until_blocked};
 
-const REDIS: &[&str] =
+pub(super) const REDIS: &[&str] =
     &["--save", "", "--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1"];
 
-fn redis() -> Option<Server> {
+pub(super) fn redis() -> Option<Server> {
     is_available(Kind::Oracle).then(|| Server::start(Kind::Oracle, REDIS))
 }
 
-fn spawn(line: &str, variables: &[(&str, &str)]) -> Process {
+pub(super) fn spawn(line: &str, variables: &[(&str, &str)]) -> Process {
     let mut process = Process::new("the migration");
     let mut command = Command::new(Kind::Ours.binary().unwrap());
     process.spawn(command.args(line.split(' ')).envs(variables.iter().copied()));
@@ -28,12 +28,17 @@ fn spawn(line: &str, variables: &[(&str, &str)]) -> Process {
 }
 
 #[track_caller]
-fn expect(mut process: Process, status: i32, told: &str) {
+pub(super) fn expect(mut process: Process, status: i32, told: &str) {
     assert_eq!(process.wait_exit(TIME_LIMIT), Some(status));
     assert!(process.log().contains(told) && !process.log().contains("sesame"), "{told}");
 }
 
-fn cut_over(source: SocketAddr, target: SocketAddr) -> String {
+#[track_caller]
+pub(super) fn run(line: &str, status: i32, told: &str) {
+    expect(spawn(line, &[]), status, told);
+}
+
+pub(super) fn cut_over(source: SocketAddr, target: SocketAddr) -> String {
     format!("--migrate {source} {target} --cut-over")
 }
 
@@ -186,7 +191,10 @@ fn after_a_failover_of_the_source_it_goes_on_with_the_new_master() {
 
 /// Passes connections on to a server, but holds back each command with the argument `word`. For each it hands out
 /// a sender: a message lets the command pass, and dropping the sender cuts the connection.
-fn intercept(server: SocketAddr, word: &'static str) -> (SocketAddr, Receiver<Sender<()>>) {
+pub(super) fn intercept(
+    server: SocketAddr,
+    word: &'static str,
+) -> (SocketAddr, Receiver<Sender<()>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap();
     let (announce, intercepted) = channel();
