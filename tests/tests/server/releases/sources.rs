@@ -289,11 +289,14 @@ fn the_script_migrate_erases_nothing_unless_it_is_told_to() {
     let (is_done, text) = migrate(&source, &target, &["--cut-over"]);
     assert!(is_done, "{text}");
     lines(&mut ours, &["DEL k", "SELECT 5", "SET k new"]);
-    let (is_done, text) = migrate(&source, &target, &["--cut-over"]);
+    let (is_done, text) = migrate(&source, &target, &["--cut-over", "--replace"]);
+    assert!(!is_done && text.contains("already cut over"), "{text}");
+    let other = start(&Kind::Oracle.binary().unwrap());
+    let (is_done, text) = migrate(&other, &target, &["--cut-over"]);
     assert!(!is_done && text.contains("add --replace"), "{text}");
     assert_eq!(ours.line("GET k").text(), "new");
 
-    let (is_done, text) = migrate(&source, &target, &["--cut-over", "--replace"]);
+    let (is_done, text) = migrate(&other, &target, &["--cut-over", "--replace"]);
     assert!(is_done, "{text}");
     assert!(ours.line("GET k").is_nil());
 }
