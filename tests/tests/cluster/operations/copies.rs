@@ -1,4 +1,5 @@
 //! Copies of the members' disks that start beside the members, with the same secret.
+#![allow(clippy::unwrap_used)]
 
 use std::fs;
 use std::process::Command;
