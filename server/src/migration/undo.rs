@@ -48,14 +48,16 @@ impl Undo {
     }
 
     fn restore(&self, target: &mut Remote) -> Result<(), MigrationError> {
-        let now = target.fresh_info()?;
+        *target = target.reopen()?;
+        // The read comes first, so that INFO shows a load that ends in between.
+        let is_partial = target.ask(&["DBSIZE"])?.text().starts_with("LOADING");
+        let now = target.info()?;
         let history = now.id("master_replid");
         let has_new_history = history.is_some() && history != self.before.id("master_replid");
         // Redis erases its data before it finds out that it cannot load a snapshot.
         let was_erased = !now.is_holdfast() && now.keys() == 0 && self.before.keys() > 0;
         // A snapshot that is under way may replace the data at any moment.
-        let is_loading =
-            now.is_receiving_snapshot() || target.ask(&["DBSIZE"])?.text().starts_with("LOADING");
+        let is_loading = is_partial || now.is_receiving_snapshot();
         if now.master().is_some() && (has_new_history || was_erased || is_loading) {
             return Err(Stopped(format!("{target} has begun to load the data")));
         }

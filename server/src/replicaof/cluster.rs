@@ -99,6 +99,12 @@ pub(super) fn follow_log(node: &Node) {
 pub fn shown_link(node: &Node) -> Option<Link> {
     let mut link = node.source.link()?;
     if node.replica.raft().is_none_or(|raft| raft.leads()) {
+        // The log can have the source's data before this leader's link has ever been up.
+        if link.history.is_empty()
+            && let Some(Kept { progress: Progress::At(position, ..), .. }) = Kept::of(node)
+        {
+            (link.history, link.offset) = (position.history, position.offset);
+        }
         return Some(link);
     }
     let state = String::from_utf8_lossy(&node.settings.replicaof_link()).into_owned();

@@ -162,3 +162,18 @@ fn a_copy_that_never_began_leaves_the_target_as_it_was() {
         assert_eq!(client.line("CONFIG GET replica-priority").texts()[1], "100");
     }
 }
+
+/// By this id, `--migrate` knows that the target's earlier data is gone.
+#[test]
+fn a_leader_without_a_link_shows_whose_data_it_has() {
+    let Some(mut old) = redis() else { return };
+    let mut cluster = Cluster::new(1, &[]);
+    run(&format!("--migrate {} {}", old.addr(), cluster.nodes[0].addr()), 0, "has caught up");
+    let history = old.client().info("replication", "master_replid");
+    old.kill();
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    wait_until("it shows the source's history", || {
+        cluster.client().info("replication", "master_replid") == history
+    });
+}
