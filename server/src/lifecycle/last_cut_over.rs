@@ -5,32 +5,36 @@
 use std::fs;
 use std::io::Write;
 
-use holdfast_config::commands;
 use holdfast_config::settings::Origin;
 use holdfast_store::files;
 
+use super::shared_settings;
 use crate::node::Node;
 
 /// The name of the setting.
 pub(crate) const SETTING: &str = "last-cut-over";
 const FILE: &str = "holdfast-cut-over";
+/// The first line of that file.
+const VERSION: &[u8] = b"holdfast-cut-over 1\n";
 
 /// Loads the record, and saves each later one. Called once, at the start.
 pub(super) fn keep(node: &Node) {
+    // A single server that founds a cluster takes the record along.
+    let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());
+    if !is_member && let Ok(text) = fs::read(node.settings.dir().join(FILE)) {
+        let set = |record| shared_settings::set(node, &[SETTING.as_bytes(), record], Origin::Local);
+        if text.strip_prefix(VERSION).is_none_or(|record| set(record).is_err()) {
+            tracing::warn!("{FILE} is ignored, because it is damaged or of a later release");
+        }
+    }
     if node.settings.raft() {
         return;
     }
-    if let Ok(record) = fs::read(node.settings.dir().join(FILE))
-        && let Err(error) =
-            commands::set(&node.config, &[SETTING.as_bytes(), &record], Origin::Local)
-    {
-        tracing::warn!("{FILE} is ignored: {error}");
-    }
     node.config.on_change(&[SETTING], |settings| {
         let path = settings.dir().join(FILE);
+        let text = [VERSION, &settings.last_cut_over()].concat();
         // A server without a writable directory still knows the record for as long as it runs.
-        if let Err(error) = files::replace(&path, |file| file.write_all(&settings.last_cut_over()))
-        {
+        if let Err(error) = files::replace(&path, |file| file.write_all(&text)) {
             tracing::warn!("a restart will forget the cut-over: {}: {error}", path.display());
         }
         Ok(())

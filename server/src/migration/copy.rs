@@ -12,7 +12,6 @@ use super::remote::Remote;
 use super::signals::Signals;
 use super::undo::Undo;
 use super::{history, login};
-use crate::node::source::Address;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,11 +51,10 @@ pub(super) fn run(
     let info = target.info()?;
     let is_linked = info.has_link() && info.master().as_ref() == Some(&source.endpoint().address);
     let login = if is_linked { None } else { login::choose(source, target)? };
-    let mut undo = Undo::new(target)?;
+    let mut undo = Undo::new(source, target)?;
     let loaded = configure(migration, login, target, &mut undo).and_then(|()| {
         if !is_linked {
-            let Address { host, port } = &source.endpoint().address;
-            target.order(&["REPLICAOF", host, &port.to_string()])?;
+            undo.replicate(target)?;
         }
         wait(Goal::Loaded, began, source, target, signals)
     });

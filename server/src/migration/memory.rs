@@ -8,7 +8,8 @@ use super::remote::Remote;
 /// The same data can take a third less memory in another server. Beyond this factor, a copy is not worth the risk
 /// that it exhausts the target's machine.
 const SHRINKS_BY_MAX: u64 = 2;
-const ADVICE: &str = "Raise maxmemory on each node of the target, or delete keys at the source, and run the command again";
+const ADVICE: &str = "Raise maxmemory on each node of the target, or delete keys at the source, and run the command \
+    again. A cache can get its lower limit back after the cut-over";
 
 /// A Redis replica that obeys its limit evicts keys and drops writes, and its offset shows neither.
 pub(super) fn require_limit_ignored(target: &mut Remote) -> Result<(), MigrationError> {

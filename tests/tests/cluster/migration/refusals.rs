@@ -177,3 +177,22 @@ fn a_leader_without_a_link_shows_whose_data_it_has() {
         cluster.client().info("replication", "master_replid") == history
     });
 }
+
+#[test]
+fn a_target_that_an_operator_has_promoted_meanwhile_stays_a_master() {
+    let Some(old) = redis() else { return };
+    let new = Server::start(Kind::Ours, &[]);
+    let mut client = new.client();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let source = silent.local_addr().unwrap();
+    assert!(client.line(&format!("REPLICAOF 127.0.0.1 {}", source.port())).is_ok());
+    let options = format!("-p {}", old.addr().port());
+    let migration =
+        spawn(&format!("--migrate {source} {}", new.addr()), &[("SOURCE_OPTIONS", &options)]);
+    // The lines of progress begin once the command has sent its own REPLICAOF.
+    migration.wait_logged(" s  ");
+    assert!(client.line("REPLICAOF NO ONE").is_ok());
+    migration.signal("TERM");
+    expect(migration, 1, "is left as it is");
+    assert_eq!(client.info("replication", "role"), "master");
+}

@@ -1,7 +1,7 @@
 //! A migration that is run again after its cut-over.
 #![allow(clippy::unwrap_used)]
 
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
@@ -80,4 +80,19 @@ fn the_real_run_can_follow_a_rehearsal() {
         run(&line, 0, DONE);
         assert_eq!(ours.line("GET k").text(), "real");
     }
+}
+
+/// The file is written out here, because later releases must read this version of it.
+#[test]
+fn a_single_server_takes_its_record_into_the_cluster_that_it_founds() {
+    let Some(old) = redis() else { return };
+    let mut node = Node::new(&[]);
+    node.kill();
+    let record = format!("holdfast-cut-over 1\nfrom {}", old.addr());
+    std::fs::write(node.dir().join("holdfast-cut-over"), record).unwrap();
+    node.start();
+    let mut cluster = Cluster::form([node, Node::new(&[])].into_iter());
+    assert!(cluster.client().line("SET since v").is_ok());
+    cluster.settle();
+    run(&(cut_over(old.addr(), cluster.nodes[1].addr()) + " --replace"), 1, REFUSED);
 }

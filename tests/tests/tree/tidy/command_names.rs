@@ -59,9 +59,10 @@ const BUILD: &[&str] = &[
     "src/replicaof/push.rs",
 ];
 
-/// Options, rules, spans and variables that are spelled like a command.
+/// Options, rules, spans, files and variables that are spelled like a command.
 const HOMONYMS: &[(&str, &str)] = &[
     ("cluster/src/request/blocked.rs", "wait"),
+    ("cluster/src/state/marks.rs", "copy"),
     ("engine/src/engine/plan.rs", "GET"),
     ("engine/src/script/bridge/lua.rs", "KEYS"),
     ("src/acl/user.rs", "reset"),
