@@ -11,6 +11,8 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
@@ -24,7 +26,7 @@ use crate::peers::{Peers, REPLY_TIMEOUT};
 use crate::state::marks;
 
 /// An address that is silent for this long has nobody. A member's move takes at most so much longer.
-const SILENCE_MAX: Duration = Duration::from_millis(1500);
+const SILENCE_MAX: Duration = Duration::from_millis(1200);
 /// A member that has missed this many probes of all others, although they answer its own, looks for its seat again.
 const UNCALLED_PROBES: u32 = 10;
 /// A new attempt to reach a member begins after the time of this many probes.
@@ -106,9 +108,10 @@ async fn find_occupant(peers: &Peers) -> Occupant {
         // The copy of a cluster's only member has nobody to harm.
         return Occupant::Nobody;
     }
+    let has_finding = AtomicBool::new(false);
     let look = |id| match id == peers.id() {
         true => look_directly(peers).boxed(),
-        false => look_through(peers, id).map(Some).boxed(),
+        false => look_through(peers, id, &has_finding).boxed(),
     };
     let ways: FuturesUnordered<_> = ids.into_iter().map(look).collect();
     let mut findings = ways.filter_map(std::future::ready);
@@ -116,6 +119,7 @@ async fn find_occupant(peers: &Peers) -> Occupant {
         // Raft has not told the members yet.
         return std::future::pending().await;
     };
+    has_finding.store(true, Relaxed);
     while occupant != Occupant::ThisProcess
         && let Ok(Some(finding)) = timeout_at(deadline, findings.next()).await
     {
@@ -133,14 +137,15 @@ async fn look_directly(peers: &Peers) -> Option<Finding> {
     (run != peers.doubt().run()).then_some(Finding { occupant: Occupant::AnotherProcess, deadline })
 }
 
-/// Asks the member `id` until it has looked.
-async fn look_through(peers: &Peers, id: NodeId) -> Finding {
+/// Asks the member `id` until it has looked. If it is down, it is given up once another way `has_finding`.
+async fn look_through(peers: &Peers, id: NodeId, has_finding: &AtomicBool) -> Option<Finding> {
     let mut attempts = FuturesUnordered::new();
     loop {
         // Attempts overlap, because one whose first packet was lost takes a second.
         attempts.push(try_through(peers, id));
         match timeout(ATTEMPT_PROBES * peers.probe_period(), attempts.next()).await {
-            Ok(Some(Ok(finding))) => return finding,
+            Ok(Some(Ok(finding))) => return Some(finding),
+            Ok(_) if has_finding.load(Relaxed) => return None,
             Ok(_) => sleep(peers.probe_period()).await,
             Err(_) => {}
         }
@@ -185,7 +190,7 @@ pub(super) async fn check_move(
     {
         return Err(refused(format!(
             "node {id} still answers at {known}, and the same process does not answer at {}. If that is a \
-             copy, stop it: see 'A copy of the disks' in docs/backup.md",
+             copy, stop it, and do not run RAFT.NODE UPDATE: see 'A copy of the disks' in docs/backup.md",
             to.raft_addr
         )));
     }

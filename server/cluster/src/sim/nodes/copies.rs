@@ -141,3 +141,14 @@ fn a_member_that_was_replaced_during_a_pause_gives_up() {
         assert_eq!(cluster.node(spare(id)).lost_seat(), None);
     });
 }
+
+#[test]
+fn a_member_that_has_stopped_moves_without_waiting_for_another_that_is_down() {
+    with_spare_machines(|cluster| async move {
+        cluster.crash(2);
+        cluster.crash(3);
+        start_copy(&cluster, 2).await;
+        sleep(SECOND / 2).await;
+        assert!(!cluster.node(spare(2)).home().peers().reach().seat.is_in_question());
+    });
+}
