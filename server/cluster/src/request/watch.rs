@@ -61,6 +61,10 @@ impl Router {
                 return Ok(false);
             }
             let later = self.read_versions(watched.watches().to_vec(), Access::LeaderRead).await?;
+            if later == watched.watches() {
+                // The leader has changed, and the new one has kept own marks of these keys since WATCH.
+                return Ok(true);
+            }
             let is_untouched = watched.may_renew(&later) && self.has_same_marks(watched).await?;
             if is_untouched {
                 watched.renew(later);

@@ -144,3 +144,25 @@ fn a_key_that_comes_and_goes_during_a_renewal_is_noticed() {
         assert!(outcomes.iter().all(|count| *count > 5), "failed and run: {outcomes:?}");
     });
 }
+
+#[test]
+fn a_node_that_becomes_the_leader_after_a_needless_failure_repeats_the_transaction() {
+    executor::run(0, async {
+        let nodes = Nodes::form(3, 1).await;
+        insist(&nodes, "set done 0").await;
+        let leader = nodes.leader_of(0).expect("a leader");
+        let follower = leader % 3 + 1;
+        let mut watched = watch(&nodes, follower, KEYS).await;
+        insist(&nodes, &come_and_go("page", KEYS)).await;
+        // The old leader would fail the transaction now.
+        let home = Arc::clone(nodes.node(leader).home());
+        _ = on(leader, async move { home.succession.hand_over(Some(follower)).await }).await;
+        assert_eq!(nodes.leader_of(0), Some(follower));
+        let node = nodes.node(follower);
+        let renewal = on(follower, async move {
+            assert!(node.router.renew_watches(&mut watched).await.expect("a leader"));
+            watched
+        });
+        assert_eq!(exec(&nodes, follower, renewal.await.expect("no crash")).await, Some(true));
+    });
+}
