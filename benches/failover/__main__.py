@@ -23,8 +23,8 @@ from contextlib import ExitStack, redirect_stdout, suppress
 from dataclasses import asdict
 from pathlib import Path
 
-from harness import peers
 from harness.processes import ROOT, Failure, output, started, unwind_on_signals
+from suites import peers
 
 from . import history, judge, record, report, schedule, tools
 from .trial import NAMES, Trial

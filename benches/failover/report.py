@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sized
 
-from harness.table import grid
+from suites.table import grid
 
 from . import judge
 from .record import REFUSED, UNKNOWN, Record

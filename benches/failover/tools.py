@@ -7,8 +7,8 @@ import shutil
 import sys
 from pathlib import Path
 
-from harness import build, charts, libraries, peers
 from harness.processes import Failure, output
+from suites import build, charts, libraries, peers
 
 HERE = Path(__file__).parent
 # Programs, and the Debian packages that have them.

@@ -100,11 +100,11 @@ record_python_units() {
     sed -nE 's/(.*) \.\.\. ok$/passed \1/p; s/^ok$/passed/p; s/^(FAIL|ERROR):/failed/p; s/(.*) \.\.\. skipped/skipped \1:/p' >>"$HOLDFAST_RESULTS"
 }
 
-python_units() { with_output record_python_units python3 -B -m unittest discover --verbose --buffer "$@"; }
+python_units() { PYTHONPATH=benches:tests with_output record_python_units python3 -B -m unittest discover --verbose --buffer "$@"; }
 
 # The judge of `scripts/demo failover`, and the model for Porcupine. Neither starts a server.
 test_judges() {
-    PYTHONPATH=benches python_units -s benches/failover/tests || return
+    python_units -s benches/failover/tests || return
     if go mod download -C tests/porcupine 2>/dev/null; then
         with_output record_go_tests go test -C tests/porcupine -v .
     else
@@ -116,7 +116,7 @@ integration() {
     local clients release
     compile_once
     part installing install_peers
-    part "benchmark harness" python_units -s benches/harness/tests -t benches
+    part "benchmark suites" python_units -s benches/suites/tests -t benches
     build_only --bins --tests --example demo || return
     export HOLDFAST_DEMO_BIN=$target/debug/examples/demo
     part "documentation tests" cargo_test --doc

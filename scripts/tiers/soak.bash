@@ -116,17 +116,17 @@ soak_dist() {
     return $status
 }
 
-soak_kubernetes() { scripts/checks/chart --controller && scripts/checks/chart --upgrades; }
+soak_kubernetes() { tests/chart/run --controller && tests/chart/run --upgrades; }
 
 soak_reconnects() {
     unshare --net true 2>/dev/null || { unsupported "clients of a dead machine" "network namespaces need root"; return 0; }
     have_programs "clients of a dead machine" nft:nftables ip:iproute2 redis-cli:redis-tools || return 0
-    build && scripts/clients prepare && python3 -B -u tests/clients/connect_recovery.py "$HOLDFAST_SERVER_BIN"
+    build && scripts/clients prepare && PYTHONPATH=tests python3 -B -u tests/clients/connect_recovery.py "$HOLDFAST_SERVER_BIN"
 }
 
 soak_engines() {
     have_programs "real engines" mmdebstrap:mmdebstrap mke2fs:e2fsprogs qemu-system-x86_64:qemu-system-x86 || return 0
-    scripts/checks/engines
+    tests/packages/engines
 }
 
 soak_large() {

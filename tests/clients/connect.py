@@ -7,8 +7,6 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "benches"))
-
 from connect_examples import Program, installed_libraries
 from harness import network
 from harness.deployments import Site

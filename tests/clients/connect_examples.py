@@ -15,8 +15,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "benches"))
-
 from harness.deployments import Site
 from harness.processes import ROOT, Failure, output, started, wait_until
 

@@ -14,8 +14,6 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "benches"))
-
 from connect_examples import LIBRARIES, Program, installed_libraries
 from harness import network
 from harness.deployments import Node, Site

@@ -1,4 +1,4 @@
-"""The nodes and the cluster of benches/harness as the tests of clients use them: each with a client of redis-py."""
+"""The nodes and the cluster of tests/harness as the tests of clients use them: each with a client of redis-py."""
 import atexit
 import os
 import sys
@@ -7,9 +7,6 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import redis
-
-sys.path.append(str(Path(__file__).resolve().parents[2] / "benches"))
-
 from harness import deployments, network, processes
 
 HERE = os.path.dirname(os.path.abspath(__file__))

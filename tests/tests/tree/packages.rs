@@ -361,7 +361,7 @@ fn dashboard_and_alerts_use_metrics_that_exist() {
     let names: BTreeSet<&str> = used
         .split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
         .filter(|word| word.starts_with("redis_") || word.starts_with("holdfast_"))
-        // These need a certificate, a backup-url or raft-peers. `scripts/checks/chart --run` has them.
+        // These need a certificate, a backup-url or raft-peers. `tests/chart/run --run` has them.
         .filter(|word| !["_tls_", "_backup_", "_autopilot_"].iter().any(|it| word.contains(*it)))
         .collect();
     assert!(names.len() > 20, "{names:?}");

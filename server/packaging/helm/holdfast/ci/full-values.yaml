@@ -1,4 +1,4 @@
-# Takes the branches of the templates that the defaults leave out. scripts/checks/chart renders it.
+# Takes the branches of the templates that the defaults leave out. tests/chart/run renders it.
 replicas: 5
 image: {repository: registry.example/holdfast, tag: "1", pullSecrets: [registry]}
 config:

@@ -1,1 +1,0 @@
-"""scripts/bench: its suites, and what they share. Tests and the demo start their clusters with it too."""

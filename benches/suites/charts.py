@@ -1,0 +1,20 @@
+"""Has benches/charts/draw.py draw a picture, in an environment with matplotlib."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from harness.processes import ROOT, output
+
+from . import libraries
+
+PLACE = ROOT / "benches/charts"
+
+
+def install() -> Path:
+    return libraries.environment("charts", *(PLACE / "requirements.txt").read_text().split())
+
+
+def draw(path: Path, **data: object) -> None:
+    output([str(install() / "python"), "-B", str(PLACE / "draw.py"), str(path)], json.dumps(data))

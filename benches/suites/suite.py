@@ -1,0 +1,161 @@
+"""What a suite is, and the bench on which each of its rows starts servers, takes turns and reports."""
+
+from __future__ import annotations
+
+import shlex
+import tempfile
+from argparse import Namespace
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field, replace
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Any, TypeVar
+
+from harness import network
+from harness.deployments import Cluster, Deployment, Site, one_server, slow_syncs
+
+from . import machine, peers
+from .table import Tables, middle, number, ratio
+
+WARM_UP_S = 1.0
+
+Figure = TypeVar("Figure")
+
+
+@dataclass(frozen=True)
+class Row:
+    """One measurement. It starts servers of its own, so it does not depend on the rows before it."""
+
+    name: str
+    title: str
+    measure: Callable[[Bench], None]
+    # Each installs or builds something. They run before anything is measured.
+    needs: Sequence[Callable[[], object]] = ()
+    # Further names by which --only chooses it.
+    aliases: Sequence[str] = ()
+
+    def matches(self, only: str) -> bool:
+        return any(fnmatchcase(name, glob) for name in (self.name, *self.aliases) for glob in only.split(","))
+
+
+@dataclass(frozen=True)
+class Suite:
+    name: str
+    summary: str
+    rows: Sequence[Row]
+    # The median of five rounds withstands two disturbed ones.
+    rounds: int = 5
+    seconds: float = 2
+    # Otherwise a round lasts until its requests are done.
+    is_timed: bool = True
+    # It needs the server of --against.
+    has_peer: bool = False
+    # Its figures are meaningless unless a sync reaches a disk.
+    needs_disk: bool = False
+    # Draws a picture from its results, and returns the Markdown that shows it on the page in that directory.
+    illustrate: Callable[[Results, Path], str] | None = None
+    illustration_needs: Sequence[Callable[[], object]] = ()
+
+
+@dataclass
+class Results:
+    """What a run of a suite has found."""
+
+    tables: Tables = field(default_factory=dict)
+    # Figures that explain a result. They are printed, but the page leaves them out.
+    details: Tables = field(default_factory=dict)
+    # The figures of each turn, for --json.
+    rounds: list[dict[str, Any]] = field(default_factory=list)
+    # Figures over time, by panel and by side.
+    series: dict[str, dict[str, list[float]]] = field(default_factory=dict)
+    releases: set[str] = field(default_factory=set)
+    failed: list[str] = field(default_factory=list)
+    disturbance: str = ""
+    # What one row has found out for the next.
+    remembered: dict[object, Any] = field(default_factory=dict)
+
+
+def named(figure: Any) -> dict[str, float]:
+    return figure._asdict() if hasattr(figure, "_asdict") else {"value": figure}
+
+
+@dataclass(frozen=True)
+class Bench:
+    options: Namespace
+    results: Results
+    row: Row
+    site: Site
+    # The words before each server's command.
+    disk: Sequence[str] = ()
+
+    @contextmanager
+    def apart(self) -> Iterator[Bench]:
+        """Returns a bench whose servers and files end with the block."""
+        with tempfile.TemporaryDirectory(prefix="holdfast-bench-", dir=self.site.directory) as place, ExitStack() as stack:
+            yield replace(self, site=Site(stack, Path(place), self.site.network))
+
+    def delayed(self, link_ms: int, sync_ms: int = 0) -> Bench:
+        """Returns a bench with that delay each way between its nodes, and with syncs that take longer."""
+        hosts = network.delayed(self.site.stack, self.site.directory, link_ms)
+        disk = slow_syncs(self.site.directory, sync_ms) if sync_ms else ()
+        return replace(self, site=replace(self.site, network=hosts), disk=disk)
+
+    def ours(self, *directives: str) -> list[str]:
+        return [*self.disk, self.options.ours, *directives, *shlex.split(self.options.ours_args)]
+
+    def peer(self, *directives: str) -> list[str]:
+        server = peers.program(self.options.against)
+        self.results.releases.add(peers.release(server))
+        return [*self.disk, server, *directives]
+
+    @property
+    def peer_name(self) -> str:
+        return peers.release(peers.program(self.options.against)).split()[0]
+
+    def server(self, command: Sequence[str]) -> Deployment:
+        return one_server(self.site, command)
+
+    def cluster(self, *directives: str, groups: int = 1, nodes: int = network.NODES) -> Cluster:
+        site = self.site if nodes == network.NODES else replace(self.site, network=network.loopback(nodes))
+        return Cluster(site, self.ours(*directives), groups)
+
+    def scaled(self, size: int) -> int:
+        return max(1, round(size * self.options.scale))
+
+    def rounds(self, turns: Mapping[str, Callable[[], Figure]]) -> dict[str, list[Figure]]:
+        """Takes each turn once in each round, in rotating order, because the machine's speed drifts."""
+        figures: dict[str, list[Figure]] = {name: [] for name in turns}
+        order = list(turns)
+        for nth in range(1, self.options.rounds + 1):
+            began = machine.ticks()
+            for name in order:
+                figures[name].append(turns[name]())
+            order.append(order.pop(0))
+            latest = {name: named(taken[-1]) for name, taken in figures.items()}
+            self.results.rounds.append({"row": self.row.name, "round": nth, "turns": latest})
+            shown = (f"{name} {number(next(iter(values.values())))}" for name, values in latest.items())
+            print(f"  {nth}/{self.options.rounds}: {'; '.join(shown)}{machine.disturbance(began)}", flush=True)
+        return figures
+
+    def alternate(self, turns: Mapping[str, Callable[[float], Figure]]) -> dict[str, list[Figure]]:
+        """The same after a warm-up, for turns that take their length in seconds."""
+        def timed(turn: Callable[[float], Figure]) -> Callable[[], Figure]:
+            turn(min(WARM_UP_S, self.options.seconds))
+            return lambda: turn(self.options.seconds)
+
+        return self.rounds({name: timed(turn) for name, turn in turns.items()})
+
+    def report(self, columns: Sequence[str], *cells: str) -> None:
+        """Adds a line to the table with these columns."""
+        self.results.tables.setdefault(tuple(columns), []).append(list(cells))
+        print(f"  {' | '.join(cells)}", flush=True)
+
+    def detail(self, columns: Sequence[str], *cells: str) -> None:
+        """Adds a line to a table that is printed at the end, but not written to the page."""
+        self.results.details.setdefault(tuple(columns), []).append(list(cells))
+
+    def compare(self, sides: tuple[str, str], what: str, baseline: Iterable[float], ours: Iterable[float]) -> None:
+        """Reports the figures of two sides by round, and the ratio of the second to the first."""
+        first, second = list(baseline), list(ours)
+        self.report(("", *sides, "ratio"), what, middle(first), middle(second), ratio(second, first))
