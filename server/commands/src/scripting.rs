@@ -115,7 +115,7 @@ fn eval_body(
 ) -> Result<Reply, ScriptError> {
     let (keys, argv) = split(args, CommandError::NOT_AN_INTEGER)?;
     let sha = Sha::of(args[1]);
-    let script = match engine.scripts().find(&sha) {
+    let script = match engine.scripts().find_for_use(&sha) {
         Some(script) => script,
         None => {
             let flags = Shebang::parse(args[1])?.flags;
@@ -135,7 +135,7 @@ fn eval_named(
 ) -> Result<Reply, ScriptError> {
     let (keys, argv) = split(args, CommandError::NOT_AN_INTEGER)?;
     let Some(sha) = Sha::parse(args[1]) else { return Err(CommandError::NO_SCRIPT.into()) };
-    let Some(script) = engine.scripts().find(&sha) else {
+    let Some(script) = engine.scripts().find_for_use(&sha) else {
         return Err(CommandError::NO_SCRIPT.into());
     };
     run_script(engine, view, args, (&sha, &script), (keys, argv), effects, mode)

@@ -1,17 +1,16 @@
 //! The scripts that EVALSHA can run.
 
-use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dashmap::DashMap;
 
 use crate::command::{Reach, ScriptFlags};
 use crate::script::Sha;
 
-/// Maximum number of scripts that are stored only because EVAL ran them. The oldest is dropped
-/// first. Without a limit, clients that put values into script texts would fill the memory. Scripts
+/// Maximum number of scripts that are stored only because EVAL ran them. The least recently used is
+/// dropped first. Without a limit, clients that put values into script texts would fill the memory. Scripts
 /// from SCRIPT LOAD are never dropped.
 pub const EVAL_SCRIPTS_MAX: usize = 500;
 
@@ -27,14 +26,18 @@ pub struct Script {
     /// The number of the record by which this node, as the leader, has brought it to the other members.
     pub record: AtomicU64,
     loaded: AtomicBool,
+    /// The value of [`Scripts::uses`] at its last use.
+    used: AtomicU64,
 }
 
 /// Scripts by their SHA-1.
 #[derive(Debug, Default)]
 pub struct Scripts {
     by_sha: DashMap<Sha, Arc<Script>, foldhash::fast::FixedState>,
-    /// The scripts that EVAL ran, oldest first.
-    evaluated: Mutex<VecDeque<Sha>>,
+    /// The scripts that EVAL has stored.
+    evaluated: Mutex<Vec<(Sha, Arc<Script>)>>,
+    /// Orders the uses of those.
+    uses: AtomicU64,
     body_bytes: AtomicUsize,
 }
 
@@ -45,6 +48,25 @@ impl Scripts {
         self.by_sha.get(sha).map(|script| Arc::clone(&script))
     }
 
+    /// As [`Self::find`], for a client that wants to run it. It becomes the last to be dropped.
+    #[must_use]
+    pub fn find_for_use(&self, sha: &Sha) -> Option<Arc<Script>> {
+        self.find(sha).inspect(|script| self.note_use(script))
+    }
+
+    fn note_use(&self, script: &Script) {
+        if !script.loaded.load(Relaxed) {
+            script.used.store(self.uses.fetch_add(1, Relaxed), Relaxed);
+        }
+    }
+
+    /// The scripts that may be dropped.
+    fn evaluated(&self) -> MutexGuard<'_, Vec<(Sha, Arc<Script>)>> {
+        let mut evaluated = self.evaluated.lock().unwrap_or_else(PoisonError::into_inner);
+        evaluated.retain(|(_, script)| !script.loaded.load(Relaxed));
+        evaluated
+    }
+
     /// Whether [`Self::find`] would find it.
     #[must_use]
     pub fn contains(&self, sha: &Sha) -> bool {
@@ -52,7 +74,7 @@ impl Scripts {
     }
 
     /// Every script, and whether SCRIPT LOAD has stored it. First those that it has stored, then
-    /// the others, oldest first.
+    /// the others, least recently used first.
     #[must_use]
     pub fn all(&self) -> Vec<(Arc<Script>, bool)> {
         let mut all: Vec<_> = self
@@ -61,11 +83,9 @@ impl Scripts {
             .filter(|script| script.loaded.load(Relaxed))
             .map(|script| (Arc::clone(&script), true))
             .collect();
-        let evaluated = self.evaluated.lock().unwrap_or_else(PoisonError::into_inner);
-        let others = evaluated.iter().filter_map(|sha| self.find(sha));
-        all.extend(
-            others.filter(|script| !script.loaded.load(Relaxed)).map(|script| (script, false)),
-        );
+        let mut evaluated = self.evaluated();
+        evaluated.sort_by_cached_key(|(_, script)| script.used.load(Relaxed));
+        all.extend(evaluated.iter().map(|(_, script)| (Arc::clone(script), false)));
         all
     }
 
@@ -86,19 +106,23 @@ impl Scripts {
                 reach: Reach::default(),
                 record: AtomicU64::new(0),
                 loaded: AtomicBool::new(false),
+                used: AtomicU64::new(0),
             })
         });
         (Arc::clone(&script), new)
     }
 
-    /// Stores a script that EVAL ran. It is dropped after `EVAL_SCRIPTS_MAX` newer ones.
+    /// Stores a script that EVAL ran. It is dropped once `EVAL_SCRIPTS_MAX` others have been used since.
     pub fn remember(&self, sha: Sha, body: &[u8], flags: Option<ScriptFlags>) -> Arc<Script> {
         let (script, new) = self.insert(sha, body, flags);
+        self.note_use(&script);
         if new {
-            let mut evaluated = self.evaluated.lock().unwrap_or_else(PoisonError::into_inner);
-            evaluated.push_back(sha);
+            let mut evaluated = self.evaluated();
+            evaluated.push((sha, Arc::clone(&script)));
             if evaluated.len() > EVAL_SCRIPTS_MAX
-                && let Some(oldest) = evaluated.pop_front()
+                && let Some(place) =
+                    (0..evaluated.len()).min_by_key(|place| evaluated[*place].1.used.load(Relaxed))
+                && let (oldest, _) = evaluated.swap_remove(place)
                 && let Some((_, gone)) =
                     self.by_sha.remove_if(&oldest, |_, script| !script.loaded.load(Relaxed))
             {
@@ -121,14 +145,15 @@ impl Scripts {
         }
         self.by_sha.retain(|sha, _| staged.by_sha.contains_key(sha));
         let evaluated = staged.evaluated.into_inner().unwrap_or_else(PoisonError::into_inner);
-        *self.evaluated.lock().unwrap_or_else(PoisonError::into_inner) = evaluated;
+        *self.evaluated() = evaluated;
+        self.uses.fetch_max(staged.uses.into_inner(), Relaxed);
         self.body_bytes.store(staged.body_bytes.into_inner(), Relaxed);
     }
 
     /// Removes all scripts.
     pub fn flush(&self) {
         self.by_sha.clear();
-        self.evaluated.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.evaluated().clear();
         self.body_bytes.store(0, Relaxed);
     }
 }

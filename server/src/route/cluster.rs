@@ -444,7 +444,8 @@ fn with_body<'a>(
 ) -> Result<Vec<&'a [u8]>, CommandError> {
     let mut args = args.to_vec();
     if let ScriptName::Sha { with_text } = entry.row.script {
-        let script = Sha::parse(args[1]).and_then(|sha| node.replica.engine.scripts().find(&sha));
+        let script =
+            Sha::parse(args[1]).and_then(|sha| node.replica.engine.scripts().find_for_use(&sha));
         *body = script.ok_or(CommandError::NO_SCRIPT)?.body.to_vec();
         args[0] = with_text.as_bytes();
         args[1] = body;
@@ -452,10 +453,11 @@ fn with_body<'a>(
     Ok(args)
 }
 
-/// Whether a command names a script that this node does not have.
+/// Whether a command names a script that this node does not have. Asking counts as a use, because the script may
+/// run on another node.
 #[must_use]
 pub fn lacks_script(node: &Node, entry: &CommandEntry, args: Args<'_>) -> bool {
-    let is_known = |sha| node.replica.engine.scripts().contains(&sha);
+    let is_known = |sha| node.replica.engine.scripts().find_for_use(&sha).is_some();
     matches!(entry.row.script, ScriptName::Sha { .. }) && !Sha::parse(args[1]).is_some_and(is_known)
 }
 

@@ -104,7 +104,7 @@ impl Transaction {
             if let Some(change) = queued.change() {
                 cache.note(change);
             } else if let ScriptName::Sha { .. } = queued.entry.row.script {
-                found.push((nth, Some(cache.find(&queued.args[1]).map(Vec::from)), None));
+                found.push((nth, Some(cache.find_for_use(&queued.args[1]).map(Vec::from)), None));
             } else if queued.entry.at == At::Barrier {
                 found.push((nth, None, Some(cache.answer(queued.entry, &queued.args()))));
             }

@@ -93,8 +93,14 @@ impl<'a> Cache<'a> {
         }
     }
 
+    /// As [`Self::find`], for EVALSHA, which keeps its script in the cache.
+    pub(super) fn find_for_use(&self, name: &[u8]) -> Option<Cow<'a, [u8]>> {
+        drop(self.engine.scripts().find_for_use(&Sha::parse(name)?));
+        self.find(name)
+    }
+
     /// The text of the script with this name.
-    pub(super) fn find(&self, name: &[u8]) -> Option<Cow<'a, [u8]>> {
+    fn find(&self, name: &[u8]) -> Option<Cow<'a, [u8]>> {
         let sha = Sha::parse(name)?;
         match self.added.iter().find(|(added, _)| *added == sha) {
             Some((_, body)) => Some(Cow::Borrowed(body)),

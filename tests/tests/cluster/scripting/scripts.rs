@@ -103,3 +103,43 @@ fn a_library_whose_code_fails_reaches_no_group() {
     // The trial writes nothing to the server's log, and every other run does.
     assert!(cluster.nodes.iter().all(|node| !node.log().contains("the library runs")));
 }
+
+/// ioredis sends a script's text once for each connection, and has no fallback inside MULTI.
+#[test]
+fn a_script_in_use_outlasts_any_number_of_others() {
+    let server = server::Server::start(server::Kind::Ours, &[]);
+    let cluster = Cluster::new(2, &[]);
+    let [first, second] = [0, 1].map(|nth| cluster.nodes[nth].addr());
+    for (user, other) in [(server.addr(), server.addr()), (first, second), (second, first)] {
+        let [user, other] = &mut [user, other].map(|addr| Client::connect(addr).unwrap());
+        let ways: [&[&[&str]]; 4] = [
+            &[&["MULTI"], &["EVALSHA", ONE_SHA, "0"], &["EXEC"]],
+            &[&["EVALSHA", ONE_SHA, "0"]],
+            &[&["EVALSHA_RO", ONE_SHA, "0"]],
+            &[&["EVAL", ONE, "0"]],
+        ];
+        assert_eq!(pipeline(user, &[&["SCRIPT", "FLUSH"], &["EVAL", ONE, "0"]]), ["OK", "1"]);
+        let mut numbers = 2..;
+        let mut crowd = |count| {
+            let texts: Vec<_> =
+                numbers.by_ref().take(count).map(|n| format!("return {n}")).collect();
+            other
+                .send_raw(
+                    &texts.iter().flat_map(|text| encode(&["EVAL", text, "0"])).collect::<Vec<_>>(),
+                )
+                .unwrap();
+            assert!(texts.iter().all(|_| other.read().int() > 1));
+        };
+        // The read waits until this node has applied the other scripts.
+        let exists: &[&[&str]] = &[&["DBSIZE"], &["SCRIPT", "EXISTS", ONE_SHA]];
+        crowd(300);
+        for way in ways {
+            assert_eq!(pipeline(user, exists)[1], "1");
+            assert_eq!(pipeline(user, way).last().unwrap(), "1");
+            crowd(300);
+            assert_eq!(pipeline(user, exists)[1], "1", "{way:?}");
+        }
+        crowd(200);
+        assert_eq!(pipeline(user, exists)[1], "0", "SCRIPT EXISTS is no use");
+    }
+}
