@@ -12,6 +12,7 @@ use holdfast_engine::effects::{Audience, Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Candidate, Lookups};
+use holdfast_engine::record::Garbage;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::NodeId;
 
@@ -136,6 +137,9 @@ pub trait Host: Send + Sync {
     /// Sends the effects of an entry to the clients of this node, and empties `effects`.
     fn deliver(&self, effects: &mut Effects);
 
+    /// Frees large values that were removed, on another thread if there is one.
+    fn free(&self, _garbage: Vec<Garbage>) {}
+
     /// Sends a message to the subscribers of this node. Returns their number.
     fn publish(&self, _message: &Publication) -> u64 {
         0
@@ -228,6 +232,14 @@ impl Environment {
     /// Whether more memory is in use than `maxmemory` allows.
     pub(crate) fn is_full(&self) -> bool {
         self.memory() >= Memory::Full
+    }
+
+    /// Frees what one command has removed. A whole batch or entry could pile up any amount.
+    #[inline]
+    pub(crate) fn free_garbage(&self, effects: &mut Effects) {
+        if !effects.garbage.is_empty() {
+            self.free(std::mem::take(&mut effects.garbage));
+        }
     }
 
     /// [`Host::with_host`] for work with a result.

@@ -43,7 +43,7 @@ pub fn deliver(node: &Arc<Node>, effects: &mut Effects, by: Option<&Tracked>) {
     }
     let garbage = std::mem::take(&mut effects.garbage);
     if !garbage.is_empty() {
-        lazyfree::free_elsewhere(garbage);
+        lazyfree::free_elsewhere(node, garbage);
     }
     let mut ready = Vec::new();
     if node.tracking.any() {

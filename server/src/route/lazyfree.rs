@@ -6,7 +6,13 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Sender, channel};
 
+use holdfast_alloc::buffers::Buffer;
 use holdfast_engine::record::Garbage;
+
+use crate::node::Node;
+
+/// Values that wait to be freed may take the process this part beyond `maxmemory`.
+const EXCESS_PARTS: u64 = 16;
 
 static PENDING: AtomicU64 = AtomicU64::new(0);
 static FREED: AtomicU64 = AtomicU64::new(0);
@@ -20,8 +26,20 @@ fn free(garbage: Vec<Garbage>) {
     }
 }
 
+/// Whether clients create and remove values faster than the thread frees them. Removing old data never causes that,
+/// because it takes no further memory.
+fn is_behind(node: &Node) -> bool {
+    let limit = node.settings.maxmemory();
+    if limit == 0 || pending() == 0 {
+        return false;
+    }
+    let room =
+        limit.saturating_add(limit / EXCESS_PARTS).checked_sub(holdfast_alloc::counted_memory());
+    room.is_some_and(|room| Buffer::Garbage.bytes() > room)
+}
+
 /// Passes large values to the thread that frees them.
-pub fn free_elsewhere(garbage: Vec<Garbage>) {
+pub fn free_elsewhere(node: &Node, garbage: Vec<Garbage>) {
     static SENDER: OnceLock<Option<Sender<Vec<Garbage>>>> = OnceLock::new();
     let sender = SENDER.get_or_init(|| {
         let (sender, receiver) = channel::<Vec<Garbage>>();
@@ -30,8 +48,9 @@ pub fn free_elsewhere(garbage: Vec<Garbage>) {
             .spawn(move || receiver.into_iter().for_each(free));
         spawned.ok().map(|_| sender)
     });
+    let sender = if is_behind(node) { &None } else { sender };
     PENDING.fetch_add(garbage.iter().map(|object| object.objects() as u64).sum(), Relaxed);
-    // If the thread could not be started, the values are freed here.
+    // If the thread is behind or could not be started, the values are freed here.
     match sender {
         None => free(garbage),
         Some(sender) => {

@@ -276,6 +276,7 @@ impl<'a> SpeculativeExecution<'a> {
             if !self.complete(outcome, &mut notes, batch) {
                 return self.give_up(TOO_LARGE);
             }
+            node.free_garbage(&mut self.effects);
             if !ready.is_empty() {
                 self.ran.ready.extend(serve(ready));
                 now_us = node.monotonic_us();

@@ -98,6 +98,7 @@ impl<'a> ProposalApplier<'a> {
             }
             self.run.answers = self.answers || batch.is_awaited;
             let outcome = self.apply_one(proposal, decoder, number, &mut declined)?;
+            self.run.node.free_garbage(self.run.effects);
             if self.run.answers {
                 let outcome = outcome.unwrap_or_else(|| reply(Reply::Nil));
                 if self.answers { &mut outcomes } else { &mut batch.outcomes }.push(outcome);

@@ -76,6 +76,7 @@ impl RecordApplier<'_> {
                     self.work.go_on(self.node.monotonic_us());
                     let applied = self.apply_record((id, header), record);
                     applied.map_err(|error| unusable(id, number, error))?;
+                    self.node.free_garbage(self.effects);
                 }
             }
         }
