@@ -4,7 +4,11 @@
 //! its owner keeps a [`Charge`] of its size.
 
 use std::cell::Cell;
+use std::collections::VecDeque;
+use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use crate::block_len;
 
 /// What the server keeps in memory for its own work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +21,7 @@ pub enum Buffer {
     Journal,
     /// Changes that are kept for replicas that speak Redis's protocol.
     Replicas,
-    /// Changes that wait for the backup.
+    /// Changes that wait for the backup, what it is uploading, and its lists of objects.
     Backup,
     /// Old values that a running snapshot needs, and the bytes of a snapshot on their way to or from its file.
     Snapshot,
@@ -53,6 +57,14 @@ impl Buffer {
         let mut charge = Charge::default();
         charge.set(self, bytes);
         charge
+    }
+
+    /// Counts the vector that `make` allocates as a part of it.
+    #[must_use]
+    pub fn vec<T>(self, make: impl FnOnce() -> Vec<T>) -> ChargedVec<T> {
+        let mut vec = ChargedVec { items: Vec::new(), buffer: self, charge: Charge::default() };
+        vec.edit(|items| *items = make());
+        vec
     }
 
     /// Counts all that this thread allocates as a part of it, until the result is dropped. Otherwise other
@@ -97,6 +109,30 @@ impl Charge {
         const STEP: usize = 16 << 10;
         self.set(buffer, bytes / STEP * STEP);
     }
+
+    /// Sets it to the size of a queue, which first gives back most of its room if it has shrunk.
+    #[inline]
+    pub fn fit<T>(&mut self, buffer: Buffer, queue: &mut VecDeque<T>) {
+        /// A queue that is often empty must not allocate each time.
+        const CAPACITY_MIN: usize = 64;
+        let needed = queue.len().max(CAPACITY_MIN);
+        if queue.capacity() > 4 * needed {
+            queue.shrink_to(2 * needed);
+        }
+        self.set(buffer, heap_len::<T>(queue.capacity()));
+    }
+}
+
+#[inline]
+fn heap_len<T>(capacity: usize) -> usize {
+    if capacity == 0 { 0 } else { block_len(capacity * size_of::<T>()) }
+}
+
+/// A clone of the owner takes as much memory again.
+impl Clone for Charge {
+    fn clone(&self) -> Self {
+        self.0.map_or_else(Self::default, |(buffer, bytes)| buffer.charge(bytes))
+    }
 }
 
 impl Drop for Charge {
@@ -105,6 +141,44 @@ impl Drop for Charge {
         if let Some((buffer, bytes)) = self.0 {
             buffer.resize(bytes, 0);
         }
+    }
+}
+
+/// A vector that is a part of a buffer, wherever it moves and whichever thread drops it.
+#[derive(Debug)]
+pub struct ChargedVec<T> {
+    items: Vec<T>,
+    buffer: Buffer,
+    charge: Charge,
+}
+
+impl<T> ChargedVec<T> {
+    /// Changes the vector, and its charge with it.
+    pub fn edit<R>(&mut self, change: impl FnOnce(&mut Vec<T>) -> R) -> R {
+        let _growing = self.buffer.growing();
+        let result = change(&mut self.items);
+        self.charge.set(self.buffer, heap_len::<T>(self.items.capacity()));
+        result
+    }
+}
+
+impl<T> Deref for ChargedVec<T> {
+    type Target = [T];
+
+    fn deref(&self) -> &[T] {
+        &self.items
+    }
+}
+
+impl<T> DerefMut for ChargedVec<T> {
+    fn deref_mut(&mut self) -> &mut [T] {
+        &mut self.items
+    }
+}
+
+impl<T> AsRef<[T]> for ChargedVec<T> {
+    fn as_ref(&self) -> &[T] {
+        &self.items
     }
 }
 

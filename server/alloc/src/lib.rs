@@ -3,8 +3,8 @@
 //!
 //! Each thread has a balance of the bytes it allocated and freed. It adds the balance to the shared
 //! count only above [`FLUSH_BYTES`], so that counting costs about a nanosecond and no shared cache
-//! line. [`used_memory`] is therefore off by at most `FLUSH_BYTES` per live thread, and per thread
-//! that ended without [`settle`]. Whole blocks are counted, as in Redis: they are up to a quarter
+//! line. [`used_memory`] is therefore off by at most `FLUSH_BYTES` per live thread.
+//! Whole blocks are counted, as in Redis: they are up to a quarter
 //! larger than what was requested. [`rss`] also includes the free parts of pages.
 //!
 //! A global allocator needs `unsafe`. The safety argument is short: every call is passed to mimalloc,
@@ -12,6 +12,7 @@
 
 #![allow(unsafe_code)]
 
+mod balance;
 pub mod buffers;
 pub mod cow;
 pub mod defrag;
@@ -25,6 +26,9 @@ use libmimalloc_sys::{
     mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_set, mi_option_t, mi_realloc,
     mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
 };
+
+use balance::count;
+pub use balance::settle;
 
 /// A thread adds its balance to the shared count once it is further from 0 than this.
 pub const FLUSH_BYTES: i64 = 64 << 10;
@@ -42,9 +46,6 @@ struct Shared {
 static SHARED: Shared = Shared { used: AtomicI64::new(0), peak: AtomicI64::new(0) };
 
 thread_local! {
-    // It is `const` and has no destructor. So it can be used at any time in a thread's life, and
-    // using it never allocates.
-    static BALANCE: Cell<i64> = const { Cell::new(0) };
     /// Value of [`PURGES_ASKED`] at this thread's last purge.
     static PURGED: Cell<u64> = const { Cell::new(0) };
 }
@@ -71,20 +72,6 @@ pub const fn block_len(size: usize) -> usize {
     (last | mask) + 1
 }
 
-#[inline]
-fn count(bytes: i64) {
-    BALANCE.with(|balance| {
-        let sum = balance.get() + bytes;
-        if sum.unsigned_abs() <= FLUSH_BYTES.unsigned_abs() {
-            balance.set(sum);
-        } else {
-            balance.set(0);
-            flush(sum);
-        }
-    });
-}
-
-#[cold]
 fn flush(bytes: i64) {
     buffers::note_flush(bytes);
     let used = SHARED.used.fetch_add(bytes, Relaxed) + bytes;
@@ -183,9 +170,17 @@ pub fn used_memory() -> u64 {
 /// The bytes that `maxmemory` bounds: those in use, less the server's own [`buffers`].
 #[must_use]
 pub fn counted_memory() -> u64 {
+    let (used, buffers) = used_and_buffers();
+    used - buffers
+}
+
+/// The bytes in use, and how many of them are the server's own [`buffers`].
+#[must_use]
+pub fn used_and_buffers() -> (u64, u64) {
     // A buffer that grows or shrinks between the readings must not look like data.
     let before = buffers::total();
-    used_memory().saturating_sub(before.max(buffers::total()))
+    let used = used_memory();
+    (used, before.max(buffers::total()).min(used))
 }
 
 /// The greatest value of [`used_memory`] so far.
@@ -204,11 +199,6 @@ pub fn note_start() {
 #[must_use]
 pub fn memory_at_start() -> u64 {
     AT_START.load(Relaxed)
-}
-
-/// Adds this thread's balance to the shared count.
-pub fn settle() {
-    flush(BALANCE.replace(0));
 }
 
 /// Resident memory of the process in bytes; 0 if it is unknown. Too slow for each command, because
@@ -263,6 +253,7 @@ pub fn purge() {
 
 #[cfg(test)]
 mod tests {
+    use super::balance::BALANCE;
     use super::*;
 
     // Makes the test binary use the counting allocator.
@@ -299,7 +290,7 @@ mod tests {
         block.reserve_exact(2 * BLOCK as usize);
         assert!((used() - before - 2 * BLOCK).abs() < NOISE);
         assert!(peak_memory() as i64 >= before + 2 * BLOCK - NOISE);
-        // Freed on another thread, which ends without a flush of its own.
+        // Freed on another thread.
         std::thread::spawn(move || drop(block)).join().expect("no panic");
         assert!((used() - before).abs() < NOISE);
         let zeroed = vec![0u8; BLOCK as usize];
@@ -309,6 +300,7 @@ mod tests {
 
     #[test]
     fn small_allocations_add_up() {
+        settle();
         let before = BALANCE.get();
         let boxes: Vec<_> = (0..100u64).map(Box::new).collect();
         let counted = BALANCE.get() - before;

@@ -1,6 +1,7 @@
 //! The objects of one backup, checked and decoded.
 
 use bytes::Bytes;
+use holdfast_alloc::buffers::ChargedVec;
 use object_store::PutMode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -98,7 +99,11 @@ impl Archive {
         match self.store.put(name, seal::seal(name, head, self.key.as_ref(), content)?, mode) {
             Err(exists @ Error::Exists(_)) => match self.fetch(name.to_owned())() {
                 // An earlier try has arrived, and its answer has not.
-                Ok(found) if found == (head, content.concat().into()) => Ok(()),
+                Ok((found, bytes))
+                    if found == head && bytes.iter().eq(content.iter().copied().flatten()) =>
+                {
+                    Ok(())
+                }
                 Ok(_) => Err(exists),
                 Err(Error::Missing(_)) => {
                     Err(Error::Unavailable(format!("another upload of {name} is under way")))
@@ -152,26 +157,28 @@ impl Archive {
     }
 
     /// The segments of a chain from this one on, with their lengths.
-    pub(crate) fn segments_from(&self, first: SegmentId) -> Result<Vec<(SegmentId, u64)>, Error> {
+    pub(crate) fn segments_from(
+        &self,
+        first: SegmentId,
+    ) -> Result<ChargedVec<(SegmentId, u64)>, Error> {
         let before = first.number.checked_sub(1).map(|number| SegmentId { number, ..first }.name());
-        let found = self.store.list(&first.folder(), before.as_deref())?;
-        Ok(found
-            .iter()
-            .filter_map(|(name, len)| Some((SegmentId::of(name).filter(|id| *id >= first)?, *len)))
-            .collect())
+        self.store.list(&first.folder(), before.as_deref(), |name, len| {
+            Some((SegmentId::of(&name).filter(|id| *id >= first)?, len))
+        })
     }
 
     /// The last segment that follows a snapshot without a gap. Fails if the snapshot itself is not whole.
     pub(crate) fn reach(&self, snapshot: SnapshotId) -> Result<SegmentId, Error> {
         let (_, manifest) = self.read::<Manifest>(&snapshot.name())?;
-        let found = self.store.list(&snapshot.folder(), None)?;
+        let found = self.store.list(&snapshot.folder(), None, |name, len| Some((name, len)))?;
         for (file, parts) in manifest.parts.into_iter().enumerate() {
             for name in (0..parts).map(|part| snapshot.part(file, part)) {
-                check_len(&name, found.get(&name).copied())?;
+                let place = found.binary_search_by(|(found, _)| found.cmp(&name)).ok();
+                check_len(&name, place.map(|place| found[place].1))?;
             }
         }
         let mut last = snapshot.after;
-        for (id, len) in self.segments_from(last)? {
+        for &(id, len) in self.segments_from(last)?.iter() {
             if id.number - last.number == 1 && len > seal::HEAD_LEN as u64 {
                 last = id;
             }
@@ -237,6 +244,6 @@ impl Archive {
         } else {
             snapshot.after
         };
-        Ok(self.segments_from(known)?.pop().map_or(known, |(id, _)| id))
+        Ok(self.segments_from(known)?.last().map_or(known, |(id, _)| *id))
     }
 }

@@ -81,7 +81,7 @@ impl Archive {
             // `latest` spares a list of the whole chain.
             let near = (latest.chain == chain).then_some(latest);
             for from in near.into_iter().chain([SegmentId { chain, number: 0 }]) {
-                if let Some((end, _)) = self.segments_from(from)?.pop() {
+                if let Some(&(end, _)) = self.segments_from(from)?.last() {
                     return Ok(Some(end));
                 }
             }

@@ -5,6 +5,7 @@
 use crate::archive::{Archive, FIRST};
 use crate::error::Error;
 use crate::format::{FLUSHES, LATEST, PARTS, RECORDS, RETIRED, SNAPSHOTS, SegmentId, SnapshotId};
+use crate::store::Store;
 use crate::time::Time;
 
 /// Keeps every moment from `oldest` on. Parts without a manifest go if they are older than the snapshot `current`.
@@ -21,9 +22,7 @@ pub(crate) fn prune(archive: &Archive, oldest: Time, current: SnapshotId) -> Res
     let is_needed = |id: SegmentId| {
         id >= current.after || kept.iter().any(|of| of.after.chain == id.chain && of.after <= id)
     };
-    let mut names = store.names(RECORDS)?;
-    names.retain(|name| !SegmentId::of(name).is_none_or(is_needed));
-    store.delete(names)?;
+    delete_segments(store, |id| !is_needed(id))?;
     let begins = kept.first().unwrap_or(&current).time.min(oldest);
     store.delete(
         archive
@@ -36,13 +35,21 @@ pub(crate) fn prune(archive: &Archive, oldest: Time, current: SnapshotId) -> Res
     for other in archive.forks()?.iter().filter(|other| other.archive.branch != archive.branch) {
         if other.is_retired && other.last.as_ref().is_some_and(|last| last.time < oldest) {
             let store = &other.archive.store;
-            for folder in [SNAPSHOTS, PARTS, FLUSHES, RECORDS] {
+            for folder in [SNAPSHOTS, PARTS, FLUSHES] {
                 store.delete(store.names(folder)?)?;
             }
+            delete_segments(store, |_| true)?;
             // The first branch's `latest` says whose the URL is.
             let latest = (other.archive.branch != FIRST).then_some(LATEST);
             store.delete(latest.into_iter().chain([RETIRED]).map(str::to_owned).collect())?;
         }
     }
     Ok(())
+}
+
+fn delete_segments(store: &Store, is_old: impl Fn(SegmentId) -> bool) -> Result<(), Error> {
+    /// As many as S3 deletes in one request.
+    const STEP: usize = 1000;
+    let old = store.list(RECORDS, None, |name, _| SegmentId::of(&name).filter(|id| is_old(*id)))?;
+    old.chunks(STEP).try_for_each(|ids| store.delete(ids.iter().map(|id| id.name()).collect()))
 }

@@ -8,6 +8,7 @@ use std::io::Read;
 use std::path::Path;
 
 use bytes::Bytes;
+use holdfast_alloc::buffers::Buffer;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
 
@@ -87,6 +88,7 @@ pub(crate) fn seal(
     key: Option<&Key>,
     content: &[&[u8]],
 ) -> Result<Bytes, Error> {
+    let growing = Buffer::Backup.growing();
     let mut out =
         [&MAGIC[..], &[version as u8, key.is_some().into()], &owner.to_le_bytes()].concat();
     out.reserve_exact(content.iter().map(|piece| piece.len()).sum::<usize>() + 2 * SALT_LEN);
@@ -104,7 +106,9 @@ pub(crate) fn seal(
         out.extend_from_slice(tag.expect("Invariant: an object is shorter than 64 GiB").as_ref());
     }
     out.extend(checksum(name, &out));
-    Ok(out.into())
+    let object = Buffer::Backup.vec(|| out);
+    drop(growing);
+    Ok(Bytes::from_owner(object))
 }
 
 /// Checks an object. Returns its head and its content.
@@ -132,7 +136,8 @@ pub(crate) fn open(name: &str, key: Option<&Key>, object: Bytes) -> Result<(Head
         }
         (_, None) => Err(refused("is encrypted: name its key with backup-key-file")),
         (_, Some(key)) => {
-            let (mut object, start) = (Vec::from(object), HEAD_LEN + SALT_LEN);
+            let mut object = Buffer::Backup.vec(|| object.to_vec());
+            let start = HEAD_LEN + SALT_LEN;
             let (head, content) = object[..end].split_at_mut_checked(start).ok_or_else(damaged)?;
             let (key, nonce) = key.derive(&head[HEAD_LEN..]);
             let opened =
@@ -140,7 +145,7 @@ pub(crate) fn open(name: &str, key: Option<&Key>, object: Bytes) -> Result<(Head
             let len = opened
                 .map_err(|_| refused("was not written with the key in backup-key-file"))?
                 .len();
-            Ok((about, Bytes::from(object).slice(start..start + len)))
+            Ok((about, Bytes::from_owner(object).slice(start..start + len)))
         }
     }
 }

@@ -3,6 +3,8 @@
 use std::io::Read;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::error::Error;
 use crate::format::{Flush, Segment};
 use crate::time::Time;
@@ -45,7 +47,7 @@ pub struct Snapshot {
 #[derive(Debug)]
 pub struct Changes {
     /// For the source to decode.
-    pub records: Vec<u8>,
+    pub records: Bytes,
     /// The position after them. It is the same if nothing has happened.
     pub position: Vec<u8>,
     /// What tells this history from another one with the same position.

@@ -1,16 +1,17 @@
 //! Named bytes in S3 or in a directory. `object_store` signs, pages and retries.
 
-use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use holdfast_alloc::buffers::{Buffer, ChargedVec};
 use holdfast_os::files;
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{GetResultPayload, ObjectStore, ObjectStoreExt, PutMode};
 use tokio::runtime::Runtime;
 
 use crate::error::{Error, refused};
@@ -57,6 +58,29 @@ impl Backend {
             Self::Memory(memory) => memory,
         }
     }
+}
+
+/// Reads an object into memory that does not count as data.
+async fn download(objects: &dyn ObjectStore, path: &Path) -> object_store::Result<Bytes> {
+    let found = objects.get(path).await?;
+    let mut object = Buffer::Backup.vec(Vec::new);
+    // A length that cannot be right fails below, when the bytes do not come.
+    let _ = object.edit(|bytes| bytes.try_reserve_exact(found.meta.size as usize));
+    match found.payload {
+        GetResultPayload::File(mut file, _) => {
+            let read = object.edit(|bytes| file.read_to_end(bytes));
+            read.map_err(|error| object_store::Error::Generic {
+                store: "file",
+                source: error.into(),
+            })?;
+        }
+        GetResultPayload::Stream(mut pieces) => {
+            while let Some(piece) = pieces.try_next().await? {
+                object.edit(|bytes| bytes.extend_from_slice(&piece));
+            }
+        }
+    }
+    Ok(Bytes::from_owner(object))
 }
 
 fn failure(name: &str, error: object_store::Error) -> Error {
@@ -169,9 +193,7 @@ impl Store {
     pub(crate) fn fetch(&self, name: String) -> impl FnOnce() -> Result<Bytes, Error> {
         let (backend, path) = (Arc::clone(&self.backend), self.path(&name));
         let task = self.runtime.spawn(async move {
-            async { backend.objects().get(&path).await?.bytes().await }
-                .await
-                .map_err(|error| failure(&name, error))
+            download(backend.objects(), &path).await.map_err(|error| failure(&name, error))
         });
         || self.runtime.block_on(task).map_err(refused)?
     }
@@ -181,28 +203,35 @@ impl Store {
         Ok(found.map_err(|error| failure(name, error))?.size)
     }
 
-    /// The names in a folder, at any depth, that sort after `after`. Each has its object's length.
-    pub(crate) fn list(
+    /// What `pick` makes of the names and lengths in a folder, at any depth, that sort after `after`. The result is
+    /// sorted. The names themselves are not kept, because a week has a quarter of a million.
+    pub(crate) fn list<T: Ord>(
         &self,
         folder: &str,
         after: Option<&str>,
-    ) -> Result<BTreeMap<String, u64>, Error> {
+        pick: impl Fn(String, u64) -> Option<T>,
+    ) -> Result<ChargedVec<T>, Error> {
         let (objects, path, depth) =
             (self.backend.objects(), self.path(folder), self.path("").parts().count());
         let all = async {
-            let found = match after {
+            let mut found = match after {
                 None => objects.list(Some(&path)),
                 Some(after) => objects.list_with_offset(Some(&path), &self.path(after)),
             };
-            let name = |path: &Path| path.parts().skip(depth).collect::<Path>().to_string();
-            found.map_ok(|object| (name(&object.location), object.size)).try_collect().await
+            let mut picked = Buffer::Backup.vec(Vec::new);
+            while let Some(object) = found.try_next().await? {
+                let name = object.location.parts().skip(depth).collect::<Path>().to_string();
+                picked.edit(|picked| picked.extend(pick(name, object.size)));
+            }
+            picked.sort_unstable();
+            Ok(picked)
         };
         self.runtime.block_on(all).map_err(|error| failure(folder, error))
     }
 
     /// All names in a folder, at any depth, in order.
     pub(crate) fn names(&self, folder: &str) -> Result<Vec<String>, Error> {
-        Ok(self.list(folder, None)?.into_keys().collect())
+        Ok(self.list(folder, None, |name, _| Some(name))?.edit(std::mem::take))
     }
 
     /// The folders in a folder, by the last part of their names.

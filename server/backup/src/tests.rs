@@ -80,7 +80,7 @@ impl Source for Counter {
             .compare_exchange(number(position), next, SeqCst, SeqCst)
             .map_err(|_| Error::Gap("it has jumped".into()))?;
         Ok(Changes {
-            records: next.to_le_bytes().into(),
+            records: next.to_le_bytes().to_vec().into(),
             position: next.to_le_bytes().into(),
             fingerprint: Vec::new(),
             time: Some(self.now()),

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{Scope, ScopedJoinHandle, sleep};
 use std::time::{Duration, Instant};
 
+use holdfast_alloc::buffers::Buffer;
 use object_store::PutMode;
 use parking_lot::Mutex;
 
@@ -210,12 +211,13 @@ impl Writer<'_> {
         };
         // First, because a store that is full needs the room.
         self.prune(archive, id);
-        let (mut part, mut told) = (Vec::new(), Instant::now());
+        let mut part = Buffer::Backup.vec(|| Vec::with_capacity(PART_LEN as usize));
+        let mut told = Instant::now();
         for (nth, mut file) in files.into_iter().enumerate() {
-            while file.by_ref().take(PART_LEN).read_to_end(&mut part)? > 0 {
+            while part.edit(|part| file.by_ref().take(PART_LEN).read_to_end(part))? > 0 {
                 write(id.part(nth, manifest.parts[nth]), &part)?;
                 (manifest.parts[nth], len) = (manifest.parts[nth] + 1, len + part.len());
-                part.clear();
+                part.edit(Vec::clear);
                 if told.elapsed() > WARN_EVERY {
                     told = Instant::now();
                     tracing::info!("the backup has {len} bytes of its next snapshot");
@@ -371,7 +373,7 @@ impl Chain<'_, '_> {
                     position: changes.position,
                     profiles: std::mem::take(&mut profiles),
                     lineage: Some(self.lineage(changes.fingerprint)),
-                    records: changes.records.into(),
+                    records: changes.records,
                 };
                 self.append(self.next_id(), segment)?;
             }

@@ -5,7 +5,7 @@
 
 use std::fmt::Write;
 
-use holdfast_alloc::buffers::{self, Buffer};
+use holdfast_alloc::buffers::Buffer;
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
@@ -44,7 +44,7 @@ struct Usage {
 
 impl Usage {
     fn of(node: &Node, databases: Vec<(DbIndex, DbSize)>) -> Self {
-        let used = holdfast_alloc::used_memory();
+        let (used, buffers) = holdfast_alloc::used_and_buffers();
         let bytes = |len: usize| len as u64;
         let keyspace = node.replica.engine.keyspace();
         Self {
@@ -53,7 +53,7 @@ impl Usage {
             rss: system::resident_memory(),
             startup: holdfast_alloc::memory_at_start(),
             clients: bytes(node.clients.buffers().memory),
-            buffers: buffers::total().min(used),
+            buffers,
             journal: Buffer::Journal.bytes(),
             backlog: Buffer::Replicas.bytes(),
             scripts: bytes(node.replica.engine.scripts().sizes().1),

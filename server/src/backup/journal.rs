@@ -6,6 +6,8 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use holdfast_alloc::buffers::Buffer;
 use holdfast_backup::{Changes, Error, Relation, Segment, Time};
 use holdfast_cluster::digest;
 use holdfast_engine::keyspace::ShardId;
@@ -125,9 +127,9 @@ impl Journaled {
         };
         // The tap gives its records only once, so no second try could have them.
         self.history.lock().note(position).map_err(|error| Error::Gap(error.to_string()))?;
-        let records = Records { offset: from.offset, digests, bytes: &bytes }.encode();
+        let records = Records { offset: from.offset, digests, bytes: &bytes };
         Ok(Changes {
-            records,
+            records: Bytes::from_owner(Buffer::Backup.vec(|| records.encode())),
             position: position.encode(),
             fingerprint: Vec::new(),
             time: Some(time),

@@ -26,8 +26,8 @@ use crate::node::Node;
 use crate::observe::panics;
 use crate::task;
 
-/// A journal's records are fetched early once they take this much memory.
-const PRESSING_LEN: usize = 8 << 20;
+/// A journal's records are fetched early once they have this many bytes.
+const PRESSING_LEN: usize = 6 << 20;
 /// How long the end of a server waits for its last records.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 const START_RETRY: Duration = Duration::from_secs(10);

@@ -67,7 +67,6 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
             // Without a thread the sender is dropped, which counts as a round without a gain.
             let _ = std::thread::Builder::new().name("defrag".into()).spawn(move || {
                 let _ = done.send(round(&home, effort));
-                holdfast_alloc::settle();
             });
             let has_moved = ended.await.unwrap_or(false);
             // The emptied pages belong to the threads that have filled them.

@@ -5,3 +5,4 @@ mod eviction;
 mod expiry;
 mod limits;
 pub(crate) mod memory;
+mod uptime;

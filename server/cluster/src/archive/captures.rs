@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_alloc::buffers::Buffer;
 use holdfast_engine::dump::Sink;
 use holdfast_engine::dump::record::Detail;
 use holdfast_engine::host::Alone;
@@ -157,9 +158,9 @@ fn send_snapshot(
     let keys = snapshot.sizes().iter().map(|size| size.keys as u64).sum();
     begun.send((keyspace.locks().token(), keys)).ok()?;
     let send = |bytes: &[u8]| {
-        bytes
-            .chunks(2 * PIECE_LEN)
-            .try_for_each(|piece| pieces.blocking_send(Bytes::copy_from_slice(piece)))
+        bytes.chunks(2 * PIECE_LEN).try_for_each(|piece| {
+            pieces.blocking_send(Bytes::from_owner(Buffer::Backup.vec(|| piece.to_vec())))
+        })
     };
     rdb::write_part(snapshot, raft.slots(), PIECE_LEN, send).ok()?;
     pieces.blocking_send(Bytes::new()).ok()
@@ -180,14 +181,15 @@ async fn send_file(store: &Store, next: u64, pieces: &mpsc::Sender<Bytes>) -> Op
         tasks::blocking(move || verify(&mut file, &snapshot.path).map(|()| file)).await.ok()?,
     );
     loop {
-        let (file, mut piece) = (Arc::clone(&file), Vec::new());
+        let file = Arc::clone(&file);
+        let mut piece = Buffer::Backup.vec(|| Vec::with_capacity(PIECE_LEN));
         let piece = tasks::blocking(move || {
-            file.take(PIECE_LEN as u64).read_to_end(&mut piece).map(|_| piece)
+            piece.edit(|piece| file.take(PIECE_LEN as u64).read_to_end(piece)).map(|_| piece)
         })
         .await
         .ok()?;
         let is_last = piece.is_empty();
-        pieces.send(piece.into()).await.ok()?;
+        pieces.send(Bytes::from_owner(piece)).await.ok()?;
         if is_last {
             return Some(());
         }

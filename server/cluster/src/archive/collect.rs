@@ -6,16 +6,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
 use holdfast_engine::slots::{SLOTS, SlotRange};
 use holdfast_engine::time::UnixMillis;
+use holdfast_raft::log::READ_LEN_MAX;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{Entry, GroupId};
-use holdfast_raft::wire::entry_len;
 use tokio::time::timeout;
 
 use super::captures::STEP_MAX;
-use super::format::{Entries, Fingerprint, Progress, Round};
+use super::format::{EntriesEncoder, Fingerprint, Progress, Round};
 use crate::entry::codec::{Wire, wire_struct};
 use crate::error::{OperationError, refused};
 use crate::groups::table::Groups;
@@ -27,6 +28,8 @@ use crate::state::directory::FIRST_ENTRY;
 
 /// A segment takes no further entries once it has this many bytes.
 const SEGMENT_LEN_AIM: usize = 8 << 20;
+/// About the most bytes of entries in an answer to another member. Its copies count as data on both.
+const ANSWER_LEN_MAX: usize = 256 << 10;
 /// How many groups are asked for entries at a time.
 const ASKED_MAX: usize = 8;
 /// An entry may be very large.
@@ -36,7 +39,7 @@ const ENTRIES_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Collected {
     /// For [`Replay::take`](super::Replay::take).
-    pub records: Vec<u8>,
+    pub records: Bytes,
     /// For the next call, on any node.
     pub position: Vec<u8>,
     /// Also for that call, and for [`is_own`](super::is_own).
@@ -109,9 +112,10 @@ impl Collector {
                 Fingerprint::of(fingerprint).map_err(|error| Halt::Gap(error.to_string()))?;
             // Also in the middle of a round, because it finds the gaps.
             let new = self.begin_round(&mut progress).await?;
-            let (round, mut entries, mut len) =
-                (progress.round.take().unwrap_or(new), Entries::default(), 0);
-            while entries.settled.is_none() && len < SEGMENT_LEN_AIM {
+            let round = progress.round.take().unwrap_or(new);
+            let mut entries = EntriesEncoder::default();
+            let mut settled = None;
+            while settled.is_none() && entries.len() < SEGMENT_LEN_AIM {
                 let missing = round.until.iter().map(|(group, to)| {
                     (
                         *group,
@@ -120,7 +124,7 @@ impl Collector {
                 });
                 let missing: Vec<_> =
                     missing.filter(|(_, range)| !range.is_empty()).take(ASKED_MAX).collect();
-                entries.settled = missing.is_empty().then(|| round.settled.clone());
+                settled = missing.is_empty().then(|| round.settled.clone());
                 let fetched = try_join_all(
                     missing.iter().map(|(group, range)| self.entries(*group, range.clone())),
                 )
@@ -129,23 +133,20 @@ impl Collector {
                     if more.iter().any(|entry| skips(entry).is_some()) {
                         return Err(Halt::Gap(format!("group {group} has skipped an entry")));
                     }
-                    len += more.iter().map(entry_len).sum::<usize>();
                     progress.fetched.insert(group, range.start + more.len() as u64);
-                    entries.groups.entry(group).or_default().extend(more);
+                    fingerprint.extend(group, &more);
+                    entries.extend(group, &more);
                 }
             }
-            let (time, token) = (entries.settled.is_some().then_some(round.time), round.token);
+            let (time, token) = (settled.is_some().then_some(round.time), round.token);
             if time.is_some() {
                 progress.ended.extend(round.emptied);
                 progress.settled = round.settled;
             } else {
                 progress.round = Some(round);
             }
-            let mut records = Vec::with_capacity(len + len / 8);
-            entries.put(&mut records);
-            entries.groups.iter().for_each(|(group, more)| fingerprint.extend(*group, more));
             Ok(Collected {
-                records,
+                records: entries.finish(settled),
                 position: progress.encoded().into(),
                 fingerprint: fingerprint.encoded().into(),
                 time,
@@ -239,7 +240,7 @@ impl Collector {
         ) {
             let request = GetEntries { group, from: range.start, to: range.end };
             let found = if node == self.groups.id() {
-                self.own_entries(group, range.clone()).await
+                self.own_entries(group, range.clone(), READ_LEN_MAX).await
             } else {
                 self.groups
                     .peers()
@@ -256,10 +257,22 @@ impl Collector {
         Err(halt)
     }
 
-    pub(crate) async fn own_entries(
+    /// Answers [`GetEntries`].
+    pub(crate) async fn serve_entries(
         &self,
         group: GroupId,
         range: Range<u64>,
+    ) -> io::Result<Vec<Entry>> {
+        // With several groups, most entries come this way, and short answers could not keep up.
+        let len_max = if self.groups.are_several() { READ_LEN_MAX } else { ANSWER_LEN_MAX };
+        self.own_entries(group, range, len_max).await
+    }
+
+    async fn own_entries(
+        &self,
+        group: GroupId,
+        range: Range<u64>,
+        len_max: usize,
     ) -> io::Result<Vec<Entry>> {
         let behind =
             || io::Error::other(format!("node {} is behind in group {group}", self.groups.id()));
@@ -270,7 +283,7 @@ impl Collector {
             raft.running().ok_or_else(behind)?.log.clone(),
             range.end.min(raft.applied().next_index()),
         );
-        tasks::blocking(move || log.read_recent(range.start, end)).await
+        tasks::blocking(move || log.read_recent(range.start..end, len_max)).await
     }
 
     /// Answers [`GetHead`].

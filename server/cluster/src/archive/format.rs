@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+use holdfast_alloc::buffers::{Buffer, ChargedVec};
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::{Entry, GroupId};
 use holdfast_raft::wire::{self, Malformed, Reader};
@@ -44,6 +46,41 @@ pub(super) struct Entries {
     pub(super) groups: BTreeMap<GroupId, Vec<Entry>>,
     /// Set if they complete a round.
     pub(super) settled: Option<Indexes>,
+}
+
+/// Encodes [`Entries`] as they arrive. Kept as values, they would count as data.
+#[derive(Default)]
+pub(super) struct EntriesEncoder {
+    /// The number of each group's entries, and their bytes.
+    groups: BTreeMap<GroupId, (u32, ChargedVec<u8>)>,
+}
+
+impl EntriesEncoder {
+    pub(super) fn len(&self) -> usize {
+        self.groups.values().map(|(_, bytes)| bytes.len()).sum()
+    }
+
+    pub(super) fn extend(&mut self, group: GroupId, entries: &[Entry]) {
+        let (count, bytes) =
+            self.groups.entry(group).or_insert_with(|| (0, Buffer::Backup.vec(Vec::new)));
+        *count += entries.len() as u32;
+        bytes.edit(|bytes| entries.iter().for_each(|entry| entry.put(bytes)));
+    }
+
+    pub(super) fn finish(self, settled: Option<Indexes>) -> Bytes {
+        let settled = settled.encoded();
+        Bytes::from_owner(Buffer::Backup.vec(|| {
+            let mut out =
+                Vec::with_capacity(4 + 8 * self.groups.len() + self.len() + settled.len());
+            wire::put_u32(&mut out, self.groups.len() as u32);
+            for (group, (count, bytes)) in &self.groups {
+                (*group, *count).put(&mut out);
+                out.extend_from_slice(bytes);
+            }
+            out.extend_from_slice(&settled);
+            out
+        }))
+    }
 }
 
 /// The checksum of an entry's term and batch.
@@ -109,6 +146,18 @@ mod tests {
 
     use super::*;
     use crate::state::directory::FIRST_ENTRY;
+
+    #[test]
+    fn entries_are_encoded_alike_in_steps_and_at_once() {
+        let entry = Entry { log_id: FIRST_ENTRY, payload: EntryPayload::Normal(Batch("a".into())) };
+        let mut entries = Entries { settled: Some([(3, 9)].into()), ..Entries::default() };
+        let mut encoder = EntriesEncoder::default();
+        for group in [3, 0, 3] {
+            encoder.extend(group, std::slice::from_ref(&entry));
+            entries.groups.entry(group).or_default().push(entry.clone());
+        }
+        assert_eq!(encoder.finish(entries.settled.clone()), entries.encoded());
+    }
 
     /// With other sums, an upgraded cluster would take its own backup for that of a copy.
     #[test]

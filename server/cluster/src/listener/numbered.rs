@@ -78,7 +78,7 @@ pub(super) async fn answer(
         IsSaving { group } => captures.is_saving(group),
         GetHead { group } => collector.serve_head(group).await?,
         GetEntries { group, from, to } => {
-            collector.own_entries(group, from..to).await.map_err(refused)?
+            collector.serve_entries(group, from..to).await.map_err(refused)?
         },
 
         StepOrder { order } => {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::{Stream, TryStreamExt};
 use holdfast_engine::context::Context;
 use holdfast_engine::time::UnixMillis;
+use holdfast_raft::log::ReadAhead;
 use holdfast_raft::runtime::threads::LongWork;
 use holdfast_raft::snapshot::SnapshotFile;
 use holdfast_raft::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Types};
@@ -101,9 +102,10 @@ impl<C: Types<R = Vec<Outcome>>> RaftStateMachine<C> for StateMachine {
         S: Stream<Item = Result<EntryResponder<C>, io::Error>> + Unpin + OptionalSend,
     {
         self.work = LongWork::new(self.node.monotonic_us());
+        let mut ahead = ReadAhead::default();
         while let Some((entry, responder)) = entries.try_next().await? {
             let entry = match &self.log {
-                Some(log) => log.loaded(entry)?,
+                Some(log) => log.loaded(entry, &mut ahead)?,
                 None => entry,
             };
             // This node has made it as the leader, and it was removed from its log and has come back.

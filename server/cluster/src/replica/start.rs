@@ -299,10 +299,9 @@ fn config() -> Config {
         // While the queue is full, Raft answers nothing. A long script or a snapshot must not fill it.
         state_machine_channel_size: Some(1 << 24),
         enable_leader_restore: Some(false),
-        // `upkeep` triggers snapshots, by the size of the log.
+        // `upkeep::schedule` triggers snapshots, and purges the log.
         snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: 1_000,
-        purge_batch_size: 256,
+        max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: 256,
         // For a whole snapshot. Each of its steps has its own limit.
         install_snapshot_timeout: 3_600_000,

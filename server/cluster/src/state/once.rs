@@ -12,6 +12,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use holdfast_alloc::block_len;
+use holdfast_alloc::buffers::{Buffer, Charge};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::wire::{self, Malformed, Reader};
@@ -39,6 +41,14 @@ struct Answered {
     used_at: UnixMillis,
 }
 
+impl Answered {
+    fn memory_len(&self, client: &[u8]) -> usize {
+        /// A client's share of the nodes of both trees, which are a little over half full.
+        const NODES_LEN: usize = 200;
+        NODES_LEN + 2 * block_len(client.len()) + block_len(self.reply.len())
+    }
+}
+
 /// The remembered replies.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Once {
@@ -47,6 +57,9 @@ pub(crate) struct Once {
     /// The same clients by last use, so that the longest silent one comes first.
     by_use: BTreeMap<u64, Vec<u8>>,
     len: usize,
+    /// The bytes that the table takes in memory.
+    memory_len: usize,
+    charge: Charge,
 }
 
 /// The numbers with which an unknown client may begin.
@@ -164,6 +177,8 @@ impl Once {
 
     fn insert(&mut self, client: Vec<u8>, answered: Answered) {
         self.len += client.len() + answered.reply.len();
+        self.memory_len += answered.memory_len(&client);
+        self.charge.set_roughly(Buffer::RaftLog, self.memory_len);
         self.by_use.insert(answered.used, client.clone());
         self.by_client.insert(client, answered);
     }
@@ -182,6 +197,8 @@ impl Once {
     fn forget(&mut self, client: &[u8]) {
         if let Some(gone) = self.by_client.remove(client) {
             self.len -= client.len() + gone.reply.len();
+            self.memory_len -= gone.memory_len(client);
+            self.charge.set_roughly(Buffer::RaftLog, self.memory_len);
             self.by_use.remove(&gone.used);
         }
     }

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use holdfast_alloc::block_len;
 use holdfast_alloc::buffers::{Buffer, Charge};
 use tokio::time::Instant;
 
@@ -35,7 +36,7 @@ struct Receipt {
 
 impl Receipt {
     fn len_bytes(&self) -> usize {
-        size_of::<Self>() + self.answers.encoded.len()
+        size_of::<Self>() + block_len(self.answers.encoded.len())
     }
 }
 
@@ -60,10 +61,16 @@ impl Receipts {
             {
                 let receipt = Receipt { index, applied_at: Instant::now(), answers };
                 self.len_bytes += receipt.len_bytes();
-                self.charge.set_roughly(Buffer::RaftLog, self.len_bytes);
+                let _growing = Buffer::RaftLog.growing();
                 self.kept.push_back(receipt);
+                self.update_charge();
             }
         }
+    }
+
+    fn update_charge(&mut self) {
+        let spare_len = (self.kept.capacity() - self.kept.len()) * size_of::<Receipt>();
+        self.charge.set_roughly(Buffer::RaftLog, self.len_bytes + spare_len);
     }
 
     pub(crate) fn note_last_record(&mut self, term: u64, number: u64) {
@@ -97,7 +104,7 @@ impl Receipts {
         });
         self.len_bytes -= self.kept.drain(..count).map(|gone| gone.len_bytes()).sum::<usize>();
         self.kept.shrink_to(4 * self.kept.len());
-        self.charge.set_roughly(Buffer::RaftLog, self.len_bytes);
+        self.update_charge();
     }
 }
 

@@ -59,6 +59,8 @@ pub(crate) struct Store {
     beside: bool,
     /// The length of the current snapshot.
     len: AtomicU64,
+    /// The number of records that it includes, once it has been written or loaded.
+    records: AtomicU64,
     /// How many first snapshots of new groups must be written before there may be another one here.
     pins: watch::Sender<usize>,
     /// Shared with each snapshot that has begun and is not yet the current one.
@@ -241,8 +243,7 @@ impl Store {
                 fs::remove_file(path)?;
             }
         }
-        let (pauses, len, pins, building, names) = Default::default();
-        let store = Self { dir: dir.to_owned(), pauses, beside, len, pins, building, names };
+        let store = Self { dir: dir.to_owned(), beside, ..Self::default() };
         if let Some(path) = store.newest()? {
             store.len.store(fs::metadata(path)?.len(), Relaxed);
         }
@@ -277,6 +278,10 @@ impl Store {
     #[must_use]
     pub(crate) fn current_len(&self) -> u64 {
         self.len.load(Relaxed)
+    }
+
+    pub(crate) fn current_records(&self) -> u64 {
+        self.records.load(Relaxed)
     }
 
     /// The time since the current snapshot was written; `None` if there is none.
@@ -423,6 +428,7 @@ impl Store {
         }
         drop(names);
         self.len.store(len, Relaxed);
+        self.records.store(position.records, Relaxed);
         Ok(SnapshotFile { path: name, len })
     }
 

@@ -9,7 +9,7 @@ use holdfast_raft::peers::pulses::RESTING_HEARTBEAT;
 use holdfast_raft::runtime::tasks;
 use tokio::time::Instant;
 
-use super::schedule::{Schedule, interval_len};
+use super::schedule::{Purpose, Schedule, interval_len};
 use super::snapshots::Snapshotter;
 use crate::election::hand_over::Succession;
 use crate::leader::digests::Rounds;
@@ -60,7 +60,7 @@ impl Upkeep {
         let node = &*self.replica;
         let Some(running) = node.running() else { return };
         let mut ticks = node.peers().ticks(TICK_EVERY);
-        let mut schedule = Schedule::default();
+        let mut schedule = Schedule::new(running);
         let mut is_untried = true;
         let mut tried_for_room = None;
         let mut digests = Rounds::new();
@@ -82,6 +82,7 @@ impl Upkeep {
             running.log.flush_commit();
             receipts::forget_unneeded(node);
             running.log.keep_purged_for(node.env().settings.backup_hold());
+            schedule.purge(running).await;
             if is_look {
                 looked = Instant::now();
                 self.succession.measure_disk(running);
@@ -132,13 +133,18 @@ impl Upkeep {
                 && !running.snapshots.is_building()
                 && (is_look || std::mem::take(&mut is_untried));
             let is_damaged = is_look && running.network.has_bad_snapshot.swap(false, Relaxed);
-            if was_split
-                || is_free && (is_new || is_damaged || schedule.is_due(node, running).await)
+            let due = if was_split || is_free && (is_new || is_damaged) {
+                Some(Purpose::Compaction)
+            } else if is_free {
+                schedule.due(node, running).await
+            } else {
+                None
+            };
+            // It fails while a script runs for long, or nothing is committed.
+            if let Some(purpose) = due
+                && self.snapshots.begin_snapshot().await.is_ok()
             {
-                // It fails while a script runs for long, or nothing is committed.
-                if self.snapshots.begin_snapshot().await.is_ok() {
-                    schedule.note_snapshot(running);
-                }
+                schedule.note_snapshot(purpose, node, running);
             }
         }
     }

@@ -171,7 +171,7 @@ pub(super) const RAFT: &[Directive] = &[
     Directive::size("raft-snapshot-log-size", "67108864", 65_536, ULONG)
         .immutable()
         .example("64mb")
-        .about("Bytes appended to the Raft log after which a snapshot is taken. If twice the last snapshot is more, that counts."),
+        .about("Bytes appended to the Raft log after which a snapshot is taken. If twice the last snapshot is more, that counts. Many lone writes cause further snapshots, which only shorten a restart."),
     Directive::int("raft-poll-time", "1000", 0, 1_000_000)
         .inert("workers sleep until the next entry arrives, and never poll"),
     Directive::yes_no("raft-stale-reads", "no").shared().about(

@@ -2,105 +2,111 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use bytes::Bytes;
 use holdfast_alloc::buffers::{Buffer, Charge};
 
-use super::index::EntryPlace;
+use super::extent::Extent;
 use crate::types::Entry;
 use crate::wire;
 
-/// Purged entries keep at most this many bytes of deleted segments on the disk.
-const PURGED_LEN_MAX: usize = 1 << 30;
+/// Purged entries keep at most this many bytes of deleted segments on the disk. That is 1 GiB of entries, even if
+/// each has a frame of its own.
+const PURGED_LEN_MAX: usize = 3 << 29;
 
-/// An entry, or where to read it.
-#[derive(Clone)]
+/// An entry, or where to read some.
 pub(super) enum Found {
     Here(Entry),
-    There(Arc<File>, EntryPlace),
+    There(Arc<File>, Extent),
 }
 
 impl Found {
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Here(entry) => wire::entry_len(entry),
-            Self::There(_, place) => place.len as usize,
+            Self::There(_, extent) => extent.len(),
         }
     }
 
-    pub(super) fn load(self) -> io::Result<Entry> {
+    pub(super) fn indexes(&self) -> Range<u64> {
         match self {
-            Self::Here(entry) => Ok(entry),
-            Self::There(file, place) => {
-                let mut bytes = vec![0; place.len as usize];
-                file.read_exact_at(&mut bytes, place.offset)?;
-                if crc32fast::hash(&bytes) != place.sum {
-                    let text = format!(
-                        "the Raft log is corrupt: {:016x}.log at offset {}",
-                        place.segment, place.offset
-                    );
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, text));
-                }
-                let charge = Buffer::RaftInFlight.charge(bytes.len());
-                Ok(wire::owned_entry(&Bytes::from_owner(FromDisk { bytes, _charge: charge }))?)
+            Self::Here(entry) => entry.log_id.index..entry.log_id.index + 1,
+            Self::There(_, extent) => extent.indexes.clone(),
+        }
+    }
+
+    fn within(&self, wanted: &Range<u64>) -> Option<Self> {
+        match self {
+            Self::Here(entry) => {
+                wanted.contains(&entry.log_id.index).then(|| Self::Here(entry.clone()))
+            }
+            Self::There(file, extent) => {
+                Some(Self::There(Arc::clone(file), extent.within(wanted)?))
             }
         }
     }
+}
+
+/// The first of these, until they reach `len_max` bytes.
+pub(super) fn take_len(all: impl Iterator<Item = Found>, len_max: usize) -> Vec<Found> {
+    let mut taken = Vec::new();
+    let mut len = 0;
+    for found in all {
+        len += found.len();
+        taken.push(found);
+        if len >= len_max {
+            break;
+        }
+    }
+    taken
 }
 
 /// Committed entries that were purged a short time ago. Invariant: their indexes have no gaps.
 #[derive(Default)]
 pub(super) struct Purged {
     pub(super) kept_for: Duration,
-    entries: VecDeque<(u64, Instant, Found)>,
+    /// Each with the time at which it was purged.
+    kept: VecDeque<(Instant, Found)>,
     len: usize,
+    charge: Charge,
 }
 
 impl Purged {
-    pub(super) fn push(&mut self, index: u64, at: Instant, found: Found) {
-        if self.entries.back().is_some_and(|last| last.0 + 1 != index) {
-            (self.entries, self.len) = Default::default();
+    pub(super) fn extend(&mut self, purged: impl Iterator<Item = Found>) {
+        let _growing = Buffer::Backup.growing();
+        let now = Instant::now();
+        for found in purged {
+            if self.kept.back().is_some_and(|(_, last)| last.indexes().end != found.indexes().start)
+            {
+                self.kept.clear();
+                self.len = 0;
+            }
+            self.len += found.len();
+            self.kept.push_back((now, found));
         }
-        self.len += found.len();
-        self.entries.push_back((index, at, found));
+        self.charge.fit(Buffer::Backup, &mut self.kept);
     }
 
     pub(super) fn trim(&mut self) {
-        while self
-            .entries
-            .front()
-            .is_some_and(|of| self.len > PURGED_LEN_MAX || of.1.elapsed() >= self.kept_for)
+        while let Some((purged_at, oldest)) = self.kept.front()
+            && (self.len > PURGED_LEN_MAX || purged_at.elapsed() >= self.kept_for)
         {
-            self.len -= self.entries.pop_front().map_or(0, |of| of.2.len());
+            self.len -= oldest.len();
+            self.kept.pop_front();
         }
+        self.charge.fit(Buffer::Backup, &mut self.kept);
     }
 
-    /// The entries from `from` to before `to`, until they reach `len_max` bytes. None if the first is not kept.
-    pub(super) fn find(&self, from: u64, to: u64, len_max: usize) -> Vec<Found> {
-        let (first, mut len) =
-            (self.entries.binary_search_by_key(&from, |of| of.0).unwrap_or(self.entries.len()), 0);
-        let fits = |(index, _, found): &&(u64, Instant, Found)| {
-            len += found.len();
-            *index < to && len - found.len() < len_max
-        };
-        self.entries.range(first..).take_while(fits).map(|of| of.2.clone()).collect()
-    }
-}
-
-/// The bytes of an entry that the cache no longer had.
-struct FromDisk {
-    bytes: Vec<u8>,
-    _charge: Charge,
-}
-
-impl AsRef<[u8]> for FromDisk {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
+    /// These entries, until they reach `len_max` bytes. None if the first is not kept.
+    pub(super) fn find(&self, wanted: &Range<u64>, len_max: usize) -> Vec<Found> {
+        if self.kept.front().is_none_or(|(_, oldest)| oldest.indexes().start > wanted.start) {
+            return Vec::new();
+        }
+        let first = self.kept.partition_point(|(_, found)| found.indexes().end <= wanted.start);
+        take_len(self.kept.range(first..).map_while(|(_, found)| found.within(wanted)), len_max)
     }
 }

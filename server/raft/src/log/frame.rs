@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crc32fast::Hasher;
 use holdfast_alloc::buffers::{Buffer, Charge};
 
-use super::index::EntryPlace;
+use super::extent::EntryPlace;
 use super::record::{self, FRAME_HEADER_LEN, Record};
 use crate::types::Entry;
 use crate::wire;

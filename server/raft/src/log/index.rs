@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
+use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_alloc::block_len;
 use holdfast_alloc::buffers::{Buffer, Charge};
 
+use super::extent::{EntryPlace, Extents};
 use super::record::LogNumber;
 use crate::types::{Entry, LogId, Vote};
 use crate::wire;
@@ -29,26 +31,55 @@ pub fn fit_cache_to(maxmemory: u64) {
         .store(len.unwrap_or(usize::MAX).clamp(SHARED_CACHE_LEN_MAX, CACHE_LEN_MAX), Relaxed);
 }
 
-/// The bytes of the entries that a log keeps in memory.
+/// The latest entries of a log, in memory. Invariant: their indexes have no gaps.
 #[derive(Debug, Default)]
-pub(super) struct CachedLen(pub(super) usize, Charge);
+pub(super) struct Cache {
+    entries: VecDeque<Entry>,
+    entries_charge: Charge,
+    /// The bytes that the entries point to.
+    content_len: usize,
+    content_charge: Charge,
+}
 
-impl CachedLen {
-    /// What an entry takes besides its bytes: spare capacity, and the count of its owners.
+impl Cache {
+    /// What an entry's content takes besides its bytes: spare capacity, and the count of its owners.
     const OVERHEAD: usize = 48;
 
-    fn add(&mut self, entry: &Entry, slots: usize) {
-        self.0 += block_len(wire::entry_len(entry)) + Self::OVERHEAD;
-        self.charge(slots);
+    fn content_len(entry: &Entry) -> usize {
+        block_len(wire::entry_len(entry)) + Self::OVERHEAD
     }
 
-    fn remove(&mut self, entry: Option<Entry>, slots: usize) {
-        self.0 -= entry.map_or(0, |entry| block_len(wire::entry_len(&entry)) + Self::OVERHEAD);
-        self.charge(slots);
+    pub(super) fn len_bytes(&self) -> usize {
+        self.content_len + self.entries.len() * size_of::<Entry>()
     }
 
-    fn charge(&mut self, slots: usize) {
-        self.1.set(Buffer::RaftLog, self.0 + slots * size_of::<Slot>());
+    pub(super) fn first_index(&self) -> Option<u64> {
+        self.entries.front().map(|entry| entry.log_id.index)
+    }
+
+    /// Those of these entries that it has.
+    pub(super) fn range(&self, indexes: Range<u64>) -> impl Iterator<Item = &Entry> {
+        let first = self.first_index().unwrap_or(0);
+        let place =
+            |index: u64| index.saturating_sub(first).min(self.entries.len() as u64) as usize;
+        self.entries.range(place(indexes.start)..place(indexes.end.max(indexes.start)))
+    }
+
+    pub(super) fn push(&mut self, entry: Entry) {
+        let _growing = Buffer::RaftLog.growing();
+        self.content_len += Self::content_len(&entry);
+        self.entries.push_back(entry);
+        self.charge();
+    }
+
+    fn remove(&mut self, pop: fn(&mut VecDeque<Entry>) -> Option<Entry>) {
+        self.content_len -= pop(&mut self.entries).as_ref().map_or(0, Self::content_len);
+        self.charge();
+    }
+
+    fn charge(&mut self) {
+        self.content_charge.set(Buffer::RaftLog, self.content_len);
+        self.entries_charge.fit(Buffer::RaftLog, &mut self.entries);
     }
 }
 
@@ -67,30 +98,13 @@ pub(super) struct Segments {
     pub(super) snapshot_lens: BTreeMap<LogNumber, u64>,
 }
 
-/// Where an entry's bytes are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct EntryPlace {
-    pub(super) segment: u64,
-    pub(super) offset: u64,
-    pub(super) len: u32,
-    /// The checksum of a frame is compared only at the start, and a disk may change bytes later.
-    pub(super) sum: u32,
-}
-
-#[derive(Debug)]
-pub(super) struct Slot {
-    pub(super) log_id: LogId,
-    /// Set once the entry is written.
-    pub(super) place: Option<EntryPlace>,
-    /// Set while the entry is in memory.
-    pub(super) entry: Option<Entry>,
-}
-
-/// The content of the log. Invariant: `slots` has no gaps.
+/// The content of the log. Invariant: each entry is in `extents`, in `cache` or in both, and a cache that is not
+/// empty has the last one.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     pub(super) is_discarded: bool,
-    pub(super) slots: VecDeque<Slot>,
+    pub(super) extents: Extents,
+    pub(super) cache: Cache,
     /// Whether the segments hold other logs, too.
     pub(super) is_shared: bool,
     pub(super) purged: Option<LogId>,
@@ -98,10 +112,6 @@ pub(super) struct Index {
     pub(super) committed: Option<LogId>,
     /// Whether the writer has yet to get `committed`.
     pub(super) is_commit_unsent: bool,
-    /// Bytes of the entries in memory.
-    pub(super) cached_len: CachedLen,
-    /// Entries before this index are not in memory.
-    pub(super) cached_from: u64,
 }
 
 /// Locks the index, even if a thread panicked while it held the lock.
@@ -110,37 +120,31 @@ pub(super) fn locked<T>(index: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Index {
-    pub(super) fn first(&self) -> u64 {
-        self.slots.front().map_or(0, |slot| slot.log_id.index)
+    /// The indexes of its entries.
+    pub(super) fn indexes(&self) -> Range<u64> {
+        let end = self.last().map_or(0, |last| last.index + 1);
+        self.extents.first_index().or(self.cache.first_index()).unwrap_or(end)..end
     }
 
-    pub(super) fn slot(&mut self, index: u64) -> Option<&mut Slot> {
-        let at = index.checked_sub(self.slots.front()?.log_id.index)?;
-        self.slots.get_mut(usize::try_from(at).ok()?)
+    /// The index of the first entry that is not written yet.
+    pub(super) fn unwritten_from(&self) -> u64 {
+        self.extents.last().map_or_else(|| self.indexes().start, |last| last.index + 1)
+    }
+
+    pub(super) fn id_at(&self, index: u64) -> Option<LogId> {
+        let cached = self.cache.range(index..index + 1).next();
+        cached.map(|entry| entry.log_id).or_else(|| self.extents.id_at(index))
     }
 
     pub(super) fn last(&self) -> Option<LogId> {
-        self.slots.back().map(|slot| slot.log_id).or(self.purged)
-    }
-
-    pub(super) fn push(&mut self, entry: Entry) {
-        if self.slots.is_empty() {
-            self.cached_from = entry.log_id.index;
-        }
-        let _growing = Buffer::RaftLog.growing();
-        self.slots.reserve(1);
-        self.cached_len.add(&entry, self.slots.capacity());
-        self.slots.push_back(Slot { log_id: entry.log_id, place: None, entry: Some(entry) });
-    }
-
-    pub(super) fn forget(&mut self, slot: Option<Slot>) {
-        self.cached_len.remove(slot.and_then(|slot| slot.entry), self.slots.capacity());
+        self.cache.entries.back().map(|entry| entry.log_id).or(self.extents.last()).or(self.purged)
     }
 
     /// Records where an entry was written, and drops the oldest entries from memory if necessary.
     pub(super) fn written(&mut self, id: LogId, place: EntryPlace) {
-        if let Some(slot) = self.slot(id.index).filter(|slot| slot.log_id == id) {
-            slot.place = Some(place);
+        // It may have been truncated or purged while it waited for the disk.
+        if self.id_at(self.unwritten_from()) == Some(id) {
+            self.extents.push(id, place);
         }
         self.shrink_cache(if self.is_shared {
             SHARED_CACHE_LEN_MAX
@@ -151,30 +155,26 @@ impl Index {
 
     /// Drops the oldest written entries from memory, down to `len_max` bytes.
     pub(super) fn shrink_cache(&mut self, len_max: usize) {
-        self.cached_from = self.cached_from.max(self.first());
-        while self.cached_len.0 > len_max {
-            let from = self.cached_from;
-            let Some(slot) = self.slot(from).filter(|slot| slot.place.is_some()) else { return };
-            let entry = slot.entry.take();
-            self.cached_len.remove(entry, self.slots.capacity());
-            self.cached_from += 1;
+        while self.cache.len_bytes() > len_max
+            && self.cache.first_index().is_some_and(|first| first < self.unwritten_from())
+        {
+            self.cache.remove(VecDeque::pop_front);
         }
     }
 
     pub(super) fn truncate_after(&mut self, last: Option<LogId>) {
         let from = last.map_or(0, |last| last.index + 1);
-        while self.slots.back().is_some_and(|slot| slot.log_id.index >= from) {
-            let slot = self.slots.pop_back();
-            self.forget(slot);
+        while self.cache.entries.back().is_some_and(|entry| entry.log_id.index >= from) {
+            self.cache.remove(VecDeque::pop_back);
         }
-        self.cached_from = self.cached_from.min(from);
+        self.extents.truncate_after(last);
     }
 
     pub(super) fn purge(&mut self, upto: LogId) {
-        while self.slots.front().is_some_and(|slot| slot.log_id.index <= upto.index) {
-            let slot = self.slots.pop_front();
-            self.forget(slot);
+        while self.cache.first_index().is_some_and(|first| first <= upto.index) {
+            self.cache.remove(VecDeque::pop_front);
         }
+        self.extents.purge(upto);
         self.purged = self.purged.max(Some(upto));
     }
 }

@@ -10,11 +10,13 @@
 
 mod activity;
 mod error;
+mod extent;
 mod found;
 mod frame;
 mod index;
 pub mod pace;
 mod queue;
+mod read;
 mod record;
 mod recover;
 mod retired;
@@ -38,7 +40,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
-use self::found::{Found, Purged};
+use self::found::Purged;
 pub(crate) use activity::Activity;
 pub use error::LogError;
 use holdfast_os::durations::Durations;
@@ -46,21 +48,19 @@ use holdfast_os::files;
 pub use index::fit_cache_to;
 use index::{Greatest, Index, Segments, locked};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
+use openraft::{OptionalSend, RaftTypeConfig};
 use queue::Queue;
+pub use read::{READ_LEN_MAX, ReadAhead};
 pub use record::LogNumber;
 use record::Record;
 use room::Room;
 use writer::{Order, Writer};
 
-use crate::runtime::threads::run_copy;
-use crate::types::{Batch, Entry, LogId, Types, Vote};
+use crate::types::{Entry, LogId, Types, Vote};
 use crate::wire;
 
 /// Approximate maximum length of one append to a follower, in bytes. The allocator reuses larger buffers poorly.
 const APPEND_LEN_MAX: usize = 256 << 10;
-/// The same for the entries that are read from the disk at a time.
-const READ_LEN_MAX: usize = 4 << 20;
 
 /// Limit on [`LogStore::append_offline`], whose writer would wait for room on a full disk.
 const OFFLINE_PATIENCE: Duration = Duration::from_secs(30);
@@ -124,11 +124,10 @@ impl LogStore {
             .open(dir.join("tail"))
             .map_err(io)?;
         let (mut states, mut logs) = (BTreeMap::new(), BTreeMap::new());
-        for (number, recover::Log { mut state, slots }) in found.logs {
-            state.last = slots.back().map(|slot| slot.log_id).or(state.last);
+        for (number, recover::Log { mut state, extents }) in found.logs {
+            state.last = extents.last().or(state.last);
             let index = Index {
-                cached_from: state.last.map_or(0, |last| last.index + 1),
-                slots,
+                extents,
                 purged: state.purged,
                 vote: state.vote,
                 committed: state.committed,
@@ -189,27 +188,21 @@ impl LogStore {
     #[must_use]
     pub fn sizes(&self) -> (usize, usize) {
         let index = locked(&self.index);
-        (index.slots.len(), index.cached_len.0)
+        (index.indexes().count(), index.cache.len_bytes())
     }
 
-    /// The bytes of the entries after `index`. Purged entries do not count.
+    /// About the bytes of the entries after `index`. Purged entries do not count.
     #[must_use]
     pub fn len_after(&self, index: u64) -> u64 {
         let log = locked(&self.index);
-        let skipped =
-            usize::try_from((index + 1).saturating_sub(log.first())).unwrap_or(usize::MAX);
-        let begin = log.slots.get(skipped).and_then(|slot| slot.place);
-        let unwritten =
-            log.slots.iter().skip(skipped).rev().take_while(|slot| slot.place.is_none());
-        let unwritten =
-            unwritten.filter_map(|slot| slot.entry.as_ref()).map(wire::entry_len).sum::<usize>()
-                as u64;
-        let end = log.slots.iter().rev().find_map(|slot| slot.place);
-        let (Some(begin), Some(end)) = (begin, end) else { return unwritten };
-        let files = locked(&self.segments).files.range(begin.segment..end.segment).count() as u64;
-        unwritten
-            + (files * segment::full_len() + end.offset + u64::from(end.len))
-                .saturating_sub(begin.offset)
+        let unwritten = log.cache.range(log.unwritten_from().max(index + 1)..u64::MAX);
+        let unwritten = unwritten.map(wire::entry_len).sum::<usize>() as u64;
+        let mut written = log.extents.from(index + 1);
+        let Some(first) = written.next() else { return unwritten };
+        let last = written.next_back().unwrap_or(first);
+        let files = locked(&self.segments).files.range(first.segment..last.segment).count() as u64;
+        let begin = first.offset_of(first.indexes.start.max(index + 1));
+        unwritten + (files * segment::full_len() + last.bytes.end).saturating_sub(begin)
     }
 
     /// How long the syncs of its frames took.
@@ -307,7 +300,7 @@ impl LogStore {
             let mut index = locked(&self.index);
             index.vote = Some(vote);
             index.committed = last;
-            entries.iter().for_each(|entry| index.push(entry.clone()));
+            entries.iter().for_each(|entry| index.cache.push(entry.clone()));
         }
         let mut records = vec![Record::Vote(vote)];
         records.extend(entries.into_iter().map(Record::Entry));
@@ -324,114 +317,6 @@ impl LogStore {
     #[must_use]
     pub fn last_index(&self) -> u64 {
         locked(&self.index).last().map_or(0, |last| last.index)
-    }
-
-    /// The index of the first entry that is not purged.
-    fn first_index(&self) -> u64 {
-        locked(&self.index).first()
-    }
-
-    /// Returns the entries from `from` to before `to`, or the first few MiB of them.
-    ///
-    /// # Errors
-    /// I/O errors.
-    pub fn read(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
-        self.entries(from, to, READ_LEN_MAX)
-    }
-
-    /// An entry that openraft has given to the state machine, with its content.
-    ///
-    /// # Errors
-    /// If that cannot be read.
-    pub fn loaded(&self, entry: Entry) -> io::Result<Entry> {
-        if !matches!(&entry.payload, EntryPayload::Normal(batch) if batch.is_unloaded()) {
-            return Ok(entry);
-        }
-        let index = entry.log_id.index;
-        let found = self.read(index, index + 1)?.pop().filter(|found| found.log_id == entry.log_id);
-        found.ok_or_else(|| io::Error::other(format!("entry {index} is not in the Raft log")))
-    }
-
-    /// As [`Self::read`], also for entries that were purged lately. None if the first one is gone.
-    ///
-    /// # Errors
-    /// I/O errors.
-    pub fn read_recent(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
-        let entries = if self.first_index() <= from { self.read(from, to)? } else { Vec::new() };
-        if entries.first().is_some_and(|first| first.log_id.index == from) {
-            return Ok(entries);
-        }
-        let found = locked(&self.purged).find(from, to, READ_LEN_MAX);
-        found.into_iter().map(Found::load).collect()
-    }
-
-    /// Sets how long purged entries stay readable, and drops the older ones. A full disk keeps none.
-    pub fn keep_purged_for(&self, time: Duration) {
-        let mut purged = locked(&self.purged);
-        purged.kept_for = if self.room.is_full() { Duration::ZERO } else { time };
-        purged.trim();
-    }
-
-    fn keep_purged(&self, upto: LogId) {
-        let (mut index, mut purged, now) =
-            (locked(&self.index), locked(&self.purged), tokio::time::Instant::now());
-        // A snapshot of the leader may replace entries that were never committed.
-        if purged.kept_for.is_zero()
-            || index.slot(upto.index).is_none_or(|slot| slot.log_id != upto)
-        {
-            return;
-        }
-        let files = locked(&self.segments).files.clone();
-        for slot in index.slots.iter().take_while(|slot| slot.log_id <= upto) {
-            let written = slot.place.and_then(|place| {
-                Some(Found::There(Arc::clone(files.get(&place.segment)?), place))
-            });
-            if let Some(found) = written.or_else(|| slot.entry.clone().map(Found::Here)) {
-                purged.push(slot.log_id.index, now, found);
-            }
-        }
-    }
-
-    /// Returns the entries of a range, at least one, until they reach `len_max` bytes.
-    ///
-    /// openraft reads any number of entries before it applies the first. So beyond [`READ_LEN_MAX`] bytes from the
-    /// disk they lack their content, until [`Self::loaded`] reads it again.
-    fn entries(&self, from: u64, to: u64, len_max: usize) -> io::Result<Vec<Entry>> {
-        let mut found = Vec::new();
-        let (mut len, mut len_on_disk) = (0, 0);
-        {
-            let mut index = locked(&self.index);
-            for at in from.max(index.first())..to {
-                let Some(slot) = index.slot(at) else { break };
-                if let Some(entry) = &slot.entry {
-                    len += wire::entry_len(entry);
-                    found.push(Found::Here(entry.clone()));
-                } else if let Some(place) = slot.place {
-                    len += place.len as usize;
-                    len_on_disk += place.len as usize;
-                    let file = locked(&self.segments).files.get(&place.segment).map(Arc::clone);
-                    let file = file.ok_or_else(|| io::Error::other("a segment is gone"))?;
-                    found.push(Found::There(file, place));
-                }
-                if len >= len_max {
-                    break;
-                }
-            }
-        }
-        let mut loaded_len = 0;
-        let load = |found: Found| {
-            if matches!(found, Found::Here(_)) {
-                return found.load();
-            }
-            let has_room = loaded_len < READ_LEN_MAX;
-            loaded_len += found.len();
-            let mut entry = found.load()?;
-            if !has_room && let EntryPayload::Normal(batch) = &mut entry.payload {
-                *batch = Batch::unloaded();
-            }
-            Ok(entry)
-        };
-        run_copy(len_on_disk, || found.into_iter().map(load).collect())
     }
 }
 
@@ -455,7 +340,7 @@ impl<C: Types> RaftLogReader<C> for LogStore {
         range: RB,
     ) -> io::Result<Vec<Entry>> {
         let (from, to) = bounds(range);
-        let entries = self.entries(from, to, usize::MAX)?;
+        let entries = self.entries(from..to, usize::MAX)?;
         // The state machine outlives its Raft, and must not take no entries for those that it has asked for.
         match locked(&self.index).is_discarded {
             true => Err(io::Error::other("the log is discarded")),
@@ -464,7 +349,7 @@ impl<C: Types> RaftLogReader<C> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.entries(start, end, APPEND_LEN_MAX)
+        self.entries(start..end, APPEND_LEN_MAX)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -514,7 +399,7 @@ where
             let mut index = locked(&self.index);
             for entry in entries {
                 self.written.fetch_add(wire::entry_len(&entry) as u64, Relaxed);
-                index.push(entry.clone());
+                index.cache.push(entry.clone());
                 records.push(Record::Entry(entry));
             }
         }

@@ -16,6 +16,8 @@ pub(super) const SEGMENT_MAGIC: &[u8; 8] = b"HFRAFT\x00\x01";
 pub(super) const SEGMENT_HEADER_LEN: usize = 16;
 const FRAME_MAGIC: u32 = 0x484f_4c44;
 pub(super) const FRAME_HEADER_LEN: usize = 20;
+/// The kind and the length that precede an entry's bytes.
+pub(super) const ENTRY_PREFIX_LEN: usize = 5;
 
 const ENTRY: u8 = 1;
 const VOTE: u8 = 2;
@@ -137,6 +139,29 @@ pub(super) fn find_frame(bytes: &[u8], number: u64) -> Option<usize> {
     let magic = FRAME_MAGIC.to_le_bytes();
     memchr::memmem::find_iter(bytes, &magic)
         .find(|at| frame(&bytes[*at..], |found| found >= number).is_some())
+}
+
+/// The bytes of a log's entries in a part of a segment, which begins with a record of that log.
+pub(super) fn entries_of(log: LogNumber, bytes: &[u8]) -> Result<Vec<&[u8]>, Malformed> {
+    let mut from = Reader::new(bytes);
+    let mut current = log;
+    let mut entries = Vec::new();
+    while let Some(kind) = from.rest().first() {
+        // No kind of record is the first byte of a frame.
+        if from.rest().starts_with(&FRAME_MAGIC.to_le_bytes()) {
+            from = Reader::new(from.rest().get(FRAME_HEADER_LEN..).ok_or(Malformed("frame"))?);
+            current = 0;
+        } else if *kind == ENTRY {
+            from.u8("record")?;
+            let entry = from.bytes("entry")?;
+            if current == log {
+                entries.push(entry);
+            }
+        } else if let Record::Of(other) = read(&mut from)? {
+            current = other;
+        }
+    }
+    Ok(entries)
 }
 
 /// Reads the next record.

@@ -5,7 +5,7 @@
 //! frame. It is written after the frame's sync and never synced itself, so it is never ahead of the
 //! log on disk. A log that ends before that frame has lost entries.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::Read;
 use std::os::unix::fs::FileExt;
@@ -13,7 +13,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::error::LogError;
-use super::index::{EntryPlace, Greatest, Slot};
+use super::extent::{EntryPlace, Extents};
+use super::index::Greatest;
 use super::record::{self, FRAME_HEADER_LEN, LogNumber, Record, SEGMENT_HEADER_LEN, State};
 use super::segment;
 use crate::types::LogId;
@@ -37,7 +38,7 @@ pub(super) struct Recovered {
 #[derive(Debug, Default)]
 pub(super) struct Log {
     pub(super) state: State,
-    pub(super) slots: VecDeque<Slot>,
+    pub(super) extents: Extents,
 }
 
 impl Recovered {
@@ -66,7 +67,7 @@ impl Recovered {
 
 impl Log {
     fn last(&self) -> Option<LogId> {
-        self.slots.back().map(|slot| slot.log_id).or(self.state.last)
+        self.extents.last().or(self.state.last)
     }
 
     /// Applies a record. The error text says what is wrong with it.
@@ -80,34 +81,26 @@ impl Log {
                 if self.last().is_some() && index != expected {
                     return Err(format!("found entry {index} instead of entry {expected}"));
                 }
-                self.slots.push_back(Slot {
-                    log_id: entry.log_id,
-                    place: Some(place),
-                    entry: None,
-                });
+                self.extents.push(entry.log_id, place);
             }
             Record::Of(_) | Record::Discard => {}
             Record::Vote(vote) => self.state.vote = Some(vote),
             Record::Committed(id) => self.state.committed = id,
             Record::Truncate(id) => {
-                while self.slots.back().is_some_and(|slot| Some(slot.log_id) > id) {
-                    self.slots.pop_back();
-                }
-                if self.slots.is_empty() {
+                self.extents.truncate_after(id);
+                if self.extents.last().is_none() {
                     self.state.last = id;
                 }
             }
             Record::Purge(id) => {
                 self.state.purged = Some(id);
-                while self.slots.front().is_some_and(|slot| slot.log_id.index <= id.index) {
-                    self.slots.pop_front();
-                }
-                if self.slots.is_empty() {
+                self.extents.purge(id);
+                if self.extents.last().is_none() {
                     self.state.last = self.state.last.max(Some(id));
                 }
             }
             Record::State(state) => {
-                let last = if self.slots.is_empty() { state.last } else { self.state.last };
+                let last = if self.extents.last().is_none() { state.last } else { self.state.last };
                 self.state = State { last, ..state };
             }
         }
@@ -186,8 +179,8 @@ fn read_segment(
             let record =
                 record::read(&mut reader).map_err(|error| corrupt(at, error.to_string()))?;
             let after = reader.rest().len();
-            // Only used for entries, whose bytes follow a kind (1 byte) and a length (4 bytes).
-            let len = (before - after).saturating_sub(5);
+            // Only used for entries.
+            let len = (before - after).saturating_sub(record::ENTRY_PREFIX_LEN);
             let offset = at + FRAME_HEADER_LEN + records.len() - after - len;
             let sum = crc32fast::hash(&bytes[offset..offset + len]);
             let place =
@@ -246,7 +239,7 @@ fn check_log(dir: &Path, found: &Log) -> Result<(), LogError> {
     if found.state.committed > found.last().max(found.state.purged) {
         return short("entries that were committed are missing".to_owned());
     }
-    let first = found.slots.front().map(|slot| slot.log_id.index);
+    let first = found.extents.first_index();
     let purged = found.state.purged.map(|purged| purged.index);
     if let Some(first) = first
         && first > purged.map_or(0, |purged| purged + 1)

@@ -41,7 +41,7 @@ impl LogStore {
 
     /// Whether the entry at `index` is in this log, and not purged.
     pub fn holds(&self, index: u64) -> bool {
-        locked(&self.index).slot(index).is_some()
+        locked(&self.index).indexes().contains(&index)
     }
 
     /// Removes this log for good. Its Raft must have ended.

@@ -116,7 +116,7 @@ async fn the_length_of_the_last_entries_includes_those_not_written_yet() {
     append(&mut log, (0..3).map(|at| entry(at, 1000)).collect()).await;
     let is_about = |len: u64, expected: u64| (expected..expected + 300).contains(&len);
     assert!(is_about(log.len_after(0), 2000), "{}", log.len_after(0));
-    super::index::locked(&log.index).push(entry(3, 5000));
+    super::index::locked(&log.index).cache.push(entry(3, 5000));
     assert!(is_about(log.len_after(0), 7000), "{}", log.len_after(0));
     assert!(is_about(log.len_after(2), 5000), "{}", log.len_after(2));
     assert_eq!(log.len_after(3), 0);
@@ -275,4 +275,81 @@ async fn one_frame_holds_large_and_small_entries() {
     assert_all(&log);
     settle(log);
     assert_all(&LogStore::open(dir.path()).expect("opens again"));
+}
+
+/// Two logs share their frames and their ids, so an extent must tell its entries from all that lies between them.
+#[tokio::test]
+async fn the_disk_has_exactly_the_entries_that_truncations_and_purges_have_left() {
+    let dir = TempDir::new();
+    let mut random = 7_u64;
+    let mut below = |end: u64| {
+        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (random >> 33) % end
+    };
+    let mut models = [vec![entry(0, 1)], vec![entry(0, 2)]];
+    let mut firsts = [0, 0];
+    let mut term = 1;
+    for _restart in 0..4 {
+        let home = LogStore::open(dir.path()).expect("opens");
+        let mut logs = [home.beside(1), home];
+        let kept_from = firsts;
+        for _step in 0..150 {
+            let nth = below(2) as usize;
+            let (log, model, first) = (&mut logs[nth], &mut models[nth], &mut firsts[nth]);
+            log.keep_purged_for(std::time::Duration::from_secs(600));
+            if log.is_empty() {
+                append(log, model.clone()).await;
+            }
+            let len = model.len() as u64;
+            let any = *first + below(len - *first);
+            match below(12) {
+                0 => {
+                    model.truncate(any as usize + 1);
+                    let last = Some(model[any as usize].log_id);
+                    RaftLogStorage::<TypeConfig>::truncate_after(log, last)
+                        .await
+                        .expect("truncated");
+                    term += 1;
+                }
+                1 if any > *first => {
+                    let upto = model[any as usize - 1].log_id;
+                    RaftLogStorage::<TypeConfig>::purge(log, upto).await.expect("purged");
+                    *first = any;
+                }
+                _ => {}
+            }
+            let len = model.len() as u64;
+            let new = (len..len + 1 + below(4)).map(|index| {
+                let batch_len = [9, 100, 3000, 40_000][(below(10) / 3) as usize];
+                Entry { log_id: id(term, index), ..entry(below(256), batch_len) }
+            });
+            model.extend(new);
+            append(log, model[len as usize..].to_vec()).await;
+            super::index::locked(&log.index).shrink_cache(below(5000) as usize);
+
+            let from = kept_from[nth] + below(model.len() as u64 - kept_from[nth]);
+            let end = if from < *first { *first as usize } else { model.len() };
+            let read = log.read_recent(from..u64::MAX, super::READ_LEN_MAX).expect("read");
+            let expected = model[from as usize..end].iter().map(crate::wire::entry_parts);
+            assert!(read.iter().map(crate::wire::entry_parts).eq(expected), "from {from}");
+        }
+        logs.into_iter().for_each(settle);
+    }
+}
+
+#[tokio::test]
+async fn small_entries_share_their_place_in_the_index_and_are_loaded_together() {
+    let dir = TempDir::new();
+    let mut log = LogStore::open(dir.path()).expect("opens");
+    append(&mut log, (0..50_000).map(|at| entry(at, 100)).collect()).await;
+    settle(log);
+    let log = LogStore::open(dir.path()).expect("opens again");
+    assert!(super::index::locked(&log.index).extents.from(0).count() < 250);
+    let all = log.entries(0..u64::MAX, usize::MAX).expect("read");
+    assert!(matches!(&all[49_999].payload, EntryPayload::Normal(batch) if batch.is_unloaded()));
+    let ahead = &mut super::ReadAhead::default();
+    for (at, found) in (0..).zip(all) {
+        let found = log.loaded(found, ahead).expect("loaded");
+        assert!(crate::wire::entry_parts(&found) == crate::wire::entry_parts(&entry(at, 100)));
+    }
 }

@@ -17,8 +17,9 @@ use holdfast_os::{files, pacing};
 use tokio::time::Instant;
 
 use super::activity::Activity;
+use super::extent::EntryPlace;
 use super::frame::Frame;
-use super::index::{EntryPlace, Greatest, Segments, locked};
+use super::index::{Greatest, Segments, locked};
 use super::record::{LogNumber, Record, SEGMENT_HEADER_LEN, State};
 use super::room::lacks_room;
 use super::spares::Spares;
