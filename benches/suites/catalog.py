@@ -1,13 +1,13 @@
 """All suites, by name, and the suites that replace those of earlier releases."""
 
 from .comparisons import builds, default_run, etcd, feed, fixed_rate, locks, loopback, migration, mixed, server, zones
-from .costs import fragmentation, groups, restarts, sizing, soak, stalls
+from .costs import fragmentation, groups, month, restarts, sizing, soak, stalls
 from .counts import instructions, round_trips
 from .overload import suite as overload
 
 SUITES = {module.SUITE.name: module.SUITE for module in (
     zones, mixed, loopback, fixed_rate, overload, round_trips, instructions, server, etcd, feed, groups, locks, migration,
-    stalls, default_run, restarts, fragmentation, sizing, soak, builds)}
+    stalls, default_run, restarts, fragmentation, sizing, month, soak, builds)}
 
 # For each former suite, the suite and the rows that come nearest to it.
 SUCCESSORS = {

@@ -2,7 +2,7 @@
 # The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
 # scales the number of seeds.
 
-soak_parts=(slow mutants torture arq porcupine locks seeds compat fuzz packages dist windows kubernetes reconnects engines large upgrades)
+soak_parts=(slow week mutants torture arq porcupine locks seeds compat fuzz packages dist windows kubernetes reconnects engines large upgrades)
 minutes=${HOLDFAST_SOAK_MINUTES:-10}
 seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
 
@@ -10,6 +10,13 @@ soak_slow() {
     install_peers && build && build_release || return
     have_nextest || { skip "the slow tests" "cargo-nextest is missing; without it the second tier runs them"; return 0; }
     nextest default 1 "$slow_tests"
+}
+
+# A debug build would take hours for its millions of writes.
+soak_week() {
+    local -x HOLDFAST_SERVER_BIN=$target/quick/holdfast-server
+    install_peers && cargo build --locked --profile quick -p holdfast --bin holdfast-server &&
+        test_week && test_week --members 1 --maxmemory 1280 && test_week --members 0
 }
 
 soak_mutants() { scripts/mutants; }

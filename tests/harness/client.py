@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import socket
+import ssl
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import islice
+from pathlib import Path
 from typing import Any
 
 from .processes import TIMEOUT_S, Failure
@@ -26,10 +28,14 @@ def encode(command: Sequence[object]) -> bytes:
 
 
 class Client:
-    def __init__(self, address: str, port: str) -> None:
+    def __init__(self, address: str, port: str, authority: Path | None = None) -> None:
+        """With an `authority` it uses TLS."""
         self.port = port
         with self.failing():
             self.socket = socket.create_connection((address, int(port)), TIMEOUT_S)
+            if authority:
+                context = ssl.create_default_context(cafile=authority)
+                self.socket = context.wrap_socket(self.socket, server_hostname=address)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.replies = self.socket.makefile("rb")
 

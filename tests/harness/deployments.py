@@ -86,14 +86,22 @@ class Node:
         if not self.is_running():
             raise Failure(f"the server on port {self.port} has ended:\n{self.log.read_text()[-2000:]}")
 
+    @contextmanager
+    def connected(self) -> Iterator[Client]:
+        """Only for a node on loopback."""
+        with Client(self.host.address, self.port, self.credentials.authority if self.credentials else None) as client:
+            if self.credentials:
+                client.call("AUTH", self.credentials.password)
+            yield client
+
     def connect(self) -> Client:
         """Returns a connection that lasts as long as the site. Only for a node on loopback."""
-        return self.stack.enter_context(Client(self.host.address, self.port))
+        return self.stack.enter_context(self.connected())
 
     def ask(self, *command: str) -> str:
         if self.clients.prefix:
             return output([*self.clients.prefix, "redis-cli", *self.target, "-e", *command])
-        with Client(self.host.address, self.port) as client:
+        with self.connected() as client:
             return as_text(client.call(*command)).strip()
 
     def info(self, section: str) -> dict[str, str]:

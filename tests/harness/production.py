@@ -28,7 +28,8 @@ class ClusterFiles:
         """Lets a node's configuration work where it was written, and returns its path."""
         folder = self.directory / address
         file = folder / "holdfast.conf"
-        file.write_text(file.read_text().replace("/etc/holdfast", str(folder)).replace("/var/lib/holdfast", str(folder)))
+        text = file.read_text().replace("/etc/holdfast", str(folder)).replace("/var/lib/holdfast", str(folder))
+        file.write_text(text.replace("admin-bind * -::*", f"admin-bind {address}"))
         return str(file)
 
     def redis_directives(self, address: str) -> list[str]:
@@ -44,6 +45,7 @@ class ProductionCluster(RaftDeployment):
     def __init__(self, site: Site, server: str, prefix: Sequence[str] = (), directives: Sequence[str] = (),
                  client_names: Sequence[str] = ()) -> None:
         files, hosts = ClusterFiles(site, server, client_names), site.network.nodes
+        self.files = files
         self.credentials = files.credentials
         self.site = replace(site, credentials=self.credentials)
         super().__init__([Node(self.site, host, [*prefix, server, files.relocate(host.address), *directives], PORT)
