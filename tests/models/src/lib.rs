@@ -23,6 +23,8 @@ mod pipeline;
 #[cfg(test)]
 mod reads;
 #[cfg(test)]
+mod redelivery;
+#[cfg(test)]
 mod search;
 pub mod serializable;
 #[cfg(test)]
