@@ -1,7 +1,8 @@
 //! Gives back what a blocking command has taken for a client that is gone.
 //!
 //! What a move has taken is in its destination, and the entries of XREADGROUP are pending. Neither is lost, and others
-//! may work on them already, so they stay.
+//! may work on them already, so they stay. What a cluster keeps under `redeliver-keys` has a reply of
+//! another shape, and is not given back here.
 
 use holdfast_commands::lock::acquire::ACQUIRE;
 use holdfast_commands::lock::hold::RELEASE;
@@ -10,8 +11,8 @@ use holdfast_engine::Reply;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
 use holdfast_engine::handler::Command;
+use holdfast_engine::popped::Popped;
 use holdfast_engine::time::DbIndex;
-use holdfast_engine::value::integer_text;
 
 use crate::waiter::{BlockingCommand, may_block};
 
@@ -26,8 +27,7 @@ pub fn undoing(
     let args = match reply {
         _ if !may_block(row, args) => return None,
         Reply::Record(fields) if row.is(&ACQUIRE) => release(args, &fields.first()?.1)?,
-        Reply::Array(parts) => put_back(row, args, parts)?,
-        _ => return None,
+        _ => Popped::of(row.name, args, reply)?.into_args(),
     };
     Some(BlockingCommand { row: table().find(&args[0])?, args, db, touch: Touch::No })
 }
@@ -46,41 +46,6 @@ fn release(args: Args<'_>, token: &Reply) -> Option<Vec<Vec<u8>>> {
     let token = token.to_string();
     let release = [RELEASE.name.as_bytes(), args[1], args[2], token.as_bytes(), b"UNCONFIRMED"];
     Some(release.map(Vec::from).into())
-}
-
-fn put_back(row: &Command, args: Args<'_>, parts: &[Reply]) -> Option<Vec<Vec<u8>>> {
-    let (Reply::Bulk(key), taken) = parts.split_first()? else { return None };
-    let begin = |name: &str| vec![name.into(), key.to_vec()];
-    let (mut undo, rest) = match (row.name, taken) {
-        ("blpop", [Reply::Bulk(element)]) => (begin("lpush"), vec![element.to_vec()]),
-        ("brpop", [Reply::Bulk(element)]) => (begin("rpush"), vec![element.to_vec()]),
-        ("blmpop", [Reply::Bulks(elements)]) => {
-            let end = args.get(3 + usize::try_from(integer_text(args[2])?).ok()?)?;
-            let mut elements: Vec<_> = elements.iter().flatten().map(Vec::from).collect();
-            elements.reverse();
-            (begin(if end.eq_ignore_ascii_case(b"left") { "lpush" } else { "rpush" }), elements)
-        }
-        ("bzpopmin" | "bzpopmax", pair) => (begin("zadd"), members([pair].into_iter())?),
-        ("bzmpop", [Reply::Array(pairs)]) => {
-            let pairs = pairs
-                .iter()
-                .map(|pair| if let Reply::Array(pair) = pair { &pair[..] } else { &[] });
-            (begin("zadd"), members(pairs)?)
-        }
-        _ => return None,
-    };
-    undo.extend(rest);
-    Some(undo)
-}
-
-/// The arguments of ZADD for pairs of member and score. A member that was added again keeps its new score.
-fn members<'a>(pairs: impl Iterator<Item = &'a [Reply]>) -> Option<Vec<Vec<u8>>> {
-    let mut args = vec![b"NX".to_vec()];
-    for pair in pairs {
-        let [Reply::Bulk(member), Reply::Double(score)] = pair else { return None };
-        args.extend([format!("{score:e}").into_bytes(), member.to_vec()]);
-    }
-    Some(args)
 }
 
 #[cfg(test)]

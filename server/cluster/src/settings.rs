@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_config::Config;
 use holdfast_config::table::{find, rows};
+use holdfast_engine::value::glob::Glob;
 use holdfast_raft::transport::handshake::Secret;
 use holdfast_raft::transport::socket::Encryption;
 
@@ -126,6 +127,11 @@ impl Settings {
             0 => INSTRUCTION_LIMIT_MAX,
             limit => limit.min(INSTRUCTION_LIMIT_MAX),
         }
+    }
+
+    /// The patterns of the keys that hold jobs, if there are any.
+    pub(crate) fn redeliver_keys(&self) -> Option<Arc<[Glob]>> {
+        self.0.redeliver_keys()
     }
 
     pub(crate) fn zone(&self) -> String {

@@ -42,7 +42,7 @@ pub const FLAGS: &[Flag] = &[
         "HOST...",
         "Write a folder for each machine of a production cluster. Each has a configuration, a certificate \
          and secrets. HAProxy gets a file too. It needs --out, and takes --zones, --preferred-zone, --client-names, \
-         --maxmemory (1gb), --backup-url, --backup-endpoint and --backup-region.",
+         --maxmemory (1gb), --redeliver-keys, --backup-url, --backup-endpoint and --backup-region.",
     ),
     Flag::new(
         "add-machine",

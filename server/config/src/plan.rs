@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use super::config::Config;
 use super::error::{ConfigError, Origin};
 use super::load::Draft;
-use super::special::PEERS_MAX;
+use super::special::{self, PEERS_MAX};
+use super::value::{Lines, Value};
 
 /// Fewer machines survive no failure.
 pub const MACHINES_MIN: usize = 3;
@@ -44,6 +45,8 @@ pub struct ClusterPlan {
     pub preferred_zone: String,
     /// `--maxmemory`, with its unit.
     pub maxmemory: String,
+    /// `--redeliver-keys`
+    pub redeliver_keys: Vec<String>,
     /// `--backup-url`
     pub backup_url: String,
     /// `--backup-endpoint`
@@ -98,6 +101,7 @@ pub(super) fn read(args: &[Vec<u8>]) -> Result<Plan, String> {
         "--preferred-zone",
         "--client-names",
         "--maxmemory",
+        "--redeliver-keys",
         "--backup-url",
         "--backup-endpoint",
         "--backup-region",
@@ -111,6 +115,7 @@ pub(super) fn read(args: &[Vec<u8>]) -> Result<Plan, String> {
         client_names: options.hosts("--client-names")?,
         preferred_zone: options.one("--preferred-zone")?.unwrap_or_default(),
         maxmemory: options.one("--maxmemory")?.unwrap_or_else(|| "1gb".to_owned()),
+        redeliver_keys: options.patterns("--redeliver-keys")?,
         backup_url: options.one("--backup-url")?.unwrap_or_default(),
         backup_endpoint: options.one("--backup-endpoint")?.unwrap_or_default(),
         backup_region: options.one("--backup-region")?.unwrap_or_default(),
@@ -185,6 +190,21 @@ impl Options {
     fn list(&mut self, name: &str) -> Vec<String> {
         let values = self.0.remove(name).unwrap_or_default();
         values.iter().flat_map(|value| items(value)).map(str::to_owned).collect()
+    }
+
+    /// Only spaces separate patterns, as in the directive.
+    fn patterns(&mut self, name: &str) -> Result<Vec<String>, String> {
+        let Some(values) = self.0.remove(name) else { return Ok(Vec::new()) };
+        let patterns: Vec<_> = values.iter().flat_map(|value| value.split_whitespace()).collect();
+        if patterns.iter().any(|pattern| pattern.replace("[,]", "").contains(',')) {
+            return Err(format!(
+                "{name} takes patterns with spaces between them. Write [,] for a comma in one"
+            ));
+        }
+        let words: Vec<_> = patterns.iter().map(|pattern| pattern.as_bytes()).collect();
+        special::patterns(&words, &Value::Patterns(Vec::new()), Lines::AddUp)
+            .map_err(|reason| format!("{name}: {reason}"))?;
+        Ok(patterns.into_iter().map(str::to_owned).collect())
     }
 
     fn hosts(&mut self, name: &str) -> Result<Vec<String>, String> {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use holdfast_engine::keyspace::Evictable;
+use holdfast_engine::value::glob::Glob;
 use parking_lot::RwLock;
 
 use super::types::{BufferLimit, EventFlags, SavePoint};
@@ -487,6 +488,7 @@ struct Lists {
     save: RwLock<Arc<[SavePoint]>>,
     percentiles: RwLock<Arc<[f64]>>,
     evictable: RwLock<Arc<Evictable>>,
+    redelivered: RwLock<Option<Arc<[Glob]>>>,
     /// Atomics instead of a lock, because every write to a socket may read them.
     limits: [[AtomicU64; 3]; 3],
 }
@@ -503,6 +505,10 @@ impl Lists {
             ("raft-spread-keys", Value::Patterns(list)) => self.spread.write().clone_from(list),
             ("save", Value::SavePoints(points)) => *self.save.write() = points.as_slice().into(),
             (_, Value::Percentiles(list)) => *self.percentiles.write() = list.as_slice().into(),
+            ("redeliver-keys", Value::Patterns(list)) => {
+                let globs = list.iter().map(|pattern| Glob::new(pattern));
+                *self.redelivered.write() = (!list.is_empty()).then(|| globs.collect());
+            }
             (_, Value::Patterns(list)) => *self.evictable.write() = Arc::new(Evictable::new(list)),
             (_, Value::BufferLimits(limits)) => {
                 for (words, limit) in self.limits.iter().zip(limits) {
@@ -606,6 +612,12 @@ impl Settings {
     #[must_use]
     pub fn evictable_keys(&self) -> Arc<Evictable> {
         Arc::clone(&self.lists.evictable.read())
+    }
+
+    /// The patterns of the keys that hold jobs, if there are any.
+    #[must_use]
+    pub fn redeliver_keys(&self) -> Option<Arc<[Glob]>> {
+        self.lists.redelivered.read().clone()
     }
 
     /// The output buffer limit of a class of clients.

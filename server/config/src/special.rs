@@ -170,11 +170,11 @@ pub(super) fn host_port(words: &[&[u8]]) -> Result<Value, Reason> {
     }
 }
 
-/// An empty list means all keys, so only `""` makes one, and never a line that was misread.
+/// An empty list lets any key be evicted or any job be lost, so only `""` makes one, and never a line that was misread.
 pub(super) fn patterns(words: &[&[u8]], before: &Value, lines: Lines) -> Result<Value, Reason> {
     let mut list = match (words, lines, before) {
         ([], ..) => {
-            return Err("expected patterns without quotes in them, or \"\" for all keys".into());
+            return Err("expected patterns without quotes in them, or \"\" for no patterns".into());
         }
         ([b""], ..) => return Ok(Value::Patterns(Vec::new())),
         (_, Lines::AddUp, Value::Patterns(list)) => list.clone(),

@@ -8,6 +8,7 @@ mod apply;
 mod compact;
 mod expire;
 pub(crate) mod feeds;
+mod jobs;
 mod plan;
 
 pub use apply::Unappliable;

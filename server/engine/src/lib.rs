@@ -19,6 +19,7 @@ pub mod handler;
 pub mod host;
 pub mod keyspace;
 pub mod limits;
+pub mod popped;
 mod random;
 pub mod record;
 pub mod reply;

@@ -39,6 +39,7 @@ mod tests {
         assert!(linux::resident_memory() > Some(0) && portable::resident_memory().is_none());
         assert!(linux::cpu_times().is_some() && portable::cpu_times().is_none());
         assert!(linux::boot_id().is_some() && portable::boot_id().is_none());
+        assert_eq!(portable::tcp_unacknowledged_len(0), None);
         assert_eq!(portable::memory_limit(), None);
         assert!(portable::disable_huge_pages().is_ok());
         let file = std::fs::File::open("/dev/null").expect("a file");

@@ -13,7 +13,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::cpu::{Cpu, CpuTimes};
 pub use lease::is_open_only_here;
-pub use tcp::{set_keepalive, tcp_input_age, tcp_silence};
+pub use tcp::{set_keepalive, tcp_input_age, tcp_silence, tcp_unacknowledged_len};
 
 /// Makes a part of a file read as zeros, without writing or freeing its blocks.
 ///

@@ -23,6 +23,12 @@ pub fn tcp_input_age(_: RawFd) -> Option<std::time::Duration> {
     None
 }
 
+/// What the other end has acknowledged is unknown.
+#[must_use]
+pub fn tcp_unacknowledged_len(_: RawFd) -> Option<u64> {
+    None
+}
+
 /// Keep-alives stay as they are.
 ///
 /// # Errors

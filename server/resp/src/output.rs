@@ -30,6 +30,7 @@ pub struct Output {
     tail: Vec<u8>,
     /// How much of the tail is already written. Greater than 0 only while the queue is empty.
     written: usize,
+    sent_len: u64,
 }
 
 impl Output {
@@ -44,6 +45,12 @@ impl Output {
     #[must_use]
     pub fn len(&self) -> usize {
         self.queue_len + self.tail.len() - self.written
+    }
+
+    /// The number of all bytes that were sent so far. Dropped ones do not count.
+    #[must_use]
+    pub fn sent_len(&self) -> u64 {
+        self.sent_len
     }
 
     /// Whether everything was sent.
@@ -170,6 +177,7 @@ impl Buf for Output {
 
     fn advance(&mut self, mut count: usize) {
         assert!(count <= self.len(), "more was written than was waiting");
+        self.sent_len += count as u64;
         while let Some(front) = self.queue.front_mut() {
             if count < front.len() {
                 front.advance(count);

@@ -49,6 +49,9 @@ fn set(call: &mut Call<'_>) -> Answer {
     if call.node.persist.loading.is_active() && args.iter().step_by(2).any(is_fixed) {
         return crate::route::admit::IS_LOADING.into();
     }
+    if let Err(error) = shared::check_redelivery(call.node, args) {
+        return error.into();
+    }
     let raft = match call.node.replica.raft() {
         Some(raft) if raft.running().is_some() => Arc::clone(raft),
         _ => return shared_settings::set(call.node, args, origin(call)).into(),

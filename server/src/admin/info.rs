@@ -292,6 +292,12 @@ fn stats(node: &Node, sizes: &Sizes, out: &mut String) {
     let expires: usize = sizes.iter().map(|(_, size)| size.expires).sum();
     let (above_max_us, above_max_now_us) = node.eviction.above_us(node.clock.monotonic_us());
     let (reads, writes) = (get(Counter::ReadsProcessed), get(Counter::WritesProcessed));
+    let unconfirmed = node.replica.engine.keyspace().unconfirmed();
+    let redelivery = match node.replica.raft().filter(|raft| raft.running().is_some()) {
+        Some(raft) => raft.leader.redelivery().state().name(),
+        None if node.settings.redeliver_keys().is_some() => "inactive-no-cluster",
+        None => "off",
+    };
     let by_threads = |count| if io_threads(node) { count } else { 0 };
     lines!(out,
         "total_connections_received": get(Counter::ConnectionsReceived),
@@ -315,6 +321,9 @@ fn stats(node: &Node, sizes: &Sizes, out: &mut String) {
         "expire_cycle_cpu_milliseconds": get(Counter::ExpireCycleUs) / 1000,
         "evicted_keys": get(Counter::EvictedKeys),
         "evicted_clients": get(Counter::EvictedClients),
+        "redelivery": redelivery,
+        "unconfirmed_jobs": unconfirmed.count(),
+        "returned_jobs": unconfirmed.returned(),
         "total_eviction_exceeded_time": above_max_us / 1000,
         "current_eviction_exceeded_time": above_max_now_us / 1000,
         "keyspace_hits": get(Counter::KeyspaceHits),

@@ -13,9 +13,11 @@ use holdfast_cluster::archive::Passes;
 use holdfast_cluster::digest::Digest;
 use holdfast_cluster::membership::disaster::TOKEN_GAP;
 use holdfast_config::{BackupTask, Config, Request, Target};
+use holdfast_engine::context::Context;
 use holdfast_engine::dump::Sink;
 use holdfast_engine::dump::journal::Reader;
 use holdfast_engine::dump::record::Detail;
+use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
 use holdfast_engine::keyspace::{Keyspace, Locks};
@@ -290,6 +292,14 @@ impl<'a> Loader<'a> {
             self.time =
                 passes.left_out().map_or(self.time, |first| self.time.min(Time(first.0 - 1)));
             if let Some(group) = group {
+                let context = Context::at(UnixMillis(self.time.0), 0);
+                for what in group.engine().return_all_jobs(
+                    context,
+                    &Alone,
+                    &mut Effects::new(EventClass::NONE),
+                ) {
+                    let _ = writeln!(io::stderr(), "the backup is restored without {what}");
+                }
                 self.hand_over(group.engine().keyspace(), visit)?;
             }
         }

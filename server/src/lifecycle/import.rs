@@ -73,7 +73,7 @@ fn value_len(record: &Record) -> usize {
     if let Value::Object(object) = record.value() { object.memory_len() } else { 0 }
 }
 
-/// Loads libraries, locks, leases with their keys, and change feeds with the keys that they watch.
+/// Loads libraries, locks, leases and unconfirmed jobs with their keys, and change feeds with the keys that they watch.
 pub(super) fn load_core(node: &Node) -> io::Result<()> {
     let engine = &node.replica.engine;
     let survey = engine.stage();
@@ -82,15 +82,19 @@ pub(super) fn load_core(node: &Node) -> io::Result<()> {
         watched.extend(feed_of(record).map(|(_, rule)| (db, rule.prefix.clone())));
         Pick::Skip
     })?;
-    let leased = survey.keyspace().locks().leased_keys();
-    let loaded = read(node, engine, &mut |db, record| {
+    let mut needed = survey.keyspace().locks().leased_keys();
+    let unconfirmed = survey.keyspace().unconfirmed();
+    let jobs = unconfirmed.ids().into_iter().filter_map(|id| unconfirmed.get(id));
+    needed.extend(jobs.map(|jobs| (jobs.db, jobs.popped.key().into())));
+    let mut loaded = read(node, engine, &mut |db, record| {
         let key = record.key();
         let is_core = is_pinned(record)
             || value_len(record) > VALUE_LEN_MAX
-            || leased.contains(&(db, key.into()))
+            || needed.contains(&(db, key.into()))
             || watched.iter().any(|(place, prefix)| *place == db && key.starts_with(prefix));
         if is_core { Pick::Load } else { Pick::Skip }
     })?;
+    loaded.return_jobs(engine, UnixMillis(node.clock.now_ms() as i64));
     for what in &loaded.lost {
         tracing::warn!("the RDB file is loaded without {what}");
     }

@@ -44,8 +44,9 @@ pub fn restore(config: Config, file: &Path) -> Result<String, String> {
         true => rdb::read_picked(engine.keyspace(), open()?, options, &mut |_, _| Pick::Skip),
         false => rdb::read(engine.keyspace(), open()?, options, |_, _| {}),
     };
-    let loaded = loaded.map_err(|error| named(error.to_string()))?;
+    let mut loaded = loaded.map_err(|error| named(error.to_string()))?;
     loaded.join_leases(engine, now).map_err(|error| named(error.to_string()))?;
+    loaded.return_jobs(engine, now);
     let users = match about(&loaded, profile::FIELD.as_bytes()) {
         Some(found) => {
             profile::write(&dir, found.as_bytes()).map_err(|error| named(error.to_string()))?

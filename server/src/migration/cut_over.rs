@@ -70,9 +70,12 @@ fn drain(
         signals.sleep(POLL_INTERVAL)?;
         if began.elapsed() > CATCH_UP_TIMEOUT {
             let seconds = CATCH_UP_TIMEOUT.as_secs();
-            return Err(Stopped(format!(
-                "{target} has not caught up within {seconds} s: see its log"
-            )));
+            return Err(Stopped(match nodes.unconfirmed_jobs {
+                0 => format!("{target} has not caught up within {seconds} s: see its log"),
+                count => format!(
+                    "{count} popped jobs are still unconfirmed after {seconds} s: see the log of the source's leader, and stop workers that do not read"
+                ),
+            }));
         }
         if is_complete {
             return Ok(());
@@ -89,6 +92,8 @@ struct SourceNodes {
     nodes: Vec<Remote>,
     /// How many of them, from the first on, may have been paused.
     paused: usize,
+    /// The popped jobs that the source may yet put back, which the target would miss.
+    unconfirmed_jobs: u64,
 }
 
 impl SourceNodes {
@@ -101,7 +106,7 @@ impl SourceNodes {
             ))
         })?;
         nodes.push(feeding);
-        Ok(Self { nodes, paused: 0 })
+        Ok(Self { nodes, paused: 0, unconfirmed_jobs: 0 })
     }
 
     fn names(&self) -> String {
@@ -131,10 +136,13 @@ impl SourceNodes {
             for node in others.iter_mut().chain([&mut *feeding]) {
                 node.query(&["DBSIZE"])?;
             }
+            self.unconfirmed_jobs = feeding.info()?.number("unconfirmed_jobs").unwrap_or(0);
+            // Likewise for the jobs that have just gone back.
+            feeding.query(&["DBSIZE"])?;
             info = feeding.info()?;
         }
         require_master(feeding, &info)?;
-        Ok(replica.lag_behind(&info) == Some(0))
+        Ok(replica.lag_behind(&info) == Some(0) && self.unconfirmed_jobs == 0)
     }
 
     /// Ends the pause, and adds the state of both sides to `cause`.

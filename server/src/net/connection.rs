@@ -3,7 +3,7 @@
 //! [`state`] has its fields and [`serve`] its loop. `lane`, `cluster` and `starting` run commands,
 //! `waits` has the commands that wait, `feed` serves replicas, and `io` reads and writes. `confirm` holds back the
 //! confirmations of subscriptions. `presence` decides what becomes of the commands of a client that leaves, from its
-//! `signs`. `departure` carries that out, and `ending` closes the socket.
+//! `signs`. `departure` carries that out, and `ending` closes the socket. `jobs` decides when a popped job is delivered.
 
 mod cluster;
 mod confirm;
@@ -11,6 +11,7 @@ mod departure;
 mod ending;
 mod feed;
 mod io;
+mod jobs;
 mod lane;
 mod outage;
 mod prefetch;

@@ -1,7 +1,7 @@
 //! A client's socket: TCP, with or without TLS, or Unix.
 
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -160,9 +160,19 @@ impl Stream {
         self.socket().and_then(|socket| rustix::io::ioctl_fionread(socket).ok()).unwrap_or(0)
     }
 
+    /// At most this many of the bytes that were written have not reached the client's machine, as far as the system tells.
+    pub(crate) fn unacknowledged_len(&self) -> u64 {
+        /// More than rustls keeps of what it has encrypted.
+        const TLS_HELD_MAX: u64 = 128 << 10;
+        let tcp = self.socket().filter(|_| !matches!(self, Self::Unix(_)));
+        let in_socket =
+            tcp.and_then(|socket| holdfast_os::tcp_unacknowledged_len(socket.as_raw_fd()));
+        in_socket.unwrap_or(0) + if self.holds_output() { TLS_HELD_MAX } else { 0 }
+    }
+
     /// For how long the latest input has been here, if the kernel tells.
     pub(crate) fn input_age(&self) -> Option<Duration> {
-        holdfast_os::tcp_input_age(std::os::fd::AsRawFd::as_raw_fd(&self.socket()?))
+        holdfast_os::tcp_input_age(self.socket()?.as_raw_fd())
     }
 
     /// Lets the close of the socket reset the connection.

@@ -201,7 +201,7 @@ impl Persist {
         let loaded = rdb::read(engine.keyspace(), file, options, |done, loaded| {
             teller.tell(Replaying::of_file(done, loaded));
         });
-        let loaded = loaded.map_err(|error| {
+        let mut loaded = loaded.map_err(|error| {
             let reason = format!(
                 "{} cannot be loaded {error}. Restore it from a backup, or move it away to start \
                  with an empty data set",
@@ -210,6 +210,7 @@ impl Persist {
             io::Error::new(io::ErrorKind::InvalidData, reason)
         })?;
         loaded.join_leases(engine, options.now).map_err(named)?;
+        loaded.return_jobs(engine, options.now);
         for what in &loaded.lost {
             tracing::warn!("{} is loaded without {what}", path.display());
         }

@@ -3,4 +3,5 @@
 mod given_up;
 mod locks;
 mod pollers;
+mod redelivery;
 mod waiters;

@@ -71,6 +71,8 @@ fn a_mistake_is_named_and_changes_nothing() {
         ("--new-cluster a b c --out new --zones x y z --preferred-zone w", "one of --zones"),
         ("--new-cluster a b c --out new --maxmemory 4", "such as 4gb"),
         ("--new-cluster a b c --out new --memory 4gb", "--maxmemory"),
+        ("--new-cluster a b c --out new --redeliver-keys queue:*,celery*", "spaces between them"),
+        ("--new-cluster a b c --out new --redeliver-keys", "--redeliver-keys needs a value"),
         ("--new-cluster a b c --out new --backup-url bucket", "s3://bucket/prefix"),
         ("--new-cluster a b c --out new --backup-url ", "--backup-url needs a value"),
         ("--new-cluster a b c --out new --backup-region north", "need --backup-url"),
@@ -95,9 +97,10 @@ fn a_mistake_is_named_and_changes_nothing() {
 #[test]
 fn an_added_machine_gets_the_edits_and_knows_all_others() {
     let desk = Process::new("a desk");
-    run(&desk, "--new-cluster a b c --out .").unwrap();
+    run(&desk, "--new-cluster a b c --redeliver-keys queue:* celery* --out .").unwrap();
     let file = |host: &str| desk.dir().join(host).join("holdfast.conf");
     let edited = fs::read_to_string(file("a")).unwrap() + "evictable-keys cache:*\n";
+    assert!(edited.contains("\nredeliver-keys queue:* celery*\n"));
     fs::write(file("a"), &edited).unwrap();
     run(&desk, "--add-machine fd00::4 --out .").unwrap();
     run(&desk, "--add-machine e --out .").unwrap();

@@ -4,6 +4,7 @@ pub(crate) mod action;
 pub mod batch;
 pub mod codec;
 pub mod config;
+pub(crate) mod delivery;
 pub mod first_release;
 pub mod layout;
 pub(crate) mod lease;

@@ -403,22 +403,33 @@ impl<'a> SpeculativeExecution<'a> {
         key: &[u8],
         remove: impl FnOnce(Context, &dyn Host, &mut Effects) -> bool,
     ) -> bool {
-        let (engine, tenure) = (self.node.engine(), self.log.tenure);
+        let engine = self.node.engine();
         let mut needs = Needs::default();
         needs.add_key(key, &engine.keyspace().colocation());
         if self.log.applied.ledger().holds_up(&needs) {
             return false;
         }
+        let is_removed = self.change(db, remove);
+        // The memory is freed at once, because more keys would be evicted meanwhile.
+        self.effects.garbage.clear();
+        is_removed
+    }
+
+    /// Lets `work` make one record for which no client has asked.
+    pub(super) fn change<T>(
+        &mut self,
+        db: DbIndex,
+        work: impl FnOnce(Context, &dyn Host, &mut Effects) -> T,
+    ) -> T {
+        let tenure = self.log.tenure;
         let protocol = self.log.applied.protocol();
         let context = Context { touch: Touch::No, protocol, ..Context::in_db(db, tenure.now()) };
         let (header, log) = (Header::at(context.now), (tenure, &self.log as _));
-        let is_removed = Run::ahead(self.node, header, log, &mut self.effects)
-            .with_host(false, |host, effects| remove(context, host, effects));
-        // The memory is freed at once, because more keys would be evicted meanwhile.
-        self.effects.garbage.clear();
+        let result = Run::ahead(self.node, header, log, &mut self.effects)
+            .with_host(false, |host, effects| work(context, host, effects));
         let held = self.held();
         self.log.fill(&Notes::default(), held);
-        is_removed
+        result
     }
 
     fn run_one(
@@ -459,7 +470,7 @@ impl<'a> SpeculativeExecution<'a> {
             log.pending().is_tracked = true;
         }
         let outcome = match &item.proposal {
-            Proposal::Command => run.command_of(row, args, context),
+            Proposal::Command => run.plain_command(row, args, context),
             Proposal::Transaction { steps, watches } => {
                 Some(run.transaction(steps, watches, context))
             }

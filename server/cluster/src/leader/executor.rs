@@ -259,7 +259,10 @@ impl Executor {
         let outcomes =
             running.proposals.propose(run_copy(batch.len_bytes, || batch.encode()), barrier);
         drop(permit);
-        Ok(Some(rejections.merge(outcomes.await?)))
+        let outcomes = outcomes.await?;
+        // A new setting may need a newer version, and must act as soon as it is acknowledged.
+        self.replica.look_at_versions();
+        Ok(Some(rejections.merge(outcomes)))
     }
 
     /// Lets a batch whose shards are busy wait as a task, while many threads are stalled.

@@ -23,6 +23,7 @@ pub(crate) mod forwarded;
 pub(crate) mod liveness;
 mod log;
 pub(crate) mod mode;
+pub(crate) mod redelivery;
 pub(crate) mod sequence;
 pub(crate) mod service;
 mod taken;
@@ -44,6 +45,7 @@ use self::active::WouldBlock;
 use self::delegated::Delegations;
 use self::execute::SpeculativeExecution;
 use self::executor::{Executor, may_propose};
+use self::redelivery::Redelivery;
 use self::service::{Service, TurnService};
 use self::uncommitted::Uncommitted;
 use crate::entry::batch::{DecodedBatch, Item, Items};
@@ -61,6 +63,7 @@ pub struct LeaderHandle {
     executor: Arc<Executor>,
     service: Arc<Service>,
     delegations: Arc<Delegations>,
+    redelivery: Arc<Redelivery>,
 }
 
 impl LeaderHandle {
@@ -72,7 +75,8 @@ impl LeaderHandle {
         let executor = Arc::new(Executor::new(replica, operations, given_up));
         let service = Arc::new(Service::new(replica, &executor));
         let delegations = Arc::new(Delegations::new(replica, &service));
-        Self { replica: Arc::clone(replica), executor, service, delegations }
+        let redelivery = Arc::new(Redelivery::new(replica, &executor, &service));
+        Self { replica: Arc::clone(replica), executor, service, delegations, redelivery }
     }
 
     pub(crate) fn set_turns(&self, turns: Arc<dyn TurnService>) {
@@ -82,6 +86,9 @@ impl LeaderHandle {
     pub(crate) fn start(&self) {
         self.replica.spawn(Arc::clone(&self.service).run_timer());
         self.replica.spawn(braking::run(Arc::clone(&self.replica), Arc::clone(&self.executor)));
+        if self.replica.group() == 0 {
+            self.replica.spawn(Arc::clone(&self.redelivery).run());
+        }
     }
 
     pub(crate) fn replica(&self) -> &Arc<Replica> {
@@ -94,6 +101,12 @@ impl LeaderHandle {
 
     pub(crate) fn delegations(&self) -> &Arc<Delegations> {
         &self.delegations
+    }
+
+    /// What keeps popped jobs until their delivery is confirmed.
+    #[must_use]
+    pub fn redelivery(&self) -> &Redelivery {
+        &self.redelivery
     }
 
     fn decode<'a>(

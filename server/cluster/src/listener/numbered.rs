@@ -26,7 +26,7 @@ use crate::multi::program::drive::IsDriving;
 use crate::protocol::message::Response;
 use crate::protocol::read_point::GetReadPoint;
 use crate::protocol::requests::{
-    Evict, GetLastRecord, GetReceipts, GetWriteOutcome, IsSaving, Query,
+    Evict, GetLastRecord, GetReceipts, GetWriteOutcome, IsSaving, Query, ReportDeliveries,
 };
 use crate::protocol::rpc::{RpcError, respond};
 
@@ -58,6 +58,9 @@ pub(super) async fn answer(
         },
         GetReceipts { ticket } => own.applied().receipts().of_ticket(ticket),
         GetLastRecord { term } => own.applied().receipts().last_record_of(term),
+        ReportDeliveries { confirmed, failed, pending } => {
+            own.leader.redelivery().settle(&ReportDeliveries { confirmed, failed, pending }).await?
+        },
         GetUsers {} => users_of(own).await?,
         ShareNews { news } => gossip.note_news(news),
         ShareMap { views } => groups.learn(views),

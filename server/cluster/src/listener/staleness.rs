@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::peers::Peers;
 use crate::protocol::message::Request;
+use crate::protocol::requests::ReportDeliveries;
 
 /// Whether a connection has outlived a long silence of its member. Then it carries no more writes. A member that still
 /// wants them finds out that they have not run, and sends them again.
@@ -21,7 +22,9 @@ pub(super) struct Staleness {
 impl Staleness {
     /// Whether this request may run. Otherwise the connection must be closed.
     pub(super) fn admits(&self, request: &Request) -> bool {
-        if !request.may_write() {
+        // An old report could confirm jobs whose clients its node has failed since.
+        let is_report = matches!(request, Request::Groups(bytes) if bytes.first() == Some(&ReportDeliveries::NUMBER));
+        if !request.may_write() && !is_report {
             return true;
         }
         self.has_writes.store(true, Relaxed);

@@ -7,23 +7,25 @@ use bytes::Bytes;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, Straying};
+use holdfast_engine::engine::CommandOutcome;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::host::{Host, Log};
 use holdfast_engine::keyspace::Lookups;
+use holdfast_engine::popped::is_pop;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Step;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::peers::versions::RECORDS_SINCE;
+use holdfast_raft::peers::versions::{RECORDS_SINCE, REDELIVERY_SINCE};
 use holdfast_raft::types::NodeId;
 
 use super::command_host::{CommandHost, Leading};
 
 use crate::entry::batch::{Header, Seen, Sender, Tag};
-use crate::entry::first_release;
 use crate::entry::outcome::{Outcome, RetryReason};
 use crate::entry::record::Tracked;
+use crate::entry::{delivery, first_release};
 use crate::host::{Environment, Runner, TrackedClient};
 use crate::state::applied::Applied;
 use crate::state::directory::Directory;
@@ -315,13 +317,47 @@ impl<'a> Run<'a> {
         let Some(outcome) = outcome else {
             return Some(self.undone(&[Step { row, args, db: context.db }]));
         };
+        Some(self.conclude(outcome, began_us))
+    }
+
+    /// As [`Self::command_of`], for a plain command at the leader. Keeps what it pops from `redeliver-keys`.
+    #[inline]
+    pub(crate) fn plain_command(
+        &mut self,
+        row: Option<&'static Command>,
+        args: Args<'_>,
+        context: Context,
+    ) -> Option<Outcome> {
+        let engine = self.node.engine();
+        if self.header.protocol >= REDELIVERY_SINCE
+            && let Some(row) = row.filter(|row| is_pop(row.name))
+            && let Some(job_keys) = self.node.settings.redeliver_keys()
+            && !engine.keyspace().is_partial()
+            && context.db.0 < engine.keyspace().databases()
+        {
+            if let Some(client) = &self.client {
+                client.runs(args);
+            }
+            let (mut outcome, id) = self.with_host(true, |host, effects| {
+                engine.pop_jobs((row, args), &job_keys, context, host, effects)
+            });
+            if let Some(id) = id {
+                outcome.reply = delivery::attach(id, outcome.reply);
+            }
+            return Some(self.conclude(outcome, self.ended_us));
+        }
+        self.command_of(row, args, context)
+    }
+
+    #[inline(always)]
+    fn conclude(&mut self, outcome: CommandOutcome, began_us: u64) -> Outcome {
         self.note_lookups(outcome.lookups);
         let took_us = self.took_since(began_us);
         if let Some(wait) = self.effects.wait.take() {
-            return Some(Outcome::Wait(wait));
+            return Outcome::Wait(wait);
         }
         let (hits, misses) = (outcome.lookups.hits, outcome.lookups.misses);
-        Some(Outcome::Reply { reply: outcome.reply, hits, misses, took_us })
+        Outcome::Reply { reply: outcome.reply, hits, misses, took_us }
     }
 
     fn note_lookups(&mut self, lookups: Lookups) {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_engine::Reply;
+use holdfast_engine::keyspace::DeliveryId;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::contacts::{Own, Report};
@@ -70,6 +71,9 @@ numbered_requests! {
     29 => GetReceipts { ticket: u64 } -> Vec<Answers>;
     /// For any member: the number of the last record of a term that it has applied, or 0 if it knows of none.
     30 => GetLastRecord { term: u64 } -> u64;
+    /// For the leader: what has become of the jobs that the sender's clients have popped. It may be repeated, and is
+    /// answered once the confirmations are committed. The `pending` ones are still on their way.
+    50 => ReportDeliveries { confirmed: Vec<DeliveryId>, failed: Vec<DeliveryId>, pending: Vec<DeliveryId> } -> ();
 }
 
 /// For whom a batch runs.

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::delegated::{Delegated, News, Queued};
 use super::client::LeaderClient;
+use super::deliveries::DeliveryEnd;
 use super::give_back::give_back;
 use super::retry::{self, Attempts};
 use super::router::{Router, WaitingClient};
@@ -104,7 +105,10 @@ impl KeyWait {
                 Some(end) => end,
                 None => self.end().await,
             };
-            if let Some(undo) = reply.and_then(|reply| blocked.command.undoing(&reply)) {
+            let Some(mut reply) = reply else { return };
+            if let Some(delivery) = self.router.deliveries.begin(&mut reply) {
+                delivery.end(DeliveryEnd::Failed);
+            } else if let Some(undo) = blocked.command.undoing(&reply) {
                 give_back(&self.router, undo);
             }
         });

@@ -13,9 +13,11 @@
 //! again, the server's own commands, and all batches under MONITOR, CLIENT PAUSE or several groups.
 //! Both paths share the `result` of a command and the rules in `retry`. If a reply is lost, `recover` looks for it in
 //! the log. If a pop's reply can reach no client, `give_back` returns the job.
+//! Under `redeliver-keys` the leader keeps it instead, until `deliveries` reports its fate.
 
 pub(crate) mod blocked;
 pub(crate) mod client;
+pub(crate) mod deliveries;
 mod forward;
 pub(crate) mod give_back;
 pub(crate) mod job;

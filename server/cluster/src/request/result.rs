@@ -79,6 +79,12 @@ impl CommandResult {
         if let Self::Done(Completion::Command { reply, .. }) = self { Some(reply) } else { None }
     }
 
+    /// As [`Self::reply`], to change it.
+    #[inline]
+    pub fn reply_mut(&mut self) -> Option<&mut Reply> {
+        if let Self::Done(Completion::Command { reply, .. }) = self { Some(reply) } else { None }
+    }
+
     /// Returns the reply to a single command that cannot block.
     ///
     /// # Errors

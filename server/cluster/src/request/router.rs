@@ -11,6 +11,7 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_raft::types::GroupId;
 
 use super::client::LeaderClient;
+use super::deliveries::Deliveries;
 use super::job::Job;
 use super::read::Reader;
 use super::result::CommandResult;
@@ -102,6 +103,8 @@ pub struct Router {
     pub(super) groups: Arc<dyn SeveralGroups>,
     /// The number of commands in all pipelines of this node.
     pub(super) unanswered: AtomicUsize,
+    /// The popped jobs that are on their way to clients of this node.
+    pub deliveries: Arc<Deliveries>,
 }
 
 impl Router {
@@ -117,6 +120,7 @@ impl Router {
             reader: Arc::clone(reader),
             groups,
             unanswered: AtomicUsize::new(0),
+            deliveries: Deliveries::new(client),
         }
     }
 

@@ -24,7 +24,9 @@ const EVICTS: u8 = 16;
 const HAS_CHOICE: u8 = 32;
 /// See [`Act::FeedEntry`].
 const FEEDS: u8 = 64;
-const ALL_FLAGS: u8 = HAS_SEED | LEAVES_USE | HAS_TOKEN | EXPIRES | EVICTS | HAS_CHOICE | FEEDS;
+/// Only in the log of a cluster: see [`Act::Keeping`] and [`Act::Settlement`].
+const KEEPS: u8 = 128;
+const SETTLES: u8 = KEEPS | EXPIRES;
 
 /// From this size on, the spare capacity of a vector matters.
 const LARGE_LEN: usize = 32 << 20;
@@ -45,6 +47,10 @@ pub enum Act {
     Eviction,
     /// An entry of a change feed: the key of the feed, the 16 bytes of the id, and the fields with their values.
     FeedEntry,
+    /// What the record's pop has taken stays as unconfirmed jobs. Its only argument is their key.
+    Keeping,
+    /// The end of unconfirmed deliveries: their ids, and the number of jobs that went back, with 8 bytes each.
+    Settlement,
 }
 
 /// One call that changed something.
@@ -93,17 +99,30 @@ impl Changes {
 
     /// Adds the removal of a key that no client has asked for.
     pub(crate) fn push_removal(&mut self, act: Act, db: DbIndex, key: &[u8]) {
-        let call = Call { db, seed: None, token: None, touch: Touch::No, args: &[key] };
-        self.count += 1;
-        write_call(&call, if act == Act::Eviction { EVICTS } else { EXPIRES }, &mut self.bytes);
+        self.push_act(if act == Act::Eviction { EVICTS } else { EXPIRES }, db, &[key]);
     }
 
     /// Adds an [`Act::FeedEntry`].
     pub(crate) fn push_entry(&mut self, db: DbIndex, args: Args<'_>) {
+        self.push_act(FEEDS, db, args);
+    }
+
+    /// Adds an [`Act::Keeping`].
+    pub(crate) fn push_keeping(&mut self, db: DbIndex, key: &[u8]) {
+        self.push_act(KEEPS, db, &[key]);
+    }
+
+    /// Adds an [`Act::Settlement`].
+    pub(crate) fn push_settlement(&mut self, ids: &[u64], returned: u64) {
+        let ids: Vec<u8> = ids.iter().flat_map(|id| id.to_le_bytes()).collect();
+        self.push_act(SETTLES, DbIndex(0), &[&ids, &returned.to_le_bytes()]);
+    }
+
+    fn push_act(&mut self, flags: u8, db: DbIndex, args: Args<'_>) {
         self.count += 1;
         write_call(
             &Call { db, seed: None, token: None, touch: Touch::No, args },
-            FEEDS,
+            flags,
             &mut self.bytes,
         );
     }
@@ -289,11 +308,13 @@ impl<'a> Reader<'a> {
     fn read_call(&mut self, args: &mut Vec<&'a [u8]>) -> Option<Facts> {
         let db = DbIndex(u16::try_from(read_number(&mut self.rest)?).ok()?);
         let flags = take(&mut self.rest, 1)?[0];
-        let act = match flags & (EXPIRES | EVICTS | FEEDS | !ALL_FLAGS) {
+        let act = match flags & (EXPIRES | EVICTS | FEEDS | KEEPS) {
             0 => Act::Command,
             EXPIRES => Act::Expiry,
             EVICTS => Act::Eviction,
             FEEDS if flags & HAS_CHOICE == 0 => Act::FeedEntry,
+            KEEPS => Act::Keeping,
+            SETTLES if flags & HAS_CHOICE == 0 => Act::Settlement,
             _ => return None,
         };
         let seed = match flags & HAS_SEED {
@@ -311,6 +332,11 @@ impl<'a> Reader<'a> {
             args.push(take(&mut self.rest, len)?);
         }
         if act == Act::FeedEntry && (args.len() < 4 || args.len() % 2 == 1 || args[1].len() != 16) {
+            return None;
+        }
+        if act == Act::Settlement
+            && !matches!(args[..], [ids, count] if ids.len() % 8 == 0 && count.len() == 8)
+        {
             return None;
         }
         let has_choice = flags & HAS_CHOICE != 0;

@@ -11,6 +11,7 @@ use crate::error::CommandError;
 use crate::handler::{Command, Handler};
 use crate::host::{Alone, Host};
 use crate::keyspace::{LockMode, Plan, ShardId, View};
+use crate::popped::Popped;
 
 /// Why a record was not applied. Nothing of it was.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +63,7 @@ impl Engine {
         let mut view = View::lock(&self.keyspace, &plan, LockMode::Write, context, host)
             .map_err(Unappliable::Busy)?;
         view.ignore_feeds();
+        let keeps_jobs = calls.iter().any(|(facts, ..)| facts.act == Act::Keeping);
         for (facts, row, at) in calls {
             view.repeat(&facts, facts.has_choice.then(|| words[at.end]));
             let args = &words[at];
@@ -69,7 +71,13 @@ impl Engine {
                 Some(row) => {
                     self.keyspace.locks().replay_token(facts.token);
                     // It may have failed at the leader too, after it had changed something.
-                    let _ = self.call_in_view(row, args, &mut view, effects);
+                    let result = self.call_in_view(row, args, &mut view, effects);
+                    if keeps_jobs
+                        && let Ok(reply) = &result
+                        && let Some(popped) = Popped::of(row.name, args, reply)
+                    {
+                        view.keep_jobs(popped);
+                    }
                     self.keyspace.locks().replay_token(None);
                 }
                 None => repeat_act(facts.act, args, &mut view, effects),
@@ -127,7 +135,9 @@ impl Engine {
         for (nth, (facts, row, at)) in calls.iter().enumerate() {
             let args = &words[at.clone()];
             let Some(row) = row else {
-                places.push(self.place(facts.db, args[0]));
+                if facts.act != Act::Settlement {
+                    places.push(self.place(facts.db, args[0]));
+                }
                 continue;
             };
             // An earlier call may set up dead letters, and so widen the plan of this one.
@@ -157,6 +167,13 @@ fn repeat_act(act: Act, args: Args<'_>, view: &mut View<'_>, effects: &mut Effec
     match act {
         Act::Eviction => _ = evict(view, args[0], effects),
         Act::FeedEntry => view.append_entry(args, effects),
+        Act::Keeping => {}
+        Act::Settlement => {
+            let [ids, returned] = [args[0], args[1]].map(|bytes| {
+                Vec::from_iter(bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes))
+            });
+            view.settle_jobs(&ids, returned[0]);
+        }
         Act::Expiry | Act::Command => view.expire(args[0], effects),
     }
 }

@@ -22,6 +22,7 @@ use super::side::{Earliest, MARKS_BYTES, Side};
 use super::stalls::{self, Stalls};
 use super::told::ReplicaSink;
 use super::turns::Turns;
+use super::unconfirmed::Unconfirmed;
 use crate::limits::Limits;
 use crate::record::{Lines, Record, Table};
 use crate::slots::{Colocation, SLOTS};
@@ -34,6 +35,7 @@ use crate::value::stream::feed::Rule;
 pub struct Keyspace {
     pub(super) limits: Limits,
     pub(super) locks: Locks,
+    unconfirmed: Unconfirmed,
     pub(super) dbs: Box<[OnceLock<Db>]>,
     pub(super) seed: u64,
     /// The hasher's constants, made from `seed`. With the default constants of the library, anyone
@@ -177,6 +179,7 @@ impl Keyspace {
         Self {
             limits: Limits::default(),
             locks: Locks::default(),
+            unconfirmed: Unconfirmed::default(),
             dbs: (0..databases.max(1)).map(|_| OnceLock::new()).collect(),
             seed,
             shared: SharedSeed::from_u64(seed),
@@ -196,6 +199,12 @@ impl Keyspace {
             slots: AtomicU64::new(SLOTS.into()),
             colocation: RwLock::default(),
         }
+    }
+
+    /// The popped jobs whose delivery is not confirmed yet.
+    #[must_use]
+    pub fn unconfirmed(&self) -> &Unconfirmed {
+        &self.unconfirmed
     }
 
     /// Thresholds of encodings and sizes.

@@ -15,18 +15,21 @@ use crate::time::UnixMillis;
 const COMPARED_COUNT_MAX: usize = 10_000;
 
 impl Keyspace {
-    /// A digest of every key, value, expiry and version, and of tokens, leases and libraries. It is
+    /// A digest of every key, value, expiry and version, and of tokens, leases, libraries and unconfirmed jobs. It is
     /// equal for two engines with equal state. The digests of the records are added, so their order
     /// does not matter. Expired keys are left out, because no client can see whether they are still
     /// stored.
     #[must_use]
     pub fn digest(&self, now: UnixMillis) -> u64 {
-        self.sum_up(now, |db, record| {
-            let mut hasher = FixedState::with_seed(db).build_hasher();
-            hasher.write_u64(record.version());
-            hasher.write_u64(content_digest(db, record));
-            hasher.finish()
-        })
+        let jobs = self.unconfirmed().save();
+        let of_jobs = if jobs.is_empty() { 0 } else { FixedState::with_seed(0).hash_one(jobs) };
+        of_jobs
+            ^ self.sum_up(now, |db, record| {
+                let mut hasher = FixedState::with_seed(db).build_hasher();
+                hasher.write_u64(record.version());
+                hasher.write_u64(content_digest(db, record));
+                hasher.finish()
+            })
     }
 
     /// [`Keyspace::digest`] without the versions, so that it covers only what clients can see.

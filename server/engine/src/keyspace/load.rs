@@ -174,6 +174,7 @@ impl Keyspace {
         effects.notices.push(Notice::Flushed(None));
         view.set_libraries(Libraries::clone(&staged.libraries()));
         self.set_feeds(Feeds::clone(&staged.feeds()));
+        self.unconfirmed().take_over(staged.unconfirmed());
         // Cannot fail: these bytes were made by the same code.
         let _ = self.locks.restore(&staged.locks.save());
         if let Some(replicas) = self.replicas.get() {

@@ -36,6 +36,7 @@ mod split;
 pub mod stalls;
 mod told;
 mod turns;
+mod unconfirmed;
 mod view;
 mod walk;
 
@@ -54,5 +55,6 @@ pub use priority::Priority;
 pub use scan_index::{SCAN_CURSOR_BITS, ScanCursor};
 pub use snapshot::{KeyRun, Marks, SizeAtCut, Snapshot, SnapshotError};
 pub use told::{ReplicaSink, Told};
+pub use unconfirmed::{DeliveryId, Jobs, Unconfirmed};
 pub use view::{ANY_RECORD, Edit, LONG_STEPS, Lookups, View};
 pub use walk::Walk;

@@ -100,6 +100,7 @@ pub struct Snapshot<'k> {
     marks: Vec<Marks>,
     /// The token counter and the leases; see `Locks::save`.
     locks: Vec<u8>,
+    unconfirmed: Vec<u8>,
     libraries: Arc<Libraries>,
     /// Number of captures that are not emitted yet.
     left: usize,
@@ -196,6 +197,7 @@ impl Keyspace {
             left += 1;
         }
         let locks = self.locks.save();
+        let unconfirmed = self.unconfirmed().save();
         let libraries = self.libraries();
         at_cut();
         self.hooks.fetch_or(hooks::CAPTURE, Ordering::Release);
@@ -210,6 +212,7 @@ impl Keyspace {
             sizes,
             marks,
             locks,
+            unconfirmed,
             libraries,
             left,
             next,
@@ -248,6 +251,12 @@ impl Snapshot<'_> {
     #[must_use]
     pub fn locks(&self) -> &[u8] {
         &self.locks
+    }
+
+    /// The unconfirmed jobs, for `Unconfirmed::restore`. Empty if there have never been any.
+    #[must_use]
+    pub fn unconfirmed(&self) -> &[u8] {
+        &self.unconfirmed
     }
 
     /// The libraries of functions.

@@ -48,6 +48,9 @@ fn with<T>(
     (protocol, counts_allocations): (u8, bool),
     work: impl FnOnce(&Vm) -> T,
 ) -> T {
+    /// Scripts run alike in all versions from this one on, and share an interpreter.
+    const UNCHANGED_SINCE: u8 = 3;
+    let protocol = if protocol >= UNCHANGED_SINCE { PROTOCOL } else { protocol };
     let limit = limits.lua_memory_limit();
     let memory_bytes_max = usize::try_from(limit).ok().filter(|limit| *limit > 0);
     let runs_alone = protocol == PROTOCOL && !counts_allocations;

@@ -42,6 +42,15 @@ pub fn tcp_silence(socket: RawFd) -> Option<Silence> {
     })
 }
 
+/// How many of the bytes that were written to a TCP socket its other end has not acknowledged.
+#[must_use]
+pub fn tcp_unacknowledged_len(socket: RawFd) -> Option<u64> {
+    let mut len: libc::c_int = 0;
+    // SAFETY: the kernel writes one `int`.
+    let status = unsafe { libc::ioctl(socket, libc::TIOCOUTQ, &raw mut len) };
+    u64::try_from(len).ok().filter(|_| status == 0)
+}
+
 /// Changes the schedule of a socket that has keep-alives. One that is silent for long enough already is probed at once.
 ///
 /// # Errors

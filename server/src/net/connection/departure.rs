@@ -55,7 +55,7 @@ impl Connection {
     }
 
     /// Carries out [`Verdict::Probe`]. The output must end with the reply of the command that `undo` undoes, and may be sent.
-    pub(super) async fn probe(&mut self, undo: BlockingCommand) {
+    pub(super) async fn probe(&mut self, undo: Option<BlockingCommand>) {
         if self.output.is_empty() {
             return;
         }
@@ -65,7 +65,7 @@ impl Connection {
             return;
         }
         self.departure.end_output();
-        self.judge_reply(Stage::Taken, Delay::default(), || Some(undo));
+        self.judge_reply(Stage::Taken, Delay::default(), || undo);
     }
 
     /// Sends all but the last byte of the output. Ends once the connection is reset.

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::jobs::{ACKNOWLEDGEMENT_TIME, Sign};
 use super::presence::{Delay, Stage, Verdict};
 use super::state::{Connection, End, READ_LEN};
+use crate::net::stream::Peer;
 use crate::node::Shutdown;
+use crate::session::Kill;
 
 /// The last bytes reach a client, and its next ones arrive here, within this time.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -19,6 +22,7 @@ const BACKLOG_LEN_MIN: u64 = 16 << 10;
 impl Connection {
     /// Prepares the socket to be dropped. `Ok` means that this node ends the connection, and has sent all replies.
     pub(super) async fn close(&mut self, end: Result<(), End>) {
+        self.finish_deliveries(&end).await;
         match end {
             Ok(()) if self.has_dropped_reply => {
                 if self.stream.unread_len() >= BACKLOG_LEN_MIN {
@@ -38,6 +42,37 @@ impl Connection {
             }
         }
         self.stream.say_goodbye();
+    }
+
+    /// Waits until the client has the jobs that it has popped, or cannot get them.
+    async fn finish_deliveries(&mut self, end: &Result<(), End>) {
+        const POLL_INTERVAL: Duration = Duration::from_millis(5);
+        if self.jobs.is_empty() {
+            return;
+        }
+        match end {
+            Err(End::Left) => _ = self.flush().await,
+            Err(End::Reset) => _ = timeout(LINGER_MAX, self.flush()).await,
+            _ => {}
+        }
+        self.jobs.fail_unsent(&self.output);
+        let began = Instant::now();
+        loop {
+            // As for the rest of its output, a slow client is waited for unless it is thrown out.
+            let is_evicted = !matches!(end, Ok(()) | Err(End::Left))
+                || self.session.client.killed() == Kill::Now;
+            let sign = match self.stream.peer().max(self.departure.peer()) {
+                _ if is_evicted && began.elapsed() > ACKNOWLEDGEMENT_TIME => Sign::Reset,
+                Peer::Gone => Sign::Reset,
+                Peer::Ended => Sign::Close,
+                Peer::Present => Sign::Silence,
+            };
+            self.jobs.review(sign, &self.stream, &self.output);
+            if self.jobs.is_empty() {
+                return;
+            }
+            sleep(began.elapsed().clamp(POLL_INTERVAL, PAUSE)).await;
+        }
     }
 
     /// Ends the output, and discards input until the client pauses or closes. Closing a socket with

@@ -14,6 +14,7 @@ use holdfast_resp::{ArgRoom, Batch, Output};
 use tokio::io::AsyncWrite;
 use tokio::time::{Instant, Sleep};
 
+use super::jobs::Sign;
 use super::state::{Connection, End, Event, LARGE_LEN_MIN, READ_LEN};
 use crate::net::Stream;
 use crate::node::Node;
@@ -145,6 +146,9 @@ impl Connection {
                 return Ok(Some(Event::Flushed));
             }
         }
+        if !self.jobs.is_empty() {
+            self.jobs.poll(context, &self.stream, &self.output);
+        }
         if let Some(sleep) = sleep
             && sleep.as_mut().poll(context).is_ready()
         {
@@ -191,6 +195,9 @@ impl Connection {
             }
             Poll::Ready(Ok(received)) => {
                 self.scratch.tally.received(received);
+                if !self.jobs.is_empty() {
+                    self.jobs.review(Sign::Command, &self.stream, &self.output);
+                }
                 Ok(Some(Event::Read))
             }
             Poll::Ready(Err(error)) => {

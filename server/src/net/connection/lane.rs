@@ -146,7 +146,7 @@ impl Lane for LocalExecutor {
         {
             let copy = || Some(BlockingCommand::clone(&undo));
             if connection.judge_reply(Stage::Taken, Delay::default(), copy) == Verdict::Probe {
-                Box::pin(connection.probe(*undo)).await;
+                Box::pin(connection.probe(Some(*undo))).await;
             }
         }
         Ok(false)

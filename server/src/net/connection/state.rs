@@ -9,6 +9,7 @@ use holdfast_config::settings::ClientClass;
 use holdfast_resp::{ArgRoom, Batch, Limits, Output, Protocol, ProtocolError, RequestParser};
 use tokio::time::Instant;
 
+use super::jobs::JobReplies;
 use super::signs::Departure;
 use crate::acl::{Login, User};
 use crate::lifecycle::lacks_users;
@@ -100,6 +101,7 @@ pub struct Connection {
     /// Whether it has sent a message to the other nodes of a cluster.
     pub(super) has_published: bool,
     pub(super) departure: Departure,
+    pub(super) jobs: JobReplies,
     /// The journal's position after all changes that the replies may acknowledge.
     pub(super) must_be_durable: u64,
     /// Where in the output the replies begin that may acknowledge changes which are not on disk.
@@ -141,6 +143,7 @@ impl Connection {
             owes_reply: false,
             has_published: false,
             departure: Departure::default(),
+            jobs: JobReplies::default(),
             must_be_durable: 0,
             held_from: None,
             held_len: 0,

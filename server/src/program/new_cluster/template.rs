@@ -25,6 +25,10 @@ impl Template {
             "" => "#raft-preferred-zone ZONE".to_owned(),
             zone => format!("raft-preferred-zone {zone}"),
         };
+        let redelivery = match plan.redeliver_keys.join(" ").as_str() {
+            "" => "#redeliver-keys queue:* celery*".to_owned(),
+            patterns => format!("redeliver-keys {patterns}"),
+        };
         Self(format!(
             "\
 # Written by holdfast-server --new-cluster. It holds secrets, and belongs in /etc/holdfast.
@@ -43,6 +47,8 @@ raft-outage disconnect
 raft-lease-reads yes
 # A leader in the application's zone saves a round trip.
 {preference}
+# A failover loses no job that is popped from these keys, but may repeat some.
+{redelivery}
 
 # The process needs a third more than this. A full cluster refuses writes, and evicts nothing.
 maxmemory {maxmemory}

@@ -21,6 +21,7 @@ use crate::session::Kill;
 /// The setting that stands for the password of the user `default`.
 const REQUIREPASS: &[u8] = b"requirepass";
 const PREFERRED_ZONE: &[u8] = b"raft-preferred-zone";
+const REDELIVER_KEYS: &[u8] = b"redeliver-keys";
 /// Brings a new `requirepass` for CONFIG GET, outside the log. See [`peers`](super::peers).
 pub(in crate::route) const PASSWORD: &[u8] = b"member.requirepass";
 
@@ -47,15 +48,42 @@ pub fn stays_here(raft: &LocalGroup, split: &commands::Split) -> bool {
 /// # Errors
 /// Names the member to upgrade.
 pub fn check_known(raft: &LocalGroup, split: &commands::Split) -> Result<(), CommandError> {
-    if split.shared.iter().step_by(2).any(|name| name == PREFERRED_ZONE)
+    if let Some(name) = split
+        .shared
+        .iter()
+        .step_by(2)
+        .find(|name| [PREFERRED_ZONE, REDELIVER_KEYS].contains(&&name[..]))
         && let Some(member) = raft.monitor.status().member_of_other_release()
     {
         return Err(CommandError::new(format!(
-            "ERR node {} runs another release: finish the upgrade before you set 'raft-preferred-zone'",
-            member.id
+            "ERR node {} runs another release: finish the upgrade before you set '{}'",
+            member.id,
+            name.escape_ascii()
         )));
     }
     Ok(())
+}
+
+/// Checks that these arguments of CONFIG SET give `redeliver-keys` no patterns where it cannot act.
+///
+/// # Errors
+/// Names the reason.
+pub fn check_redelivery(node: &Node, pairs: &[&[u8]]) -> Result<(), CommandError> {
+    let sets =
+        |[name, value]: &[&[u8]; 2]| name.eq_ignore_ascii_case(REDELIVER_KEYS) && !value.is_empty();
+    if !pairs.as_chunks().0.iter().any(sets) {
+        Ok(())
+    } else if !node.settings.raft() {
+        Err(CommandError::known(
+            "ERR 'redeliver-keys' cannot act on a single server: it needs 'raft yes', even if with one member",
+        ))
+    } else if node.replica.engine.keyspace().is_partial() {
+        Err(CommandError::known(
+            "ERR 'redeliver-keys' cannot act with several Raft groups: merge them first",
+        ))
+    } else {
+        Ok(())
+    }
 }
 
 /// Appends a change of shared settings. `pairs` holds names in lower case and values alternately.

@@ -15,3 +15,6 @@ pub(super) const AUX_MARKS: &[u8] = b"holdfast-marks";
 
 /// AUX field: as [`AUX_LOCKS`], of one Raft group. The first one has the originals of the leases.
 pub(super) const AUX_GROUP_LOCKS: &[u8] = b"holdfast-group-locks";
+
+/// AUX field: the popped jobs whose delivery is not confirmed. See `Unconfirmed::save`.
+pub(super) const AUX_UNCONFIRMED: &[u8] = b"holdfast-unconfirmed";

@@ -9,6 +9,7 @@ use holdfast_engine::dump::record::{
 use holdfast_engine::dump::{
     Decoded, DumpError, Extras, Fit, RDB_VERSION_VALKEY, Source, Writer, kind, known, read_template,
 };
+use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Keyspace, Marks};
@@ -17,7 +18,7 @@ use holdfast_engine::script::{Collision, add_library};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::Object;
 
-use super::fields::{AUX_GROUP_LOCKS, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, MAGIC};
+use super::fields::{AUX_GROUP_LOCKS, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, AUX_UNCONFIRMED, MAGIC};
 use super::input::Input;
 
 /// What to do with keys that have expired.
@@ -116,6 +117,12 @@ impl Loaded {
             ended.into_iter().for_each(|id| engine.keyspace().locks().remove_lease(id));
             Ok(())
         })
+    }
+
+    /// Puts the file's unconfirmed jobs back into their keys, in the engine into which it was read.
+    pub fn return_jobs(&mut self, engine: &Engine, now: UnixMillis) {
+        let effects = &mut Effects::new(EventClass::NONE);
+        self.lost.extend(engine.return_all_jobs(Context::at(now, 0), &Alone, effects));
     }
 
     /// Bytes of memory that the file's writer used; 0 if the file does not say.
@@ -439,6 +446,15 @@ impl<R: Read> Reader<'_, R> {
                     shard: u16::from_le_bytes([head[2], head[3]]),
                     marks: marks.iter().map(|mark| u64::from_le_bytes(*mark)).collect(),
                 });
+            }
+            // The source sends those that it puts back.
+            AUX_UNCONFIRMED if self.options.is_of_source => {}
+            AUX_UNCONFIRMED => {
+                let restored =
+                    self.keyspace.unconfirmed().restore(&value, self.keyspace.databases());
+                restored.ok_or(DumpError::Damaged(
+                    "the field holdfast-unconfirmed is not valid, or needs more 'databases'",
+                ))?;
             }
             AUX_LOCKS => {
                 self.keyspace

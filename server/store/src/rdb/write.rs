@@ -9,7 +9,7 @@ use holdfast_engine::dump::{RDB_VERSION_WRITTEN, Sink, crc64};
 use holdfast_engine::keyspace::{Keyspace, Locks, Snapshot};
 use holdfast_engine::slots::SlotRange;
 
-use super::fields::{AUX_GROUP_LOCKS, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, MAGIC};
+use super::fields::{AUX_GROUP_LOCKS, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, AUX_UNCONFIRMED, MAGIC};
 
 /// Size of a written snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -83,6 +83,9 @@ pub fn write<W: Write>(
 ) -> io::Result<Written> {
     let mut out = Output { inner: out, len: 0, crc: checksum.then_some(0) };
     let mut sink = head(aux, snapshot.locks());
+    if !snapshot.unconfirmed().is_empty() {
+        push_aux(&mut sink, AUX_UNCONFIRMED, snapshot.unconfirmed());
+    }
     if snapshot.detail() == Detail::Replica {
         push_aux(&mut sink, AUX_PLACEMENT, &keyspace.placement().to_le_bytes());
         for marks in snapshot.marks() {

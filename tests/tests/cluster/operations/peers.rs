@@ -126,8 +126,8 @@ async fn a_peer_of_another_release_is_served_in_the_shared_version_or_refused() 
     let before = Before::new(&mut cluster);
     let node = &cluster.nodes[before.leader];
     let newer = OURS.newest + 1;
-    // A cluster whose entries have the newest version admits no older one.
-    let ours = Versions { oldest: OURS.newest, ..OURS };
+    // A cluster admits no older version than its entries have.
+    let ours = OURS.since(node.number("raft_protocol") as u8);
     let known = hello(node, Purpose::Forward);
     for versions in [OURS, Versions { newest: newer, ..OURS }] {
         let mut connection = open(&raft_addr(node), &Hello { versions, ..known }).await;

@@ -174,6 +174,36 @@ fn members_are_upgraded_one_by_one_under_writes() {
 }
 
 #[test]
+fn redelivery_begins_once_the_last_member_is_upgraded() {
+    let Some(previous) = previous_release() else { return };
+    let mut cluster = Cluster::at(&places(previous), &[]);
+    let upgrade_with_setting = |node: &mut Node| {
+        node.set_args(&["--redeliver-keys", "jobs"]);
+        upgrade(node);
+    };
+    let pop_everywhere = |cluster: &mut Cluster| {
+        for client in &mut cluster.nodes.iter().map(Node::client).collect::<Vec<_>>() {
+            assert_eq!(client.line("LPUSH jobs job").int(), 1);
+            assert_eq!(client.line("BRPOP jobs 0").texts(), ["jobs", "job"]);
+        }
+        cluster.assert_alike();
+    };
+    cluster.nodes[..2].iter_mut().for_each(upgrade_with_setting);
+    for leader in [2, 0] {
+        make_leader(&mut cluster, leader);
+        pop_everywhere(&mut cluster);
+    }
+    cluster.nodes[0].wait_logged("'redeliver-keys' has no effect until every member runs 0.7.0");
+    let client = &mut cluster.client();
+    assert_eq!(client.info("stats", "redelivery"), "inactive-older-members");
+    assert!(client.line("CONFIG SET redeliver-keys more").text().contains("finish the upgrade"));
+
+    upgrade_with_setting(&mut cluster.nodes[2]);
+    wait_until("the setting acts", || client.info("stats", "redelivery") == "on");
+    pop_everywhere(&mut cluster);
+}
+
+#[test]
 fn members_of_eight_groups_are_upgraded_under_transactions() {
     let Some(previous) = previous_release() else { return };
     let mut cluster = Cluster::with_groups(&places(previous), 8, &[]);

@@ -12,7 +12,7 @@ use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Node, Place};
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server};
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{wait_until, wait_until_within};
 use holdfast_tests::wall_clock;
 use holdfast_tests::wire::Reply;
 
@@ -366,4 +366,25 @@ fn released_directories_of_eight_groups_open() {
 #[test]
 fn released_continuous_backups_are_restored() {
     assert_opens(Fixture::Backup);
+}
+
+/// Its snapshot keeps `a` and `b`. Its log keeps `c` and the member `m`, confirms `f`, and puts `e` back.
+#[test]
+fn a_raft_directory_with_unconfirmed_jobs_opens() {
+    let mut node = Node::new(&[]);
+    node.kill();
+    unpack(
+        &node,
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/protocol-4/data/jobs.tar.gz"),
+    );
+    node.start();
+    wait_until_serving(&node);
+    let client = &mut node.client();
+    // They wait about 10 s for a confirmation.
+    wait_until_within(Duration::from_secs(30), "the jobs return", || {
+        client.info("stats", "returned_jobs") == "5"
+    });
+    assert_eq!(client.line("LRANGE queue:list 0 -1").texts(), ["a", "b", "c", "d", "e"]);
+    assert_eq!(client.line("ZSCORE queue:set m").text(), "1.5");
+    assert_eq!(client.info("stats", "unconfirmed_jobs"), "0");
 }

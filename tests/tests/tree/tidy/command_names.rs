@@ -12,8 +12,8 @@ const HANDLERS: &[&str] = &["commands/", "src/admin/"];
 
 /// These files recognise commands by name.
 const RECOGNISE: &[&str] = &[
-    // The write that gives back what each blocking pop took.
-    "blocking/src/undo.rs",
+    // The write that gives back what each pop took.
+    "engine/src/popped.rs",
     // The commands that the first release refused.
     "cluster/src/entry/first_release.rs",
     // Writes whose long replies stay out of the log.

@@ -78,6 +78,10 @@ pub(super) fn split(
     new: (u16, GroupId),
     context: Context,
 ) -> io::Result<()> {
+    // Their keys may move to the new group, and several groups keep no jobs.
+    for what in run.node.engine().return_all_jobs(context, &run.host(false), run.effects) {
+        tracing::warn!("the split drops {what}");
+    }
     run_long(|| cut(run, state, new, context))?;
     if run.header.protocol >= RECORDS_SINCE {
         state.applied.ledger().layout.children.insert(new.1);

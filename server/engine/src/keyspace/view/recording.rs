@@ -14,6 +14,8 @@ use crate::effects::Effects;
 use crate::host::Log;
 use crate::keyspace::hooks;
 use crate::keyspace::told::Told;
+use crate::keyspace::unconfirmed::DeliveryId;
+use crate::popped::Popped;
 
 impl<'k> View<'k> {
     /// The log that takes this view's changes.
@@ -48,6 +50,24 @@ impl<'k> View<'k> {
         if self.hooks & hooks::LOG != 0 || self.hooks & FED_JOURNAL == FED_JOURNAL {
             self.changes.push_removal(act, self.context.db, key);
         }
+    }
+
+    /// Keeps what a pop has just taken until its delivery is settled. Returns the id of that.
+    pub(crate) fn keep_jobs(&mut self, popped: Popped) -> DeliveryId {
+        let Context { db, sequence, .. } = self.context;
+        if self.hooks & hooks::LOG != 0 {
+            self.changes.push_keeping(db, popped.key());
+        }
+        self.keyspace.unconfirmed().keep(sequence, db, popped);
+        sequence
+    }
+
+    /// Forgets these deliveries, of whose jobs `returned` are back in their keys.
+    pub(crate) fn settle_jobs(&mut self, ids: &[DeliveryId], returned: u64) {
+        if self.hooks & hooks::LOG != 0 {
+            self.changes.push_settlement(ids, returned);
+        }
+        self.keyspace.unconfirmed().settle(ids, returned);
     }
 
     /// Records what the current call has chosen by chance or by the layout of a value, if a log takes

@@ -40,7 +40,7 @@ impl View<'_> {
             side.note_next(&inner);
             side.set_scanning(false);
         }
-        self.wrote |= removed > 0;
+        self.wrote |= keyspace.unconfirmed().flush(db) || removed > 0;
         removed
     }
 
@@ -85,6 +85,7 @@ impl View<'_> {
         if low == high {
             return;
         }
+        self.keyspace.unconfirmed().swap(a, b);
         let start = |db| self.held.shards.partition_point(|held| held.place.db < db);
         let (low_start, high_start) = (start(low), start(high));
         let (keyspace, at) = (self.keyspace, (self.context.now, self.context.sequence));

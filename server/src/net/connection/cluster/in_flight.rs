@@ -9,8 +9,8 @@ use std::task::{Context, Poll, ready};
 
 use holdfast_blocking::{BlockingCommand, undoing};
 use holdfast_cluster::{
-    Access, Cluster, CommandResult, Overlap, Pipeline, Position, Reason, Refusal, Sending,
-    give_back,
+    Access, Cluster, CommandResult, Delivery, DeliveryEnd, Overlap, Pipeline, Position, Reason,
+    Refusal, Sending, give_back,
 };
 use holdfast_raft::runtime::tasks;
 
@@ -226,10 +226,12 @@ impl InFlight {
                 continue;
             }
             let undo = undo_of(&sent, &result);
-            let verdict = self.judge(connection, &result, undo.as_ref());
+            let mut delivery = delivery_of(&self.cluster, &mut result);
+            let verdict = self.judge(connection, &result, undo.as_ref(), delivery.as_ref());
             let is_refused = verdict == Verdict::Refuse;
             if is_refused {
                 result = Refusal::NoQuorum.into();
+                delivery = None;
             }
             let is_blocked = result.is_blocked();
             if is_blocked {
@@ -245,7 +247,8 @@ impl InFlight {
                 .await?;
             connection.owes_reply = false;
             self.queue.recycle(sent.command);
-            if let (Verdict::Probe, Some(undo)) = (verdict, undo) {
+            connection.follow_delivery(delivery);
+            if verdict == Verdict::Probe {
                 Box::pin(connection.probe(undo)).await;
             }
             // A connection that is ending gives a command that has blocked no reply, so no later one may get one.
@@ -260,16 +263,17 @@ impl InFlight {
         Ok(())
     }
 
-    /// Decides whether the client gets this result. `undo` gives back what its command has taken.
+    /// Decides whether the client gets this result. What its command has taken has an `undo` or a `delivery`.
     #[inline]
     fn judge(
         &self,
         connection: &mut Connection,
         result: &CommandResult,
         undo: Option<&BlockingCommand>,
+        delivery: Option<&Delivery>,
     ) -> Verdict {
         let stage = match result {
-            CommandResult::Done(_) if undo.is_none() => return Verdict::GoOn,
+            CommandResult::Done(_) if undo.is_none() && delivery.is_none() => return Verdict::GoOn,
             CommandResult::Done(_) => Stage::Taken,
             CommandResult::Blocked(_) => Stage::Blocked,
             CommandResult::NotExecuted(Reason::Refused(Refusal::Withdrawn)) => return self.verdict,
@@ -312,9 +316,11 @@ impl InFlight {
         tasks::spawn(async move {
             let mut position = Position::default();
             loop {
-                for (result, sent) in results.iter().zip(sent.drain(..results.len())) {
+                for (sent, result) in sent.drain(..results.len()).zip(&mut results) {
                     if let Some(undo) = undo_of(&sent, result) {
                         give_back(&cluster.router, undo);
+                    } else if let Some(delivery) = delivery_of(&cluster, result) {
+                        delivery.end(DeliveryEnd::Failed);
                     }
                 }
                 let Some(more) =
@@ -326,6 +332,12 @@ impl InFlight {
             }
         });
     }
+}
+
+/// Begins the delivery of jobs that the leader keeps. It must come after [`undo_of`], which would else give them back too.
+#[inline]
+fn delivery_of(cluster: &Cluster, result: &mut CommandResult) -> Option<Delivery> {
+    cluster.router.deliveries.begin(result.reply_mut()?)
 }
 
 /// The command that gives back what a command that may block has taken.

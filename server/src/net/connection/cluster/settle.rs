@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_cluster::protocol::message::Publication;
-use holdfast_cluster::{Cluster, CommandResult, Completion, Queued, Reason, Refusal, liveness};
+use holdfast_cluster::{
+    Cluster, CommandResult, Completion, Delivery, Queued, Reason, Refusal, liveness,
+};
 use holdfast_engine::command::{Args, Group};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::park_while;
@@ -215,6 +217,16 @@ impl Connection {
         }
         self.answer_in_order(entry, &args, &reply);
         Ok(())
+    }
+
+    /// Follows the jobs in the reply that was just written. If that was dropped, they go back.
+    #[inline]
+    pub(super) fn follow_delivery(&mut self, delivery: Option<Delivery>) {
+        if let Some(delivery) = delivery
+            && !self.has_dropped_reply
+        {
+            self.jobs.push(delivery, &self.output);
+        }
     }
 
     /// Remembers the lock that a command was granted.

@@ -53,7 +53,7 @@ impl Connection {
             }
         };
         let ended = self.end_of(&mut wait, until, dropped).await;
-        let WaitResult { reply, blocked, was_remote } = match ended {
+        let WaitResult { mut reply, blocked, was_remote } = match ended {
             Ok(end) => end,
             Err(end) => {
                 wait.abandon();
@@ -63,20 +63,25 @@ impl Connection {
         self.session.position = blocked.position;
         let args = blocked.command.arg_slices();
         let undo = reply.as_ref().and_then(|reply| blocked.command.undoing(reply));
+        let mut delivery = reply.as_mut().and_then(|reply| cluster.router.deliveries.begin(reply));
         // A command that has moved its job, or has failed, cannot be undone and keeps its reply.
-        let watch = watch.filter(|_| reply.is_none() || undo.is_some());
+        let watch = watch.filter(|_| reply.is_none() || undo.is_some() || delivery.is_some());
         let delay = watch.map_or(Delay::default(), |mut watch| watch.check(outages));
         let reply = match (self.judge_reply(Stage::Blocked, delay, || undo), reply) {
             (Verdict::GoOn, Some(reply)) => reply,
             // It has not run, and its time may not be up.
             (Verdict::GoOn, None) if self.is_ending() => return Ok(()),
             (Verdict::GoOn, None) => Reply::NilArray,
-            (Verdict::Refuse, _) => Reply::error(Refusal::NoQuorum.into()),
+            (Verdict::Refuse, _) => {
+                delivery = None;
+                Reply::error(Refusal::NoQuorum.into())
+            }
             _ => return Err(End::Left),
         };
         self.scratch.tally.record(&self.node, entry.id, 0, reply.is_error());
         self.note_reply(entry, &args, &reply);
         self.answer_in_order(entry, &args, &reply);
+        self.follow_delivery(delivery);
         if blocked.command.is_read() && was_remote && self.session.tracking.is_some() {
             // The invalidation by the change that ended the wait may have overtaken the reply.
             let (node, id) = (&self.node, self.session.client.id);

@@ -31,7 +31,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(42);
 const SOON: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
-struct Client(AtomicBool);
+pub(super) struct Client(AtomicBool);
 
 impl BlockedClient for Client {
     fn is_waiting(&self) -> bool {

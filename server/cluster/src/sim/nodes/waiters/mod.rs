@@ -5,6 +5,7 @@ pub(super) mod batches;
 mod directed;
 mod given_back;
 mod history;
+mod redelivery;
 mod rules;
 
 use std::collections::BTreeSet;

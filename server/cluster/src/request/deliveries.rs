@@ -1,0 +1,185 @@
+//! Tells the leader what has become of the jobs that this node's clients have popped under `redeliver-keys`.
+//!
+//! A connection holds a [`Delivery`] from the pop's result until it knows. One task reports for all connections, so
+//! no pop waits for that. `leader::redelivery` puts back what it never hears of.
+//!
+//! Invariant: a delivery is reported as pending for as long as it is held, so a slow client causes no repeat.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use holdfast_engine::Reply;
+use holdfast_engine::keyspace::DeliveryId;
+use holdfast_raft::runtime::tasks;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::client::LeaderClient;
+use super::retry::RETRY;
+use crate::entry::delivery;
+use crate::leader::redelivery::TICK;
+use crate::peers::outages::Moment;
+use crate::protocol::requests::ReportDeliveries;
+use crate::sync::locked;
+
+/// A report waits this long for further deliveries, because it costs an entry of the log.
+const GATHER_TIME: Duration = Duration::from_millis(5);
+/// An election takes less. After a longer outage, this node may have refused the commands of its clients.
+const OUTAGE_MAX: Duration = Duration::from_secs(2);
+
+/// How a delivery has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeliveryEnd {
+    /// The client has the jobs, and has gone on with another command.
+    Confirmed,
+    /// The client has the jobs, and has had the time to record them on another connection. That counts only if this node
+    /// could serve it meanwhile.
+    Presumed,
+    /// The client will not get the jobs.
+    Failed,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Progress {
+    id: DeliveryId,
+    began: Moment,
+    end: DeliveryEnd,
+}
+
+/// Jobs on their way to a client. If this is dropped, they go back to their key.
+pub struct Delivery {
+    all: Arc<Deliveries>,
+    progress: Progress,
+}
+
+impl Delivery {
+    /// Says how it has ended.
+    pub fn end(mut self, end: DeliveryEnd) {
+        self.progress.end = end;
+    }
+
+    /// The time since this node has got the jobs.
+    #[must_use]
+    pub fn age(&self) -> Duration {
+        self.all.client.peers.outages().now().since(self.progress.began)
+    }
+}
+
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        let mut state = locked(&self.all.state);
+        state.pending.remove(&self.progress.id);
+        state.ended.push(self.progress);
+        self.all.wakeup.notify_one();
+    }
+}
+
+#[derive(Default)]
+struct State {
+    pending: BTreeSet<DeliveryId>,
+    /// Those that no leader has acknowledged yet.
+    ended: Vec<Progress>,
+    /// Whether the task runs. It does only while there are deliveries.
+    has_reporter: bool,
+}
+
+/// The deliveries of one node.
+pub struct Deliveries {
+    client: Arc<LeaderClient>,
+    state: Mutex<State>,
+    wakeup: Notify,
+}
+
+impl Deliveries {
+    pub(super) fn new(client: &Arc<LeaderClient>) -> Arc<Self> {
+        Arc::new(Self {
+            client: Arc::clone(client),
+            state: Mutex::default(),
+            wakeup: Notify::new(),
+        })
+    }
+
+    /// Begins a delivery if the leader keeps the jobs in this reply. Every reply must pass here before a client gets it.
+    #[inline]
+    #[must_use]
+    pub fn begin(self: &Arc<Self>, reply: &mut Reply) -> Option<Delivery> {
+        delivery::detach(reply).map(|id| self.open(id))
+    }
+
+    fn open(self: &Arc<Self>, id: DeliveryId) -> Delivery {
+        let mut state = locked(&self.state);
+        state.pending.insert(id);
+        if !std::mem::replace(&mut state.has_reporter, true) {
+            tasks::spawn(Arc::clone(self).report_all());
+        }
+        let began = self.client.peers.outages().now();
+        Delivery {
+            all: Arc::clone(self),
+            progress: Progress { id, began, end: DeliveryEnd::Failed },
+        }
+    }
+
+    /// Whether a leader has acknowledged all deliveries that have ended.
+    #[must_use]
+    pub fn are_reported(&self) -> bool {
+        locked(&self.state).ended.is_empty()
+    }
+
+    async fn report_all(self: Arc<Self>) {
+        let mut renew_at = Instant::now() + TICK;
+        loop {
+            if self.are_reported() {
+                let _ = timeout_at(renew_at, self.wakeup.notified()).await;
+            }
+            sleep(GATHER_TIME).await;
+            let mut report = self.ended();
+            let count = report.confirmed.len() + report.failed.len();
+            let renews = Instant::now() >= renew_at;
+            if renews {
+                report.pending.extend(&locked(&self.state).pending);
+            }
+            if count + report.pending.len() > 0 && self.send(&report).await.is_none() {
+                sleep(RETRY).await;
+                continue;
+            }
+            if renews {
+                renew_at = Instant::now() + TICK;
+            }
+            let mut state = locked(&self.state);
+            state.ended = state.ended.split_off(count);
+            if state.pending.is_empty() && state.ended.is_empty() {
+                state.has_reporter = false;
+                return;
+            }
+        }
+    }
+
+    /// It is made anew for each attempt, because this node learns of an outage only some time after its beginning.
+    fn ended(&self) -> ReportDeliveries {
+        let outages = self.client.peers.outages();
+        let now = outages.now();
+        let mut report =
+            ReportDeliveries { confirmed: Vec::new(), failed: Vec::new(), pending: Vec::new() };
+        for &Progress { id, began, end } in &locked(&self.state).ended {
+            let has_served =
+                !outages.was_isolated(began, now) && outages.held(began, began, now) <= OUTAGE_MAX;
+            match end {
+                DeliveryEnd::Confirmed => report.confirmed.push(id),
+                DeliveryEnd::Presumed if has_served => report.confirmed.push(id),
+                DeliveryEnd::Presumed | DeliveryEnd::Failed => report.failed.push(id),
+            }
+        }
+        report
+    }
+
+    async fn send(&self, report: &ReportDeliveries) -> Option<()> {
+        let client = &self.client;
+        match client.local_leader() {
+            Some(leader) => leader.redelivery().settle(report).await.ok(),
+            None => {
+                client.call_once(client.known.other_in(client.known.term())?, report).await.ok()
+            }
+        }
+    }
+}

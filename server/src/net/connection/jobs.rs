@@ -1,0 +1,158 @@
+//! Decides when the jobs that a client has popped under `redeliver-keys` count as delivered.
+//!
+//! A reply counts as sent once the client's machine has acknowledged it. That the socket has taken it is not enough,
+//! because this node may be cut off, or lose its power. [`decide`] is pure, and the rest gathers its input.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::task::Context;
+use std::time::Duration;
+
+use holdfast_cluster::{Delivery, DeliveryEnd};
+use holdfast_resp::Output;
+use tokio::time::{Instant, Sleep, sleep};
+
+use crate::net::Stream;
+
+/// Celery needs this moment to record a task on its other connection.
+const RECORDING_TIME: Duration = Duration::from_millis(50);
+/// Unless there is a fault, a machine acknowledges what it gets within this time.
+pub(super) const ACKNOWLEDGEMENT_TIME: Duration = Duration::from_secs(1);
+
+/// How far a reply has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Transfer {
+    /// A part of it is still in the output.
+    Unsent,
+    /// The socket has all of it. The jobs came to this node so long ago.
+    Unacknowledged(Duration),
+    /// The client's machine has all of it. It was written so long ago.
+    Acknowledged(Duration),
+}
+
+/// What the client has just done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sign {
+    Silence,
+    Command,
+    /// It has closed its sending side, and may still read.
+    Close,
+    /// Nothing more can reach it.
+    Reset,
+}
+
+/// Returns `None` while the delivery goes on.
+fn decide(transfer: Transfer, sign: Sign) -> Option<DeliveryEnd> {
+    match (transfer, sign) {
+        (Transfer::Acknowledged(_), Sign::Command) => Some(DeliveryEnd::Confirmed),
+        (Transfer::Acknowledged(age), Sign::Silence) if age < RECORDING_TIME => None,
+        (Transfer::Acknowledged(_), _) => Some(DeliveryEnd::Presumed),
+        // Clients such as Jedis close with a reset, which takes the place of their last acknowledgement.
+        (Transfer::Unacknowledged(age), Sign::Reset) if age < ACKNOWLEDGEMENT_TIME => {
+            Some(DeliveryEnd::Presumed)
+        }
+        (_, Sign::Reset) => Some(DeliveryEnd::Failed),
+        _ => None,
+    }
+}
+
+struct JobReply {
+    delivery: Delivery,
+    /// The [`Output::sent_len`] at its end.
+    end: u64,
+    written_at: Option<Instant>,
+}
+
+/// The deliveries of one connection, oldest first. Those that are dropped with it have failed.
+#[derive(Default)]
+pub(super) struct JobReplies {
+    replies: VecDeque<JobReply>,
+    /// No event announces an acknowledgement.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl JobReplies {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.replies.is_empty()
+    }
+
+    /// Adds the delivery of the reply with which the output ends.
+    pub(super) fn push(&mut self, delivery: Delivery, output: &Output) {
+        let end = output.sent_len() + output.len() as u64;
+        self.replies.push_back(JobReply { delivery, end, written_at: None });
+    }
+
+    /// Ends the deliveries that time has decided, and has the task woken for the others. Call it after each write.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>, stream: &Stream, output: &Output) {
+        self.note_written(output);
+        while !self.is_empty() {
+            let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(RECORDING_TIME)));
+            if timer.as_mut().poll(context).is_pending() {
+                return;
+            }
+            self.timer = None;
+            self.review(Sign::Silence, stream, output);
+        }
+    }
+
+    fn note_written(&mut self, output: &Output) {
+        let known = self.replies.partition_point(|reply| reply.written_at.is_some());
+        for reply in
+            self.replies.range_mut(known..).take_while(|reply| reply.end <= output.sent_len())
+        {
+            reply.written_at = Some(Instant::now());
+        }
+    }
+
+    /// For a connection that writes no more.
+    pub(super) fn fail_unsent(&mut self, output: &Output) {
+        self.replies.retain(|reply| reply.end <= output.sent_len());
+    }
+
+    /// Ends the deliveries that this sign decides.
+    pub(super) fn review(&mut self, sign: Sign, stream: &Stream, output: &Output) {
+        self.note_written(output);
+        let acknowledged = output.sent_len().saturating_sub(stream.unacknowledged_len());
+        while let Some(reply) = self.replies.pop_front() {
+            let transfer = match reply.written_at {
+                None => Transfer::Unsent,
+                Some(at) if reply.end <= acknowledged => Transfer::Acknowledged(at.elapsed()),
+                Some(_) => Transfer::Unacknowledged(reply.delivery.age()),
+            };
+            match decide(transfer, sign) {
+                Some(end) => reply.delivery.end(end),
+                None => return self.replies.push_front(reply),
+            }
+        }
+        *self = Self::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use DeliveryEnd::*;
+    use Transfer::*;
+
+    use super::*;
+
+    #[test]
+    fn a_job_is_delivered_once_its_client_has_it_and_could_record_it() {
+        let ms = Duration::from_millis;
+        // The ends are for silence, a command, a close and a reset.
+        let table = [
+            (Unsent, [None, None, None, Some(Failed)]),
+            (Unacknowledged(ms(999)), [None, None, None, Some(Presumed)]),
+            (Unacknowledged(ms(1000)), [None, None, None, Some(Failed)]),
+            (Acknowledged(ms(49)), [None, Some(Confirmed), Some(Presumed), Some(Presumed)]),
+            (
+                Acknowledged(ms(50)),
+                [Some(Presumed), Some(Confirmed), Some(Presumed), Some(Presumed)],
+            ),
+        ];
+        for (transfer, expected) in table {
+            let signs = [Sign::Silence, Sign::Command, Sign::Close, Sign::Reset];
+            assert_eq!(signs.map(|sign| decide(transfer, sign)), expected, "{transfer:?}");
+        }
+    }
+}
