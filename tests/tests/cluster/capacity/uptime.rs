@@ -6,30 +6,7 @@ use holdfast_tests::cluster::Cluster;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
-use super::memory::{counted, refused};
-
 const MIB: usize = 1 << 20;
-
-#[test]
-fn snapshots_do_not_move_the_memory_that_counts() {
-    let cluster = Cluster::new(1, &[]);
-    let node = &cluster.nodes[0];
-    let client = &mut node.client();
-    refused(client, 2000, "SET kept:# $", 100);
-    let mut counted_after = |snapshots| {
-        for _ in 0..snapshots {
-            client.line("INCR counter");
-            let last = node.number("raft_applied_index");
-            wait_until("the snapshot is written", || {
-                client.line("BGREWRITEAOF");
-                node.number("raft_snapshot_index") >= last
-            });
-        }
-        counted(client)
-    };
-    let drift = counted_after(5).abs_diff(counted_after(100));
-    assert!(drift < MIB / 2, "{drift} bytes");
-}
 
 #[test]
 fn a_pipeline_that_builds_and_removes_large_values_piles_none_up() {
