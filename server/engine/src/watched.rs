@@ -10,9 +10,15 @@ use crate::context::Context;
 use crate::engine::Engine;
 use crate::error::CommandError;
 use crate::host::Host;
-use crate::keyspace::{LockMode, Lookups, Plan, View};
+use crate::keyspace::{LockMode, Lookups, OwnMark, Plan, View};
 use crate::time::DbIndex;
 use crate::transaction::Watch;
+
+/// Why EXEC fails if no conflict is proven, and none can be ruled out. Programs take a nil as proof of a conflict, and
+/// some take a closed connection for one too, so this must not count as an outage.
+pub const WATCH_LOST: CommandError = CommandError::known(
+    "TRYAGAIN This node cannot tell whether a watched key has changed; nothing was done",
+);
 
 /// Watches of these keys, which have yet to get their versions.
 #[must_use]
@@ -27,7 +33,7 @@ struct MarkGuard {
     db: DbIndex,
     hash: u64,
     /// What the mark was at the time of WATCH.
-    local_version: u64,
+    at_watch: OwnMark,
 }
 
 impl Drop for MarkGuard {
@@ -66,7 +72,7 @@ impl WatchedKeys {
                 engine: Arc::clone(engine),
                 db: watch.db,
                 hash: keyspace.hash(&watch.key),
-                local_version: mark.local_version(),
+                at_watch: mark,
             }));
         }
         Ok((Self { watches, marks }, view.lookups()))
@@ -76,7 +82,7 @@ impl WatchedKeys {
     pub fn use_local_versions(&mut self) {
         for (watch, mark) in self.watches.iter_mut().zip(&self.marks) {
             if let Some(mark) = mark {
-                watch.version = mark.local_version;
+                watch.version = mark.at_watch.local_version();
             }
         }
     }
@@ -105,27 +111,45 @@ impl WatchedKeys {
         self.marks.iter().any(Option::is_some)
     }
 
-    /// Whether the keys with own marks were untouched until `later` began to watch the same keys.
-    #[must_use]
-    pub fn has_same_marks(&self, later: &Self) -> bool {
-        let version = |mark: &Option<MarkGuard>| mark.as_ref().map(|mark| mark.local_version);
-        let mut pairs = self.marks.iter().zip(&later.marks);
-        pairs.all(|(mark, later)| mark.is_none() || version(mark) == version(later))
+    fn with_marks(&self) -> impl Iterator<Item = (&Watch, Option<OwnMark>)> {
+        self.watches.iter().zip(self.marks.iter().map(|mark| Some(mark.as_ref()?.at_watch)))
     }
 
-    /// Whether later versions of the same keys differ, but only in a way that other keys may have caused.
+    /// Whether a later watch of the same keys proves that one of them was touched.
     #[must_use]
-    pub fn may_renew(&self, later: &[Watch]) -> bool {
-        let mut all = self.watches.iter().zip(&self.marks).zip(later);
-        self.watches != later
-            && all
-                .all(|((watch, mark), later)| watch == later || mark.is_some() && later.is_absent())
+    pub fn has_conflict(&self, now: &Self) -> bool {
+        self.with_marks().zip(now.with_marks()).any(|((watch, mark), (watch_now, mark_now))| {
+            if watch.is_absent() && watch_now.is_absent() {
+                mark.zip(mark_now).is_some_and(|(mark, now)| now.has_moved_since(mark))
+            } else {
+                watch.version != watch_now.version
+            }
+        })
     }
 
-    /// Takes later versions. The marks must have been the same at some time after these were read.
-    pub fn renew(&mut self, later: Vec<Watch>) {
-        assert!(self.may_renew(&later), "Invariant: only an own mark lets a version be replaced");
-        self.watches = later;
+    /// Whether all keys were provably untouched when they had the versions `later`. Each must have kept its version, or
+    /// still have its own mark in `now`, which must not be older than `later`.
+    #[must_use]
+    pub fn is_untouched(&self, later: &[Watch], now: &Self) -> bool {
+        let mut all = self.with_marks().zip(later).zip(now.with_marks());
+        all.all(|(((watch, mark), later), (_, mark_now))| {
+            watch == later || later.is_absent() && mark.is_some() && mark == mark_now
+        })
+    }
+
+    /// Takes the versions of `later`, unless `now` shows a conflict. Returns whether it has taken them.
+    ///
+    /// # Errors
+    /// [`WATCH_LOST`] if an absent key has another version, and no own mark has followed it since WATCH.
+    pub fn renew(&mut self, later: Self, now: &Self) -> Result<bool, CommandError> {
+        if self.has_conflict(now) {
+            return Ok(false);
+        }
+        if !self.is_untouched(&later.watches, now) {
+            return Err(WATCH_LOST);
+        }
+        self.watches = later.watches;
+        Ok(true)
     }
 }
 

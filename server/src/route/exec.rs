@@ -13,10 +13,11 @@ use futures_util::FutureExt;
 use holdfast_cluster::Refusal;
 use holdfast_cluster::entry::batch::Items;
 use holdfast_engine::command::{Flags, Group};
+use holdfast_engine::context::Context;
 use holdfast_engine::handler::ScriptName;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::{Replies, Step};
-use holdfast_engine::watched::WatchedKeys;
+use holdfast_engine::watched::{WATCH_LOST, WatchedKeys};
 use holdfast_engine::{CommandError, Reply};
 use smallvec::SmallVec;
 
@@ -197,7 +198,7 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
         )));
     }
     if watch_lost {
-        return Err(Reply::NilArray);
+        return Err(Reply::error(discarded(&WATCH_LOST)));
     }
     session.refresh_user(&node.acl);
     let mut commands = Vec::with_capacity(queue.commands.len());
@@ -290,6 +291,9 @@ pub fn run(
         node.replica.engine.transaction(&steps, watches, context, &live, &mut scratch.effects);
     let done = match outcomes {
         Ok(Some(outcomes)) => outcomes.into_iter().collect(),
+        Ok(None) if has_lost_track(node, watched, context) => {
+            return Reply::error(discarded(&WATCH_LOST));
+        }
         Ok(None) => return Reply::NilArray,
         Err(error) => return Reply::error(error),
     };
@@ -303,6 +307,17 @@ pub fn run(
     deliver::deliver(node, &mut scratch.effects, tracked);
     scratch.tally.flush(node);
     reply
+}
+
+/// Whether the data was replaced since WATCH, so that a conflict can neither be shown nor ruled out.
+fn has_lost_track(node: &Arc<Node>, watched: &WatchedKeys, context: Context) -> bool {
+    if !watched.has_own_marks() {
+        return false;
+    }
+    let keys = watched.watches().to_vec();
+    WatchedKeys::new(&node.replica.engine, keys, context, &Live::new(node)).is_ok_and(|(now, _)| {
+        !watched.has_conflict(&now) && !watched.is_untouched(now.watches(), &now)
+    })
 }
 
 /// Appends a transaction to the proposals.

@@ -12,7 +12,7 @@
 use futures_util::future::BoxFuture;
 use holdfast_engine::CommandError;
 use holdfast_engine::transaction::Watch;
-use holdfast_engine::watched::WatchedKeys;
+use holdfast_engine::watched::{WATCH_LOST, WatchedKeys};
 use tokio::time::{Instant, sleep};
 
 use super::read::{ask_for_versions, with_versions};
@@ -49,15 +49,19 @@ impl Router {
     /// with the versions that `watched` now has.
     ///
     /// # Errors
-    /// When no leader answers, so that the cause is unknown.
+    /// When the cause is unknown, because no leader answers or this node has not followed an absent key since WATCH.
     pub fn renew_watches<'a>(
         &'a self,
         watched: &'a mut WatchedKeys,
     ) -> BoxFuture<'a, Result<bool, CommandError>> {
         Box::pin(async move {
-            // Most failures are real conflicts, which one read shows.
+            // Several groups keep no own marks. An error would break the retry loops of programs on a healthy cluster.
+            if self.several().is_some() {
+                return Ok(false);
+            }
+            // Most failures are real conflicts. A read here shows them, and leaves no watches at the leader.
             let now = self.reader.try_watch(watched.watches()).await?;
-            if self.several().is_some() || now.is_some_and(|now| !watched.has_same_marks(&now)) {
+            if now.is_some_and(|now| watched.has_conflict(&now)) {
                 return Ok(false);
             }
             let later = self.read_versions(watched.watches().to_vec(), Access::LeaderRead).await?;
@@ -65,23 +69,23 @@ impl Router {
                 // The leader has changed, and the new one has kept own marks of these keys since WATCH.
                 return Ok(true);
             }
-            let is_untouched = watched.may_renew(&later) && self.has_same_marks(watched).await?;
-            if is_untouched {
-                watched.renew(later);
+            let later = WatchedKeys::from(later);
+            if watched.has_conflict(&later) {
+                return Ok(false);
             }
-            Ok(is_untouched)
+            let now = self.catch_up_and_watch(watched.watches()).await?;
+            watched.renew(later, &now)
         })
     }
 
-    /// Whether this node catches up, and then finds the absent keys untouched.
-    async fn has_same_marks(&self, watched: &WatchedKeys) -> Result<bool, CommandError> {
+    async fn catch_up_and_watch(&self, keys: &[Watch]) -> Result<WatchedKeys, CommandError> {
         let deadline = Instant::now() + self.replica.peers().wait_timeout();
         loop {
-            if let Some(now) = self.reader.watch_committed(watched.watches()).await? {
-                return Ok(watched.has_same_marks(&now));
+            if let Some(now) = self.reader.watch_committed(keys).await? {
+                return Ok(now);
             }
             if self.replica.is_stuck() || self.several().is_some() || Instant::now() >= deadline {
-                return Ok(false);
+                return Err(WATCH_LOST);
             }
             sleep(RETRY).await;
         }

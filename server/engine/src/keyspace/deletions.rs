@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub(super) const SHARED_MARKS: usize = 16;
 
 /// The mark of one watched key.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OwnMark {
     /// It begins as the shared mark, and then follows only the deletions of its key.
     sequence: u64,
@@ -34,6 +34,11 @@ impl OwnMark {
     /// A version that matches nothing but this mark, and so is safe without that wait.
     pub(crate) fn local_version(self) -> u64 {
         absent_version(self.id.wrapping_add(self.sequence)) | 1 << 63
+    }
+
+    /// Whether this is the same mark as `earlier`, and has recorded a deletion since.
+    pub(crate) fn has_moved_since(self, earlier: Self) -> bool {
+        self.id == earlier.id && self.sequence != earlier.sequence
     }
 }
 

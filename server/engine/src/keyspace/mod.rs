@@ -42,6 +42,7 @@ mod walk;
 pub use copies::Copies;
 pub use databases::{DbSize, Keyspace};
 pub use defrag::DefragCursor;
+pub(crate) use deletions::OwnMark;
 pub use evict::{Among, Candidate, First, Pool};
 pub use evictable::Evictable;
 pub(crate) use expiry::PER_LOCK;

@@ -54,6 +54,62 @@ fn the_transaction_of_a_client_that_leaves_is_sent_again_too() {
     wait_until("both have run", || other.line("GET order").text() == "ab");
 }
 
+/// Watches absent keys, and has the data of their node replaced. Only a conflict may then answer nil.
+fn watch_across(connect: impl Fn() -> Client, replace_data: impl FnOnce(&mut Client)) {
+    let [mut untouched, mut touched, mut other] = [(); 3].map(|()| connect());
+    let watch = format!("WATCH {}", many_keys("job"));
+    run(&mut untouched, &watch);
+    run(&mut touched, &format!("{watch} taken"));
+    run(&mut other, &format!("SET taken 1; {}", come_and_go("page")));
+    run(&mut other, &["a", "b", "c"].map(come_and_go).join(";"));
+    replace_data(&mut other);
+    assert!(run(&mut touched, "MULTI; INCR runs; EXEC").is_nil());
+    let reply = run(&mut untouched, "MULTI; INCR runs; EXEC");
+    assert!(reply.is_error("EXECABORT Transaction discarded because of: TRYAGAIN"), "{reply:?}");
+    let retry = format!("{watch}; MULTI; INCR runs; EXEC");
+    assert_eq!(run(&mut untouched, &retry).elements()[0].int(), 1);
+}
+
+#[test]
+fn a_leader_that_has_reloaded_claims_no_conflict_and_keeps_its_clients() {
+    let mut cluster = Cluster::new(3, &["--raft-outage", "disconnect"]);
+    let leader = cluster.leader();
+    let node = &cluster.nodes[leader];
+    let reload = |client: &mut Client| {
+        client.cmd(&[
+            "EVAL",
+            "redis.call('SET', KEYS[1], 1) redis.call('DEBUG', 'PANIC')",
+            "1",
+            "k",
+        ]);
+        wait_until("it has loaded its data", || node.number("raft_reloads") == 1);
+    };
+    watch_across(|| node.client(), reload);
+}
+
+#[test]
+fn a_single_server_that_has_reloaded_claims_no_conflict() {
+    let server = Server::start(Kind::Ours, &["--enable-debug-command", "yes"]);
+    watch_across(|| server.client(), |client| assert!(client.line("DEBUG RELOAD").is_ok()));
+}
+
+#[test]
+fn a_real_conflict_leaves_no_watches_at_the_leader() {
+    let mut cluster = Cluster::new(2, &["--raft-wait-timeout", "60000"]);
+    let follower = followers(&mut cluster)[0];
+    let mut client = cluster.nodes[follower].client();
+    let mut leader = cluster.client();
+    let mut used = || leader.info("memory", "used_memory").parse::<usize>().unwrap();
+    client.line("SET stored 0");
+    let before = used();
+    let absent = many_keys(&"long".repeat(250));
+    for _ in 0..30 {
+        let lines = format!("WATCH stored {absent}; INCR stored; MULTI; PING; EXEC");
+        assert!(run(&mut client, &lines).is_nil());
+    }
+    wait_until("the leader keeps none of these 6 MB", || used() < before + (3 << 20));
+}
+
 #[test]
 fn a_failed_condition_is_final() {
     let cluster = Cluster::new(2, &[]);

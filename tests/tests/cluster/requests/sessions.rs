@@ -48,12 +48,16 @@ fn nothing_of_a_transaction_runs_outside_it_without_a_leader() {
     let mut replies = Vec::new();
     wait_until("the node knows the new leader", || {
         replies = pipeline(&mut watching, &body);
-        let is_refused = replies[3].is_error("EXECABORT");
+        let is_refused =
+            replies[3].is_error("EXECABORT Transaction discarded because of: CLUSTERDOWN");
         // Then the transaction is repeated, again after a refused WATCH.
         assert!(!is_refused || watching.line("WATCH w").is_error("CLUSTERDOWN"), "{replies:?}");
         !is_refused
     });
-    assert!(matches!(replies[3], Reply::NilArray), "{replies:?}");
+    assert!(
+        replies[3].is_error("EXECABORT Transaction discarded because of: TRYAGAIN"),
+        "{replies:?}"
+    );
     assert_eq!(cluster.client().line("EXISTS t n").text(), "0");
     let replies = pipeline(&mut watching, &body);
     assert_eq!(replies[3].elements().len(), 2, "{replies:?}");

@@ -2,6 +2,9 @@
 
 use holdfast_cluster::entry::batch::{Items, Sender};
 use holdfast_cluster::{Cluster, CommandResult, Completion};
+use holdfast_engine::command::Flags;
+use holdfast_engine::transaction::Watch;
+use holdfast_engine::watched::WATCH_LOST;
 
 use crate::net::connection::state::{Connection, End};
 use crate::route::admit;
@@ -15,19 +18,19 @@ pub(super) struct SentExec {
     pub(super) transaction: Transaction,
     /// Its client, if that uses tracking.
     sender: Option<Sender>,
+    watches_absent_key: bool,
     repetitions_left: u8,
 }
 
 impl SentExec {
     pub(super) fn new(mut transaction: Transaction, sender: Option<Sender>) -> Self {
-        let has_own_marks = transaction.watched().has_own_marks();
-        let repetitions_left = if has_own_marks { REPETITIONS_MAX } else { 0 };
-        Self { transaction, sender, repetitions_left }
+        let watches_absent_key = transaction.watched().watches().iter().any(Watch::is_absent);
+        Self { transaction, sender, watches_absent_key, repetitions_left: REPETITIONS_MAX }
     }
 
     /// Whether it may have to be sent again, so that no later command may be sent before its reply.
     pub(super) fn may_repeat(&self) -> bool {
-        self.repetitions_left > 0
+        self.watches_absent_key
     }
 
     /// Whether this result needs [`Self::review`] before the client may get it.
@@ -45,16 +48,22 @@ impl SentExec {
     ) -> Result<Option<Items>, End> {
         let renewal = cluster.router.renew_watches(self.transaction.watched());
         match connection.finishing(renewal).await? {
-            Ok(true) => {
+            Ok(true) if self.repetitions_left > 0 => {
                 self.repetitions_left -= 1;
                 let mut items = Items::default();
                 items.sent_by(self.sender);
                 exec::propose(&connection.node, &connection.session, &self.transaction, &mut items);
                 return Ok(Some(items));
             }
+            Ok(true) if self.has_condition() => {}
             Ok(false) => {}
-            Err(error) => *result = admit::discarded(&error).into(),
+            Ok(true) | Err(_) => *result = admit::discarded(&WATCH_LOST).into(),
         }
         Ok(None)
+    }
+
+    /// Whether a command such as LOCK.CHECK can fail it, although its watched keys are untouched.
+    fn has_condition(&self) -> bool {
+        self.transaction.steps().any(|(entry, _)| entry.row.flags.has(Flags::CONDITION))
     }
 }
