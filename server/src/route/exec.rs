@@ -357,10 +357,8 @@ pub async fn finish(
                 let Some(reply) = done.next() else { break };
                 let failed = reply.is_error();
                 // After a SUBSCRIBE in the same transaction, PING replies as to a subscriber.
-                replies.push(match session.in_subscriber_mode() {
-                    true => subscriber_pong(&args),
-                    false => reply,
-                });
+                let is_pong = session.in_subscriber_mode() && entry.row.name == "ping" && !failed;
+                replies.push(if is_pong { subscriber_pong(&args) } else { reply });
                 (share_ns, failed)
             }
             RunBy::Server(run) => {
