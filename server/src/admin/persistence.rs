@@ -25,7 +25,7 @@ use crate::lifecycle::saves::{
     wait_for_place,
 };
 use crate::node::Node;
-use crate::route::{Answer, At, Call, ServerCommand, Waiting, deliver};
+use crate::route::{Answer, At, Call, ServerCommand, Waiting, WantedCopies, deliver};
 
 /// `SAVE`: OK once everything is on disk; other clients go on. On a member of a cluster the file is a
 /// backup: the member itself starts from its Raft log.
@@ -103,7 +103,7 @@ fn lastsave(call: &mut Call<'_>) -> Answer {
 }
 
 /// `WAITAOF numlocal numreplicas timeout`: whether the local journal, and how many replicas'
-/// journals, hold what this client wrote.
+/// journals, hold what this client wrote. In a cluster the Raft logs are the journals.
 fn waitaof(call: &mut Call<'_>) -> Answer {
     let local = match integer_text(call.args[1]) {
         None => return CommandError::NOT_AN_INTEGER.into(),
@@ -123,6 +123,14 @@ fn waitaof(call: &mut Call<'_>) -> Answer {
         Ok(timeout) => timeout,
         Err(error) => return error.into(),
     };
+    let wanted =
+        WantedCopies { local: Some(local.unsigned_abs()), replicas: replicas.unsigned_abs() };
+    if call.node.replica.raft().is_some() {
+        return match call.in_transaction {
+            true => wanted.reply(0).into(),
+            false => Answer::Wait(Waiting::Replicas { wanted, timeout }),
+        };
+    }
     let journal = &call.node.persist.journal;
     if local == 1 && !journal.is_on() {
         return CommandError::known(
@@ -136,13 +144,10 @@ fn waitaof(call: &mut Call<'_>) -> Answer {
     let durable = journal.is_on() && journal.has_reached(target);
     let enough = replicas == 0 && i64::from(durable) >= local;
     if enough || call.in_transaction {
-        let counts = [i64::from(durable), 0].map(Reply::Integer);
-        return Reply::Array(counts.into()).into();
+        return wanted.reply(u64::from(durable)).into();
     }
     if !journal.is_on() {
-        let none = [Reply::Integer(0), Reply::Integer(0)];
-        let reply = Reply::Array(none.into());
-        return Answer::Wait(Waiting::Replicas { wanted: None, timeout, reply });
+        return Answer::Wait(Waiting::Replicas { wanted, timeout });
     }
     Answer::Wait(Waiting::Journal { target, timeout, replicas: replicas > 0 })
 }

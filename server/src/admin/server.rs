@@ -9,7 +9,7 @@ use holdfast_engine::{CommandError, Reply};
 
 use super::{help_reply, help_texts};
 use crate::node::Node;
-use crate::route::{Answer, At, Call, ServerCommand, Waiting};
+use crate::route::{Answer, At, Call, ServerCommand, Waiting, WantedCopies};
 
 /// The server's mode in INFO and HELLO, except on `sentinel-port`.
 pub(super) fn mode(node: &Node) -> &'static str {
@@ -35,9 +35,8 @@ fn wait(call: &mut Call<'_>) -> Answer {
         Ok(_) if call.in_transaction => Reply::Integer(0).into(),
         Ok(_) if replicas <= 0 && call.node.replica.raft().is_none() => Reply::Integer(0).into(),
         Ok(timeout) => Answer::Wait(Waiting::Replicas {
-            wanted: Some(u64::try_from(replicas).unwrap_or(0)),
+            wanted: WantedCopies { local: None, replicas: u64::try_from(replicas).unwrap_or(0) },
             timeout,
-            reply: Reply::Integer(0),
         }),
     }
 }

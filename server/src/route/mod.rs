@@ -32,4 +32,4 @@ pub use admit::{admit, after_command, refuse, send};
 pub use run::{Flow, Scratch, dispatch, run};
 pub use table::{Answer, At, Call, CommandEntry, RunBy, Runner, ServerCommand, install, table};
 pub use tally::Tally;
-pub use waiting::Waiting;
+pub use waiting::{Waiting, WantedCopies};

@@ -45,20 +45,45 @@ pub enum Feeding {
     },
 }
 
+/// What WAIT or WAITAOF asks for. The first synced copy in a cluster stands for Redis's master, and the others for its
+/// replicas, so that every node gives the same answer.
+#[derive(Debug, Clone, Copy)]
+pub struct WantedCopies {
+    /// `numlocal`, which only WAITAOF has.
+    pub local: Option<u64>,
+    /// `numreplicas`.
+    pub replicas: u64,
+}
+
+impl WantedCopies {
+    /// Whether so many synced copies end the wait.
+    #[must_use]
+    pub fn is_met_by(self, copies: u64) -> bool {
+        copies >= self.local.unwrap_or(0) && copies.saturating_sub(1) >= self.replicas
+    }
+
+    /// The reply for so many synced copies.
+    #[must_use]
+    pub fn reply(self, copies: u64) -> Reply {
+        let replicas = Reply::Integer(i64::try_from(copies.saturating_sub(1)).unwrap_or(i64::MAX));
+        match self.local {
+            Some(_) => Reply::Array(vec![Reply::Integer(i64::from(copies > 0)), replicas]),
+            None => replicas,
+        }
+    }
+}
+
 /// A reply that comes later; the connection waits without holding a thread.
 #[derive(Debug)]
 pub enum Waiting {
     /// For this long (DEBUG SLEEP).
     Sleep(Duration, Reply),
-    /// Until `wanted` replicas have what this client wrote, or until the timeout (WAIT).
+    /// Until there are enough copies of what this client wrote, or until the timeout. Only a cluster counts any.
     Replicas {
-        /// `None` waits for the timeout: WAITAOF asks for the journals of replicas, and they have
-        /// none.
-        wanted: Option<u64>,
+        /// How many are enough.
+        wanted: WantedCopies,
         /// `None` means no timeout.
         timeout: Option<Duration>,
-        /// The reply of a server without followers after the timeout.
-        reply: Reply,
     },
     /// Until what this client wrote is on disk, or until the timeout (WAITAOF).
     Journal {

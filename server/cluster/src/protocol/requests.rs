@@ -106,7 +106,7 @@ pub struct ReadIndex {
 pub struct Replication {
     /// The entry.
     pub index: u64,
-    /// How many followers have it.
+    /// How many members have synced it, besides the first.
     pub followers: u64,
 }
 

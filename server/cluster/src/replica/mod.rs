@@ -255,21 +255,16 @@ impl Replica {
         self.running()?.snapshots.current_age()
     }
 
-    /// As the leader: how many followers have the log up to `index`; 0 means the last applied one.
+    /// As the leader: how many members have synced the log up to `index`; 0 means the last applied one.
     pub(crate) fn replication(&self, index: u64) -> Result<Replication, Refusal> {
         let running = self.leading().map_err(|_| Refusal::NotLeader)?;
         let index = if index == 0 { self.applied.next_index().saturating_sub(1) } else { index };
         let seen = running.metrics.borrow_watched();
-        let others = seen
-            .replication
-            .iter()
-            .flatten()
-            .filter(|(id, _)| **id != running.id && !self.peers.is_in_doubt(**id));
-        Ok(Replication {
-            index,
-            followers: others.filter(|(_, at)| at.is_some_and(|at| at.index >= index)).count()
-                as u64,
-        })
+        let synced = seen.replication.iter().flatten().filter(|(id, at)| {
+            at.is_some_and(|at| at.index >= index) && !self.peers.is_in_doubt(**id)
+        });
+        // Followers can commit an entry before the leader has synced it, so its own copy is not taken for granted.
+        Ok(Replication { index, followers: (synced.count() as u64).saturating_sub(1) })
     }
 
     /// Whether this node has founded a cluster, or has finished joining one.

@@ -346,7 +346,7 @@ impl Lane for ReplicatedExecutor {
     ) -> Result<(), End> {
         let (cluster, raft) = (&self.cluster, self.cluster.home());
         match wait {
-            Wait::For(Waiting::Replicas { wanted: Some(wanted), timeout, .. }) => {
+            Wait::For(Waiting::Replicas { wanted, timeout }) => {
                 connection.wait_for_followers(cluster, wanted, timeout).await
             }
             Wait::For(waiting) => connection.wait(waiting, command).await,

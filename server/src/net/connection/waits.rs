@@ -66,14 +66,14 @@ impl Connection {
                 }
                 self.reply(&reply);
             }
-            Waiting::Replicas { timeout, reply, .. } => {
+            Waiting::Replicas { wanted, timeout } => {
                 self.session.client.begin_block();
                 let outcome = self.wait_until(deadline(timeout)).await;
                 let ended = self.session.client.end_block();
                 outcome?;
                 match ended {
                     Some(Unblock::Error) => self.reply(&unblocked_error()),
-                    _ => self.reply(&reply),
+                    _ => self.reply(&wanted.reply(0)),
                 }
             }
             Waiting::Journal { target, timeout, replicas } => {

@@ -3,6 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Node;
 use holdfast_tests::progress::traffic_during;
 use holdfast_tests::rig::Rig;
@@ -50,6 +51,23 @@ fn clients_wait_while_every_sync_is_slow() {
             sleep(Duration::from_secs(3));
         });
         assert_no_error(&traffic, "syncs of 200 ms", groups);
+    }
+}
+
+#[test]
+fn waitaof_counts_only_synced_copies_at_any_node() {
+    let Some(mut rig) = Rig::on_loopback(3, 1, &slow_disk()) else { return };
+    let leader = rig.cluster.leader();
+    let counts = |client: &mut Client, line| client.line(line).texts();
+    for (stalled, asked) in [(1, 0), (0, 1)] {
+        let [stalled, asked] = [stalled, asked].map(|step| &rig.cluster.nodes[(leader + step) % 3]);
+        let client = &mut asked.client();
+        stall(stalled.dir());
+        assert!(client.line("SET k v").is_ok());
+        assert_eq!(counts(client, "WAITAOF 1 1 0"), ["1", "1"]);
+        assert_ne!(counts(client, "WAITAOF 1 2 50"), ["1", "2"]);
+        set_delay(stalled.dir(), 0);
+        assert_eq!(counts(client, "WAITAOF 1 2 0"), ["1", "2"]);
     }
 }
 

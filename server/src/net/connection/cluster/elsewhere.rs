@@ -1,4 +1,4 @@
-//! Commands that need other nodes and join no batch: WATCH, WAIT, and those of the server.
+//! Commands that need other nodes and join no batch: WATCH, WAIT, WAITAOF, and those of the server.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::net::connection::state::{Connection, End, OwnedCommand};
 use crate::net::connection::waits::{deadline, unblocked_error};
-use crate::route::{self, Flow};
+use crate::route::{self, Flow, WantedCopies};
 use crate::session::client::Unblock;
 
 /// How often WAIT checks how far the followers are.
@@ -52,11 +52,11 @@ impl Connection {
         Ok(())
     }
 
-    /// WAIT: waits until `wanted` followers have what this client wrote. Replies with their number.
+    /// WAIT and WAITAOF: waits until enough members have synced what this client wrote. Replies with their number.
     pub(super) async fn wait_for_followers(
         &mut self,
         cluster: &Cluster,
-        wanted: u64,
+        wanted: WantedCopies,
         timeout: Option<Duration>,
     ) -> Result<(), End> {
         let until = deadline(timeout);
@@ -68,7 +68,10 @@ impl Connection {
         let ended = loop {
             found = self.least_acked(&mut rafts).await?;
             let now = Instant::now();
-            if found >= wanted || self.is_ending() || until.is_some_and(|until| now >= until) {
+            if wanted.is_met_by(found)
+                || self.is_ending()
+                || until.is_some_and(|until| now >= until)
+            {
                 break self.session.client.end_block();
             }
             let step = now + WAIT_STEP;
@@ -80,19 +83,19 @@ impl Connection {
         self.session.client.end_block();
         match ended {
             Some(Unblock::Error) => self.reply_in_order(&unblocked_error()),
-            _ => self.reply_in_order(&Reply::Integer(i64::try_from(found).unwrap_or(i64::MAX))),
+            _ => self.reply_in_order(&wanted.reply(found)),
         }
         Ok(())
     }
 
-    /// The least number of followers that have a group's log up to its index. An index of 0 is
+    /// The least number of members that have synced a group's log up to its index. An index of 0 is
     /// replaced by the last one.
     pub(super) async fn least_acked(&mut self, rafts: &mut [(Group, u64)]) -> Result<u64, End> {
         let asked = rafts.iter_mut().map(|(raft, index)| async move {
             let Replication { index: at, followers: count } =
                 raft.client().replication(*index).await?;
             *index = at;
-            Ok::<_, Refusal>(count)
+            Ok::<_, Refusal>(count + 1)
         });
         // Without a leader the number is unknown, and 0 is assumed.
         Ok(self.finishing(try_join_all(asked)).await?.into_iter().flatten().min().unwrap_or(0))
