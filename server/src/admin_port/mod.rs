@@ -32,15 +32,14 @@ use tokio::time::timeout;
 pub(crate) use self::health::unready;
 pub use self::peer::Peer;
 pub use self::serve::serve;
+use crate::lifecycle::descriptors::{ADMIN_CONNECTIONS_MAX, admin_connections};
 use crate::net::bind::bind_each;
 use crate::net::workers::Workers;
 use crate::node::{Node, Shutdown};
 use crate::task;
 
-/// Most connections at a time, for each address.
-const CONNECTIONS_MAX: usize = 64;
-/// Length of the kernel's queue of pending connections.
-const BACKLOG: u32 = 128;
+/// Length of the kernel's queue of pending connections, where all health checks wait while the node pauses.
+const BACKLOG: u32 = ADMIN_CONNECTIONS_MAX;
 /// Time for the first byte of a connection, and then for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed accept, usually because descriptors have run out.
@@ -73,9 +72,9 @@ struct Visitors(VecDeque<(Arc<Peer>, AbortHandle)>);
 impl Visitors {
     /// Makes room for one more: the oldest stranger is disconnected, so that silent ones cannot keep
     /// health checks out. If all are known, it is the oldest of them, whose console connects again.
-    fn make_room(&mut self) {
+    fn make_room(&mut self, limit: u64) {
         self.0.retain(|(_, task)| !task.is_finished());
-        if self.0.len() < CONNECTIONS_MAX {
+        if (self.0.len() as u64) < limit {
             return;
         }
         let stranger = self.0.iter().position(|(peer, _)| !peer.is_known.load(Relaxed));
@@ -96,7 +95,7 @@ async fn accept(node: Arc<Node>, workers: Arc<Workers>, listener: TcpListener) {
         };
         match accepted {
             Ok((stream, addr)) => {
-                visitors.make_room();
+                visitors.make_room(admin_connections(&node.settings));
                 let local = stream.local_addr().map(|addr| addr.to_string()).unwrap_or_default();
                 let peer = Arc::new(Peer::new(addr, local));
                 let server = (Arc::clone(&node), Arc::clone(&workers));

@@ -18,10 +18,29 @@ const RESERVED: u64 = 32;
 /// Descriptors that a cluster member reserves for its Raft log, snapshots and connections to other
 /// members.
 const RESERVED_BY_MEMBER: u64 = 256;
+/// The admin port gets this many connections for each address even if no descriptors are spare.
+const ADMIN_CONNECTIONS_MIN: u64 = 64;
+/// Each HAProxy has up to four checks open at a node, and after a short pause all of them arrive at once. This is enough
+/// for 200 proxies, beside scrapers and consoles.
+pub const ADMIN_CONNECTIONS_MAX: u32 = 1024;
 
 /// Number of descriptors reserved for other purposes than clients.
 fn reserved(settings: &Settings) -> u64 {
     if settings.raft() { RESERVED_BY_MEMBER } else { RESERVED }
+}
+
+/// Descriptors that the admin port gets if the limit allows. `maxclients` is never lowered for them.
+fn wanted_by_admin_port(settings: &Settings) -> u64 {
+    let addresses = if settings.admin_port() == 0 { 0 } else { settings.admin_bind().len() };
+    addresses as u64 * u64::from(ADMIN_CONNECTIONS_MAX)
+}
+
+/// How many connections each address of the admin port may have, so that strangers cannot use up the descriptors.
+pub fn admin_connections(settings: &Settings) -> u64 {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let spare = limit.saturating_sub(u64::from(settings.maxclients()) + reserved(settings));
+    let addresses = settings.admin_bind().len().max(1) as u64;
+    (spare / addresses).clamp(ADMIN_CONNECTIONS_MIN, ADMIN_CONNECTIONS_MAX.into())
 }
 
 /// Says so if a start would have to lower `maxclients`.
@@ -64,7 +83,7 @@ pub fn begin(node: &Arc<Node>) -> Result<(), String> {
     let reserved = reserved(&node.settings);
     let clients = u64::from(node.settings.maxclients());
     let files = clients.saturating_add(reserved);
-    let (limit, reason) = raise(files);
+    let (limit, reason) = raise(files + wanted_by_admin_port(&node.settings));
     if limit < files {
         let fit = limit.saturating_sub(reserved);
         if fit == 0 {
@@ -91,7 +110,7 @@ pub fn begin(node: &Arc<Node>) -> Result<(), String> {
     }
     node.config.on_change(&["maxclients"], move |settings| {
         let files = u64::from(settings.maxclients()).saturating_add(reserved);
-        let (limit, _) = raise(files);
+        let (limit, _) = raise(files + wanted_by_admin_port(settings));
         if limit >= files {
             return Ok(());
         }

@@ -14,6 +14,7 @@ use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::skip;
 use holdfast_tests::wait::wait_until;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
 
 const BEARER: &str = "Authorization: Bearer s3cret";
@@ -403,6 +404,29 @@ fn status_and_metrics_show_groups_that_the_node_lacks() {
     assert!(of("applied_index", 0).is_some() && of("applied_index", 1).is_none(), "{page}");
 }
 
+/// The usual soft limit is too low to fill the admin port.
+fn raise_file_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+}
+
+#[test]
+fn the_checks_of_200_proxies_outlast_a_pause() {
+    let (server, admin) = Admin::start(&["--maxclients", "100"]);
+    raise_file_limit();
+    server.signal("STOP");
+    let connect = |_| TcpStream::connect_timeout(&admin.0, Duration::from_secs(5)).unwrap();
+    let checks: Vec<TcpStream> = (0..200 * 4).map(connect).collect();
+    server.signal("CONT");
+    // The newest asks first, so all of them are open in the server at once.
+    for mut check in checks.into_iter().rev() {
+        check.write_all(b"GET /health/leader HTTP/1.0\r\n\r\n").unwrap();
+        let mut answer = String::new();
+        check.read_to_string(&mut answer).unwrap();
+        assert!(answer.starts_with("HTTP/1.0 200"), "{answer:?}");
+    }
+}
+
 #[test]
 fn strangers_cannot_use_up_the_server() {
     let (server, admin) = Admin::start(&["--admin-token", "s3cret"]);
@@ -424,9 +448,11 @@ fn strangers_cannot_use_up_the_server() {
     let _ = garbage.read_to_end(&mut answer);
     assert!(!answer.starts_with(b"+PONG"));
     // Strangers that say nothing do not keep a health check waiting.
-    let silent: Vec<TcpStream> = (0..200).map(|_| admin.connect()).collect();
+    raise_file_limit();
+    let mut silent: Vec<TcpStream> = (0..1100).map(|_| admin.connect()).collect();
     let began = Instant::now();
     assert_eq!(admin.get("/health/live", &[]).0, 200);
+    assert_eq!(silent[0].read(&mut [0]).unwrap(), 0, "the oldest is closed");
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
     drop(silent);
     // Scrapers that never read what they ask for.
