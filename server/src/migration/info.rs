@@ -44,7 +44,15 @@ impl Info {
     }
 
     pub(super) fn keys(&self) -> u64 {
-        self.numbered("db", "keys").iter().filter_map(|(_, keys)| keys.parse::<u64>().ok()).sum()
+        self.sum_of_databases("keys")
+    }
+
+    pub(super) fn keys_with_ttl(&self) -> u64 {
+        self.sum_of_databases("expires")
+    }
+
+    fn sum_of_databases(&self, part: &str) -> u64 {
+        self.numbered("db", part).iter().filter_map(|(_, count)| count.parse::<u64>().ok()).sum()
     }
 
     /// The highest database that has keys.

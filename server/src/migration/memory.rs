@@ -1,7 +1,8 @@
 //! Compares the data with the target's `maxmemory`. A replica ignores that limit, so only the promotion would show
-//! that the data does not fit: the target would then refuse writes, or evict keys.
+//! that the data does not fit: the target would then refuse writes, or evict keys. Only a cache may do the latter.
 
 use super::error::MigrationError::{self, Stopped};
+use super::info::Info;
 use super::progress::report;
 use super::remote::Remote;
 
@@ -57,39 +58,108 @@ pub(super) fn forecast(source: &mut Remote, target: &mut Remote) -> Result<(), M
 pub(super) struct MemoryCheck {
     /// The other members that enforce a limit. Behind a proxy they may be out of reach, but that prefers the leader.
     members: Vec<Remote>,
+    at_source: Option<Eviction>,
+    has_warned: bool,
 }
 
 impl MemoryCheck {
-    pub(super) fn open(target: &mut Remote) -> Result<Self, MigrationError> {
+    pub(super) fn open(source: &mut Remote, target: &mut Remote) -> Result<Self, MigrationError> {
         let info = target.info()?;
         let members = match info.has_several_groups() {
             true => target.open_other_members().unwrap_or_default(),
             // The leader of a single group enforces the lowest limit of any member.
             false => target.open_leader(&info).into_iter().collect(),
         };
-        Ok(Self { members })
+        let info = source.info()?;
+        // A Redis would also evict the keys that these patterns protect.
+        let protects_keys = info.is_holdfast()
+            && source.setting("evictable-keys")?.is_some_and(|patterns| !patterns.is_empty());
+        let at_source = if protects_keys { None } else { Eviction::of(&info) };
+        Ok(Self { members, at_source, has_warned: false })
     }
 
     pub(super) fn run(&mut self, target: &mut Remote) -> Result<(), MigrationError> {
-        require_room(target)?;
-        self.members.iter_mut().try_for_each(require_room)
+        let mut warning = None;
+        for node in std::iter::once(target).chain(&mut self.members) {
+            let info = node.info()?;
+            let size = info.counted_memory();
+            let Some(limit) = info.memory_limit().filter(|limit| size > *limit) else { continue };
+            let sizes = format!(
+                "The data takes {} at {node}, but its maxmemory is {}",
+                mebibytes(size),
+                mebibytes(limit)
+            );
+            if !self.at_source.is_some_and(|eviction| eviction.can_continue_at(&info)) {
+                return Err(Stopped(format!(
+                    "{sizes}. It stays a replica, because as a master it would evict keys or refuse writes. {ADVICE}"
+                )));
+            }
+            let excess = mebibytes(size - limit);
+            warning = Some(format!("Warning: {sizes}. As a master it will evict about {excess}"));
+        }
+        if let Some(warning) = warning
+            && !std::mem::replace(&mut self.has_warned, true)
+        {
+            report(&warning);
+        }
+        Ok(())
     }
 }
 
-fn require_room(node: &mut Remote) -> Result<(), MigrationError> {
-    let info = node.info()?;
-    let size = info.counted_memory();
-    match info.memory_limit() {
-        Some(limit) if size > limit => Err(Stopped(format!(
-            "The data takes {} at {node}, but its maxmemory is {}. It stays a replica, because as a master it would \
-             evict keys or refuse writes. {ADVICE}",
-            mebibytes(size),
-            mebibytes(limit)
-        ))),
-        _ => Ok(()),
+/// When a cache evicts, and which keys.
+#[derive(Clone, Copy)]
+struct Eviction {
+    limit: u64,
+    needs_ttl: bool,
+}
+
+impl Eviction {
+    /// Returns `None` for a server that never evicts.
+    fn of(info: &Info) -> Option<Self> {
+        let policy = info.get("maxmemory_policy").filter(|policy| *policy != "noeviction")?;
+        Some(Self { limit: info.memory_limit()?, needs_ttl: policy.starts_with("volatile-") })
+    }
+
+    /// Whether the target is no smaller, and can get under its limit by evicting only keys that the source would evict too.
+    fn can_continue_at(self, target: &Info) -> bool {
+        let Some(Self { limit, needs_ttl }) = Self::of(target) else { return false };
+        // INFO has no sizes by TTL, so all keys count as equally large.
+        let kept_keys = target.keys().saturating_sub(target.keys_with_ttl());
+        let kept_share = kept_keys as f64 / target.keys().max(1) as f64;
+        let kept_keys_fit = target.counted_memory() as f64 * kept_share <= limit as f64;
+        limit >= self.limit && if needs_ttl { kept_keys_fit } else { !self.needs_ttl }
     }
 }
 
 fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_cache_that_stays_one_may_exceed_its_limit() {
+        for (source, target, keys_with_ttl, is_accepted) in [
+            (("allkeys-lru", 90), ("allkeys-lru", 90), 0, true),
+            (("allkeys-lru", 90), ("allkeys-lfu", 95), 0, true),
+            (("allkeys-lru", 90), ("allkeys-lru", 89), 0, false),
+            (("allkeys-lru", 90), ("noeviction", 90), 0, false),
+            (("allkeys-lru", 0), ("allkeys-lru", 90), 0, false),
+            (("noeviction", 90), ("allkeys-lru", 90), 0, false),
+            (("volatile-lru", 90), ("volatile-lru", 90), 50, true),
+            (("volatile-lru", 90), ("volatile-lru", 90), 5, false),
+            (("volatile-lru", 90), ("allkeys-lru", 90), 50, false),
+        ] {
+            let info = |(policy, limit)| {
+                Info::parse(&format!(
+                    "used_memory:100\nmaxmemory:{limit}\nmaxmemory_policy:{policy}\ndb0:keys=100,expires={keys_with_ttl}"
+                ))
+            };
+            let eviction = Eviction::of(&info(source));
+            let found = eviction.is_some_and(|eviction| eviction.can_continue_at(&info(target)));
+            assert_eq!(found, is_accepted, "{source:?} to {target:?}");
+        }
+    }
 }

@@ -36,7 +36,7 @@ pub(crate) fn migrate(migration: &Migration) -> Result<String, MigrationError> {
     checks::before_copy(migration, &mut source, &mut target)?;
     let mut signals = Signals::new()?;
     copy::run(migration, &mut source, &mut target, &mut signals)?;
-    let mut memory = MemoryCheck::open(&mut target)?;
+    let mut memory = MemoryCheck::open(&mut source, &mut target)?;
     memory.run(&mut target)?;
     if !migration.cuts_over {
         return Ok("It stays a replica. To finish, run the command again with --cut-over".into());

@@ -65,6 +65,25 @@ fn data_beyond_maxmemory_is_not_promoted_in_either_direction() {
 }
 
 #[test]
+fn a_full_cache_is_promoted_with_a_warning() {
+    let cache = ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"];
+    let Some(old) = redis_with(&[&cache[..], &["--list-compress-depth", "1"]].concat()) else {
+        return;
+    };
+    let mut cluster = Cluster::new(1, &cache);
+    // Only Redis compresses these lists, so they are sure to take more memory at the target.
+    let script = "for i = 1, 5000 do redis.call('RPUSH', i % 50, string.rep('x', 4000)) end";
+    assert!(!old.client().cmd(&["EVAL", script, "0"]).is_any_error());
+    run(
+        &cut_over(old.addr(), cluster.nodes[0].addr()),
+        0,
+        "16.0 MiB. As a master it will evict about",
+    );
+    assert!(cluster.client().line("SET k v").is_ok());
+    wait_until("it has evicted keys", || cluster.client().line("DBSIZE").int() < 50);
+}
+
+#[test]
 fn data_that_outgrows_one_member_just_before_the_pause_is_not_promoted() {
     let Some(old) = redis() else { return };
     let mut cluster = Cluster::new(3, &[]);
