@@ -192,6 +192,7 @@ fn a_file_for_haproxy_that_is_not_safe_to_reload_is_mended_once() {
     fs::write(&file, text().replace("after 5s", "after 9s")).unwrap();
     let printed = run(&desk, "--add-machine e --out .").unwrap();
     assert!(printed.contains("reload HAProxy") && printed.contains("reconnect once"));
+    assert!(printed.contains("workers first"));
     assert!(text().starts_with("global\n    hard-stop-after 9s\n\nresolvers dns\n"));
 }
 

@@ -148,15 +148,17 @@ fn add(folders: &Folders) -> Result<String, String> {
     kit.issuer.warn_if_expiring(out)?;
     kit.write(folders, Output::default())?;
     let added: Vec<_> = machines.iter().map(address).collect();
+    let stop_workers = "Stop that machine's queue workers first: its clients reconnect once, and a job on its way can be lost";
     let proxy_step = match proxy::update(out, &kit.peers, &added) {
         Ok(Activation::Reload) => format!(
             "Copy {}/{PROXY}, which now has them, to your proxies, and reload HAProxy.\n   \
-             Its clients reconnect once",
+             {stop_workers}",
             shell_word(out)
         ),
         Ok(Activation::Restart) => format!(
             "Copy {}/{PROXY}, which now has them, to your proxies, and restart HAProxy.\n   \
-             Its clients reconnect once. The file has also gained hard-stop-after, which makes later reloads safe.\n   \
+             {stop_workers}.\n   \
+             The file has also gained hard-stop-after, which makes later reloads safe.\n   \
              docs/upgrade.md says what else is new for HAProxy",
             shell_word(out)
         ),

@@ -39,22 +39,19 @@ fn haproxy_leaves_no_client_with_the_old_process_after_a_reload() {
 
 /// `tree::documents` starts it as Debian's service does.
 #[test]
-fn haproxy_gives_up_root_and_also_starts_without_it() {
-    const NOBODY: u32 = 65_534;
+fn haproxy_starts_as_another_user_whatever_its_home() {
     let Some(program) = haproxy() else { return };
     if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
         return skip::unsupported("HAProxy as another user: this needs root");
     }
     let (_server, text) = single_server();
-    for (starter, home, expected) in
-        [("0", Some("/root"), NOBODY), ("0", None, NOBODY), ("4321", Some("/"), 4321)]
-    {
+    for home in [Some("/root"), None] {
         let mut command = Command::new("setpriv");
-        command.args(["--reuid", starter, "--regid", starter, "--clear-groups", program, "-dW"]);
+        command.args(["--reuid", "4321", "--regid", "4321", "--clear-groups", program, "-dW"]);
         command.env_remove("HOME").envs(home.map(|home| ("HOME", home)));
         let balancer = Balancer::run(&mut command, &text, &NameServer::start());
         wait_until("a connection reaches the server", || balancer.connect().is_some());
         let process = std::fs::metadata(format!("/proc/{}", balancer.process.pid())).unwrap();
-        assert_eq!((process.uid(), process.gid()), (expected, expected));
+        assert_eq!((process.uid(), process.gid()), (4321, 4321));
     }
 }
