@@ -63,7 +63,7 @@ class Memory(unittest.TestCase):
             self.assertEqual("does not fit" not in warning(workload), fits, value)
 
     def test_a_limit_that_is_too_low_or_outgrows_the_disk_warns(self) -> None:
-        for limit, text in {"64Mi": "maxmemory 1mb does not fit", "16Gi": "persistence.size"}.items():
+        for limit, text in {"64Mi": "32mb does not fit", "96Mi": "48mb does not fit", "16Gi": "persistence.size"}.items():
             self.assertIn(text, warning(stateful_set({"resources": {"limits": {"memory": limit}}})))
 
     def test_no_request_exceeds_its_limit(self) -> None:
@@ -153,11 +153,17 @@ class Parents(unittest.TestCase):
             self.assertEqual(pod["imagePullSecrets"], [{"name": name} for name in "abc"])
             self.assertEqual("global.imageRegistry" in warning(workload), "mirror" not in image)
 
+    def test_global_pull_secrets_need_not_be_a_list(self) -> None:
+        one = [{"name": "a"}]
+        for given, wanted in [("a", one), ({"name": "a"}, one), ({"enabled": False}, None), ("", None), (None, None)]:
+            resources = render({"global": {"imagePullSecrets": given}, "queue": AUTH}, chart=self.once)
+            self.assertEqual(pod_spec(first(resources, "StatefulSet")).get("imagePullSecrets"), wanted, given)
+
 
 class Placement(unittest.TestCase):
-    def test_a_preferred_zone_keeps_clients_in_their_zone(self) -> None:
-        for zone, version, wanted in [("a", "1.35.0", "PreferClose"), ("a", "1.30.0", None), ("", "1.35.0", None)]:
-            service = first(render(AUTH | {"preferredZone": zone}, f"--kube-version={version}"), "Service")
+    def test_clients_stay_in_their_zone_only_on_request(self) -> None:
+        for values, wanted in [({}, None), ({"trafficDistribution": "PreferClose"}, "PreferClose")]:
+            service = first(render(AUTH | {"preferredZone": "a", "service": values}), "Service")
             self.assertEqual(service["spec"].get("trafficDistribution"), wanted)
 
     def test_affinity_adds_to_the_spread(self) -> None:

@@ -43,8 +43,8 @@ def pods_of(name: str) -> set[str]:
     return {f"{name}-{number}" for number in range(3)}
 
 
-def deploy(chart: Path, values: Resource, *options: str) -> None:
-    helm(values, "upgrade", "--install", "shop", str(chart), "--create-namespace", *options)
+def deploy(chart: Path, values: Resource, *options: str) -> str:
+    return helm(values, "upgrade", "--install", "shop", str(chart), "--create-namespace", *options)
 
 
 def upgrade(old: Path, new: Path, values: Resource, names: list[str], *options: str) -> None:
@@ -66,6 +66,15 @@ def plain(scratch: Path) -> None:
 def reused(scratch: Path) -> None:
     """With this option, Helm leaves out the defaults of all new values."""
     upgrade(released_chart(scratch), CHART, {}, ["shop-holdfast"], "--reuse-values")
+
+
+def memory(scratch: Path) -> None:
+    """The notes warn of the upgrade that lowers maxmemory, and of no other."""
+    values: Resource = {"resources": {"requests": {"memory": "128Mi"}, "limits": {"memory": "128Mi"}}}
+    deploy(released_chart(scratch), values)
+    for notes in deploy(CHART, values, "--dry-run=server"), deploy(CHART, values):
+        assert re.search("WARNING: .* lowers maxmemory to 64mb.* config.maxmemory=1536mb", notes), notes
+    assert "WARNING" not in deploy(CHART, values)
 
 
 def alias(scratch: Path) -> None:
@@ -143,7 +152,7 @@ def production(_: Path) -> None:
 
 
 def main() -> None:
-    scenarios = {it.__name__: it for it in [plain, reused, alias, twice, rotation, metrics, trial, production]}
+    scenarios = {it.__name__: it for it in [plain, reused, memory, alias, twice, rotation, metrics, trial, production]}
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         start_control_plane(stack, Path(directory))
         for name in sys.argv[1:] or scenarios:

@@ -10,7 +10,7 @@ global:
   # Precedes image.repository, unless that names a registry itself.
   imageRegistry: ""
   # Added to image.pullSecrets. Each is a name, or {name: …}.
-  imagePullSecrets: []
+  # imagePullSecrets: []
 
 image:
   repository: holdfast
@@ -23,7 +23,8 @@ image:
 # Directives of the server, such as raft-groups or raft-split-size. They override those that the chart
 # sets. A list gives one line for each item. They show in the pods' annotations, so put no secret here.
 config:
-  # `auto` is three quarters of resources.limits.memory, and at least 64 MiB below it. Without a limit it is 1536mb.
+  # `auto` is three quarters of resources.limits.memory, and at least 64 MiB below it, but never less than half.
+  # Without a limit it is 1536mb.
   maxmemory: auto
 
 # A request that exceeds its limit is lowered to that.
@@ -93,11 +94,13 @@ spread:
   zones: preferred
 
 # The zone that should lead, usually the application's. It needs Holdfast 0.5 and Kubernetes 1.35.
-# The Service then keeps each client in its own zone.
 preferredZone: ""
 
 service:
   type: ClusterIP
+  # PreferClose keeps each client in its own zone, even while that zone's machine is dead: see the README.
+  # It needs Kubernetes 1.31.
+  trafficDistribution: ""
   annotations: {}
 
 networkPolicy:

@@ -82,10 +82,15 @@ labels:
 {{ .Values.image.repository }}
 {{- end }}
 
-{{/* A YAML list. Parent charts give the global ones either as names or as references. */}}
+{{/* A YAML list. Parent charts give the global ones as names or as references, and not always in a list. */}}
 {{- define "holdfast.pullSecrets" -}}
-{{- range concat ((.Values.global).imagePullSecrets | default list) (.Values.image.pullSecrets | default list) }}
-- name: {{ if kindIs "map" . }}{{ quote .name }}{{ else }}{{ quote . }}{{ end }}
+{{- $global := (.Values.global).imagePullSecrets }}
+{{- range concat (kindIs "slice" $global | ternary $global (list $global)) (.Values.image.pullSecrets | default list) }}
+{{- $name := . }}
+{{- if kindIs "map" . }}{{ $name = .name }}{{ end }}
+{{- with $name }}
+- name: {{ quote . }}
+{{- end }}
 {{- end }}
 {{- end }}
 

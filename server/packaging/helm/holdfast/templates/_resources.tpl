@@ -34,15 +34,38 @@ process needs a third more than maxmemory, and at least 64 MiB more.
 
 {{/* What `maxmemory: auto` stands for. It is never 0, which would mean no limit. */}}
 {{- define "holdfast.autoMaxmemory" -}}
-{{ include "holdfast.roomMiB" . | default 1536 | max 1 }}mb
+{{- $half := divf (include "holdfast.quantity" (((.Values.resources).limits).memory | default 0)) 0x1p21 | ceil -}}
+{{ include "holdfast.roomMiB" . | default 1536 | max 1 $half }}mb
+{{- end }}
+
+{{/* The MiB of a size in the server's notation, such as 2gb. */}}
+{{- define "holdfast.mebibytes" -}}
+{{- $units := dict "" 1 "b" 1 "k" 1e3 "m" 1e6 "g" 1e9 "kb" 0x1p10 "mb" 0x1p20 "gb" 0x1p30 -}}
+{{- $unit := regexFind "[a-z]*$" . -}}
+{{ divf (mulf (trimSuffix $unit .) (get $units $unit)) 0x1p20 | floor | int64 }}
+{{- end }}
+
+{{/* The maxmemory of the installed release, if Helm can look that up. Charts before 0.4.0 have it in the ConfigMap. */}}
+{{- define "holdfast.installedMaxmemory" -}}
+{{- $name := include "holdfast.name" . -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+{{- $older := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "data" "holdfast.conf" "" -}}
+{{- $config := dig "spec" "template" "metadata" "annotations" "holdfast/config" $older . -}}
+{{ lower $config | regexFind "(?m)^maxmemory .*" | regexFind "[0-9]+[a-z]*" | default "0" }}
+{{- end -}}
 {{- end }}
 
 {{/* A YAML list of what works, but probably not as the user intends. */}}
 {{- define "holdfast.warnings" -}}
 {{- $maxmemory := (.Values.config).maxmemory | default 0 | toString | lower | replace "auto" (include "holdfast.autoMaxmemory" .) }}
-{{- $units := dict "" 1 "b" 1 "k" 1e3 "m" 1e6 "g" 1e9 "kb" 0x1p10 "mb" 0x1p20 "gb" 0x1p30 }}
-{{- $unit := regexFind "[a-z]*$" $maxmemory }}
-{{- $mebibytes := divf (mulf (trimSuffix $unit $maxmemory) (get $units $unit)) 0x1p20 | floor | int64 }}
+{{- $mebibytes := include "holdfast.mebibytes" $maxmemory | int64 }}
+{{- if eq (toString (.Values.config).maxmemory) "auto" }}
+{{- with include "holdfast.installedMaxmemory" . }}
+{{- if or (eq . "0") (gt (include "holdfast.mebibytes" . | int64) $mebibytes) }}
+- This upgrade lowers maxmemory to {{ $maxmemory }}. With more data than that, writes answer OOM or keys are evicted. Set config.maxmemory={{ . }} to keep the old value, or raise resources.limits.memory.
+{{- end }}
+{{- end }}
+{{- end }}
 {{- $room := include "holdfast.roomMiB" . }}
 {{- if and $room (or (eq $maxmemory "0") (gt $mebibytes (int64 $room))) }}
 - maxmemory {{ $maxmemory }} does not fit resources.limits.memory, which has room for {{ max $room 0 }}mb. A pod that fills up is killed.

@@ -7,9 +7,8 @@ metadata:
   annotations: {{- toYaml .Values.service.annotations | nindent 4 }}
 spec:
   type: {{ .Values.service.type }}
-  {{- if and .Values.preferredZone (semverCompare ">=1.31-0" .Capabilities.KubeVersion.Version) }}
-  # Clients stay in their own zone while it has a ready pod, so those in the preferred zone reach the leader.
-  trafficDistribution: PreferClose
+  {{- with .Values.service.trafficDistribution }}
+  trafficDistribution: {{ quote . }}
   {{- end }}
   selector: {{- include "holdfast.ownPods" . | nindent 4 }}
   ports:
