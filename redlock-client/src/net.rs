@@ -15,6 +15,7 @@ pub(crate) mod codec;
 pub(crate) mod command;
 pub(crate) mod denial;
 mod duplex;
+mod exit;
 pub(crate) mod handshake;
 pub(crate) mod kind;
 pub(crate) mod lane;

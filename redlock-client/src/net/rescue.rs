@@ -2,7 +2,8 @@
 //!
 //! A guard may be dropped outside any runtime, or while a runtime shuts down and ends the
 //! connection tasks. The releases then get a thread with its own runtime, one attempt and a time
-//! limit. If the process ends first, the keys expire by their TTL, as after a crash.
+//! limit. The exit of the process waits briefly for that thread. If that is not enough, the keys
+//! expire by their TTL, as after a crash.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use crate::net::by_key;
 use crate::net::cause::Cause;
 use crate::net::command::Request;
 use crate::net::denial::LinkError;
+use crate::net::exit::ExitDelay;
 use crate::net::locate;
 use crate::net::settings::NodeConfig;
 
@@ -25,7 +27,9 @@ pub(crate) fn spawn(config: Arc<NodeConfig>, mut requests: Vec<Request>) {
     if requests.is_empty() {
         return;
     }
+    let exit_delay = ExitDelay::begin();
     let work = move || {
+        let _exit_delay = exit_delay;
         let resolving = config.names.allowance(&config.addresses);
         let timeout = resolving + config.connect_timeout + ANSWER_TIMEOUT;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -23,6 +23,7 @@ mod defects;
 mod distance;
 mod documents;
 mod edges;
+mod exit;
 #[cfg(unix)]
 mod failover;
 mod fence;

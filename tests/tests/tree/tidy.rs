@@ -239,6 +239,7 @@ fn unsafe_code_is_only_in_the_allowed_modules() {
         let allowed = source.path.starts_with("server/engine/src/record/")
             || source.path.starts_with("server/engine/src/script/bridge/")
             || source.path.starts_with("server/alloc/")
+            || source.path == "redlock-client/src/net/exit.rs"
             || source.path == "server/os/src/linux/lease.rs"
             || source.path == "server/os/src/linux/tcp.rs";
         if allowed {
@@ -255,7 +256,10 @@ fn unsafe_code_is_only_in_the_allowed_modules() {
             }
         }
     }
-    none(&found, "unsafe outside records, the Lua bridge, the allocator, file leases and TCP_INFO");
+    none(
+        &found,
+        "unsafe outside records, the Lua bridge, the allocator, atexit, file leases and TCP_INFO",
+    );
 }
 
 #[test]
