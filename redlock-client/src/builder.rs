@@ -140,6 +140,8 @@ impl Builder {
     /// majority of the nodes are connected. Looking up a name comes before it, and may take as long
     /// again. After that, the name's previous addresses are used. If there are none, the look-up
     /// gets at least 12 s.
+    ///
+    /// Keep it below a third of the TTL, so that a holder can reconnect before its lock ends.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self

@@ -1,6 +1,9 @@
 //! A value that releases the lock on every node when it is dropped.
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::clock::BootInstant;
 use crate::lease::Ttl;
@@ -8,7 +11,7 @@ use crate::local_queue::Holding;
 use crate::net::claim::Claim;
 use crate::net::verb::Verb;
 use crate::nodes::Nodes;
-use crate::round::Round;
+use crate::round::{Round, Verdict};
 
 /// An acquisition that some nodes may have granted. Dropping it releases on all nodes, whether or
 /// not the lock was acquired.
@@ -74,6 +77,20 @@ impl Held {
         // The next task of this client asks now. On each node its request follows the release.
         self.holding = None;
         round
+    }
+
+    /// Decides the round of a release. It gets more time while the client reconnects, but only what
+    /// was `left` of the lease.
+    pub(crate) async fn confirm_release(&self, round: &mut Round, left: Duration) -> Verdict {
+        let began = Instant::now();
+        let connects = self.nodes.connects();
+        if round.decide().await != Verdict::Reached
+            && self.nodes.has_waited_to_connect(round, connects)
+        {
+            // Unlike other requests, a release stays queued after its deadline.
+            round.resume_for(self.nodes.connect_time().min(left.saturating_sub(began.elapsed())));
+        }
+        round.decide().await
     }
 }
 

@@ -133,7 +133,8 @@ impl fmt::Debug for Lease {
 ///
 /// The release is repeated over new connections until the node answers or the keys must have
 /// expired. It needs the tokio runtime: if the guard outlives the runtime, a thread makes one last
-/// attempt, and if that fails the lock expires by its TTL.
+/// attempt, and if that fails the lock expires by its TTL. The exit of the process waits up to 250 ms
+/// for that attempt.
 #[must_use = "a guard that is dropped releases its lock at once"]
 pub struct Guard {
     held: Held,
@@ -186,7 +187,8 @@ impl Guard {
     /// Makes the lock last at least `ttl` from now. Never shortens it.
     ///
     /// Succeeds if a majority of the nodes still has the lock and extends it in time. Only then
-    /// does the client restore the lock on nodes that have lost it.
+    /// does the client restore the lock on nodes that have lost it. If the client must reconnect,
+    /// this waits for that attempt as long as the lease allows.
     ///
     /// # Errors
     /// [`Error::Lost`] if the deadline has passed, or passes meanwhile, or if too many nodes deny
@@ -217,23 +219,7 @@ impl Guard {
             return Err(self.end_lost());
         }
         self.held.lasts(ttl);
-        let nodes = Arc::clone(self.held.nodes());
-        // Do not wait past the deadline, because a later answer would change nothing.
-        let timeout = nodes.round_timeout(ttl).min(self.lease.remaining());
-        let start = BootInstant::now();
-        let mut round = nodes.ask(Verb::Extend(ttl), self.held.claim(), timeout);
-        let verdict = round.decide().await;
-        if !self.lease.is_held() {
-            // Other tasks may already have seen the lock end. A late success must not undo that.
-            return Err(self.end_lost());
-        }
-        if verdict != Verdict::Reached {
-            // Distinguish a lost lock from nodes that do not answer.
-            if round.prove_loss().await || !self.lease.is_held() {
-                return Err(self.end_lost());
-            }
-            return Err(round.tally.unreachable(&nodes.labels()));
-        }
+        let (start, round) = self.ask_to_extend(ttl).await?;
         let elapsed = BootInstant::now().since(start);
         if ttl.validity(elapsed).is_none() {
             return Err(Error::TooSlow { elapsed, ttl: asked });
@@ -243,6 +229,36 @@ impl Guard {
         }
         self.top_up(ttl, round);
         Ok(())
+    }
+
+    /// Returns a round that has reached its quorum, and when it began.
+    ///
+    /// Connecting can take longer than a round, so rounds are repeated meanwhile. One long round
+    /// would miss a node that refuses the connection now, and is back a moment later.
+    async fn ask_to_extend(&mut self, ttl: Ttl) -> Result<(BootInstant, Round), Error> {
+        let nodes = Arc::clone(self.held.nodes());
+        let mut connect_by = None;
+        loop {
+            // Do not wait past the deadline, because a later answer would change nothing.
+            let timeout = nodes.round_timeout(ttl).min(self.lease.remaining());
+            let connects = nodes.connects();
+            let start = BootInstant::now();
+            let mut round = nodes.ask(Verb::Extend(ttl), self.held.claim(), timeout);
+            let is_reached = round.decide().await == Verdict::Reached;
+            // Other tasks may already have seen the lock end. A late success must not undo that.
+            if !is_reached && round.prove_loss().await || !self.lease.is_held() {
+                return Err(self.end_lost());
+            }
+            if is_reached {
+                return Ok((start, round));
+            }
+            let now = Instant::now();
+            let has_time = now < *connect_by.get_or_insert(now + nodes.connect_time())
+                && self.lease.remaining() > timeout;
+            if !has_time || !nodes.has_waited_to_connect(&round, connects) {
+                return Err(round.tally.unreachable(&nodes.labels()));
+            }
+        }
     }
 
     /// Changes what [`RedLock::holder`](crate::RedLock::holder) and the observers of an election
@@ -322,11 +338,11 @@ impl Guard {
     /// # Cancel safety
     /// Whenever the future is dropped, polled or not, the release goes on in the background.
     pub async fn release(mut self) -> Result<(), Error> {
-        let in_time = self.lease.is_held();
+        let left = self.lease.remaining();
         let mut round = self.give_up();
         let span = tracing::debug_span!("redlock.release", owner = %self.lease.owner);
-        let verdict = round.decide().instrument(span).await;
-        if !in_time {
+        let verdict = self.held.confirm_release(&mut round, left).instrument(span).await;
+        if left.is_zero() {
             return Err(Error::Lost);
         }
         let nodes = self.held.nodes();

@@ -261,10 +261,26 @@ impl Nodes {
     /// Asks every node for an answer, and leaves it time to connect.
     pub(crate) fn ping(&self) -> Result<Round, Error> {
         let claim = Arc::new(Claim::new(Vec::new(), Owner::random()?, self.count()));
+        Ok(self.ask(Verb::Ping, &claim, self.connect_time()))
+    }
+
+    /// The longest time for a look-up, a connect and the first answer.
+    pub(crate) fn connect_time(&self) -> Duration {
         let configs = self.list.iter().map(|node| node.config());
         let connecting = configs.map(|it| it.names.allowance(&it.addresses) + it.connect_timeout);
-        let timeout = connecting.max().unwrap_or_default() + self.timeout();
-        Ok(self.ask(Verb::Ping, &claim, timeout))
+        connecting.max().unwrap_or_default() + self.timeout()
+    }
+
+    /// How many main connections have been opened so far.
+    pub(crate) fn connects(&self) -> u64 {
+        self.counters.read().connected
+    }
+
+    /// Whether a round has timed out while it waited for connections, rather than for answers.
+    /// `connects` is from before the round.
+    pub(crate) fn has_waited_to_connect(&self, round: &Round, connects: u64) -> bool {
+        Instant::now() >= round.deadline
+            && (!self.is_connected(round.tally.quorum()) || self.connects() != connects)
     }
 
     /// Sends one request to every node. All requests are queued when this returns.

@@ -216,6 +216,14 @@ impl Round {
         }
     }
 
+    /// Gives more time to the nodes that have timed out.
+    pub(crate) fn resume_for(&mut self, time: Duration) {
+        self.deadline = Instant::now() + time;
+        for outcome in &mut self.tally.outcomes {
+            outcome.take_if(|outcome| *outcome == Err(Cause::Timeout));
+        }
+    }
+
     /// Waits until every node has answered or time is up.
     pub(crate) async fn complete(&mut self) {
         while self.tally.outcomes.iter().any(Option::is_none) {

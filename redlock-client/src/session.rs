@@ -181,13 +181,13 @@ impl Session {
     /// # Cancel safety
     /// Whenever the future is dropped, the locks are released in the background.
     pub async fn close(mut self) -> Result<(), Error> {
-        let in_time = !self.remaining().is_zero();
+        let left = self.remaining();
         self.stop = None;
         // If the runtime is shutting down, the task has ended the leases.
         let Ok(mut held) = self.renewal.await else { return Ok(()) };
         let mut round = held.release();
-        let verdict = round.decide().await;
-        if !in_time {
+        let verdict = held.confirm_release(&mut round, left).await;
+        if left.is_zero() {
             return Err(Error::Lost);
         }
         match verdict {

@@ -198,3 +198,23 @@ async fn windows_names_the_way_around_a_unix_socket() {
     let error = redlock.lock("k", LONG).acquire().await.unwrap_err().to_string();
     assert!(error.contains("use redis://host:port"), "{error}");
 }
+
+/// A silent name server delays a connection just as this slow handshake does.
+#[tokio::test]
+async fn a_holder_waits_for_a_connection_that_takes_longer_than_a_request() {
+    let nodes = FakeNode::many(1).await;
+    let redlock = hasty(&nodes).connect_timeout(BOUND).build().unwrap();
+    let disconnect = async || {
+        let before = redlock.stats().disconnected;
+        nodes[0].stop();
+        eventually("the client notices", || redlock.stats().disconnected > before).await;
+        nodes[0].restart().await;
+        let mut delay = Some(Act::Delay(Duration::from_millis(500)));
+        nodes[0].rule(move |_| delay.take().unwrap_or(Act::Obey));
+    };
+    let mut guard = insist(&redlock.lock("k", LONG)).await;
+    disconnect().await;
+    guard.extend(LONG).await.unwrap();
+    disconnect().await;
+    guard.release().await.unwrap();
+}
