@@ -14,6 +14,7 @@ from pods import Resource, run
 CHART = Path("server/packaging/helm/holdfast")
 # The chart of 0.5.0, the last whose pods lack the label holdfast/cluster.
 RELEASE = "23478b3b3cef0f51cdb2350d375a85345a6df947"
+LAST_RELEASE = Path("tests/releases/commits.txt").read_text().split()[-1]
 
 
 class Refused(Exception):
@@ -34,9 +35,9 @@ def render(values: Resource, *options: str, chart: Path = CHART) -> list[Resourc
     return [resource for resource in yaml.safe_load_all(text) if resource]
 
 
-def released_chart(scratch: Path) -> Path:
+def released_chart(scratch: Path, release: str = RELEASE) -> Path:
     place = Path(tempfile.mkdtemp(dir=scratch))
-    run("git", "archive", "--prefix=holdfast/", f"--output={place}/chart.tar", f"{RELEASE}:{CHART}")
+    run("git", "archive", "--prefix=holdfast/", f"--output={place}/chart.tar", f"{release}:{CHART}")
     shutil.unpack_archive(place / "chart.tar", place)
     return place / "holdfast"
 

@@ -10,7 +10,7 @@ import unittest
 from collections.abc import Iterator
 from pathlib import Path
 
-from charts import CHART, RELEASE, Refused, parent_chart, released_chart, render
+from charts import CHART, LAST_RELEASE, RELEASE, Refused, parent_chart, released_chart, render
 from pods import Resource
 
 AUTH: Resource = {"auth": {"existingSecret": "mine"}}
@@ -135,12 +135,13 @@ class Parents(unittest.TestCase):
 
         if subprocess.run(["git", "cat-file", "-e", RELEASE], check=False).returncode:
             self.skipTest("this checkout lacks the released commit")
-        released = released_chart(self.scratch)
-        aliased = parent_chart(self.scratch, {"queue": released})
-        for values in AUTH, AUTH | {"fullnameOverride": "jobs"}:
-            self.assertEqual(lasting(render(values, chart=released)), lasting(render(values)))
-            nested = {"queue": values}
-            self.assertEqual(lasting(render(nested, chart=aliased)), lasting(render(nested, chart=self.once)))
+        for release in RELEASE, LAST_RELEASE:
+            released = released_chart(self.scratch, release)
+            aliased = parent_chart(self.scratch, {"queue": released})
+            for values in AUTH, AUTH | {"fullnameOverride": "jobs"}:
+                self.assertEqual(lasting(render(values, chart=released)), lasting(render(values)))
+                nested = {"queue": values}
+                self.assertEqual(lasting(render(nested, chart=aliased)), lasting(render(nested, chart=self.once)))
 
     def test_the_global_registry_and_pull_secrets_apply(self) -> None:
         shared = {"imageRegistry": "mirror.example", "imagePullSecrets": ["a", {"name": "b"}]}

@@ -1,4 +1,4 @@
-"""Installs the Helm chart, and upgrades to it from the released one, where Helm can look up what is installed.
+"""Installs the Helm chart, and upgrades to it from 0.5.0 and the last release, where Helm can look up what is installed.
 
 `tests/chart/run --upgrades` starts it, with the control plane of controller.py. No server runs. Each scenario
 has a namespace of its own. Arguments: scenarios.
@@ -15,7 +15,7 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from charts import CHART, helm, parent_chart, released_chart
+from charts import CHART, LAST_RELEASE, helm, parent_chart, released_chart
 from controller import start_control_plane, wait
 from pods import Resource, run
 
@@ -52,8 +52,10 @@ def upgrade(old: Path, new: Path, values: Resource, names: list[str], *options: 
     deploy(old, values)
     wait("the pods exist", lambda: len(listed("pods")) == 3 * len(names))
     before = lasting()
+    revisions = ",".join(pod["metadata"]["labels"]["controller-revision-hash"] for pod in listed("pods").values())
+    replaced = f"--selector=holdfast/cluster,controller-revision-hash notin ({revisions})"
     deploy(new, values, *options)
-    wait("a pod is replaced", lambda: len(listed("pods", "--selector=holdfast/cluster")) == len(names))
+    wait("a pod is replaced", lambda: len(listed("pods", replaced)) == len(names))
     assert lasting() == before, "secrets or volumes have changed"
     for name in names:
         assert reached(name) & reached(f"{name}-members") >= pods_of(name), f"{name} has lost pods"
@@ -66,6 +68,15 @@ def plain(scratch: Path) -> None:
 def reused(scratch: Path) -> None:
     """With this option, Helm leaves out the defaults of all new values."""
     upgrade(released_chart(scratch), CHART, {}, ["shop-holdfast"], "--reuse-values")
+
+
+def last(scratch: Path) -> None:
+    upgrade(released_chart(scratch, LAST_RELEASE), CHART, {"tls": {"enabled": True}}, ["shop-holdfast"])
+
+
+def inherited(scratch: Path) -> None:
+    """The values of the last release are reused, so they lack the defaults that came after it."""
+    upgrade(released_chart(scratch, LAST_RELEASE), CHART, {}, ["shop-holdfast"], "--reuse-values")
 
 
 def alias(scratch: Path) -> None:
@@ -143,7 +154,7 @@ def production(_: Path) -> None:
 
 
 def main() -> None:
-    scenarios = {it.__name__: it for it in [plain, reused, alias, twice, rotation, metrics, trial, production]}
+    scenarios = {it.__name__: it for it in [plain, reused, last, inherited, alias, twice, rotation, metrics, trial, production]}
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         start_control_plane(stack, Path(directory))
         for name in sys.argv[1:] or scenarios:

@@ -32,6 +32,6 @@ fn record() {
     let folder = folders().into_iter().find(|folder| !folder.exists());
     let folder = folder.expect("a commit in commits.txt that has no folder yet");
     fs::create_dir_all(folder.join("data")).unwrap();
-    surface::record(&program, &folder);
+    surface::record(&program, folder.file_name().unwrap().to_str().unwrap());
     data::record(&program, &folder.join("data"));
 }

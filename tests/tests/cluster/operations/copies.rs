@@ -8,7 +8,7 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::program::{run, succeeded};
 use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 
-use super::upgrade::previous_release;
+use super::upgrade::release_0_5;
 
 /// A node that does not run yet, with other ports and a copy of the member's directory.
 fn copy_of(member: &Node) -> Node {
@@ -94,7 +94,7 @@ fn a_node_that_joins_the_cluster_of_a_copy_does_not_end_up_in_the_original() {
 
 #[test]
 fn a_copy_takes_no_seat_if_only_one_side_is_upgraded() {
-    let Some(previous) = previous_release() else { return };
+    let Some(previous) = release_0_5() else { return };
     let old = Place { program: Some(previous.clone()), ..Place::default() };
     let mut cluster = Cluster::at(&vec![old; 3], &[]);
     let mut copies: Vec<_> = cluster.nodes.iter().map(copy_of).collect();

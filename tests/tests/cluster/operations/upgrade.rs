@@ -24,13 +24,22 @@ fn places(program: PathBuf) -> Vec<Place> {
     vec![Place { program: Some(program), ..Place::default() }; 3]
 }
 
-pub(crate) fn previous_release() -> Option<PathBuf> {
-    let program = std::env::var_os("HOLDFAST_PREVIOUS_SERVER_BIN").map(PathBuf::from);
+fn release_in(variable: &str) -> Option<PathBuf> {
+    let program = std::env::var_os(variable).map(PathBuf::from);
     if program.is_none() {
         // No tool is missing: a shallow clone lacks the commit to build it from.
-        skip::unsupported("a cluster of two releases: HOLDFAST_PREVIOUS_SERVER_BIN is not set");
+        skip::unsupported(&format!("a cluster of two releases: {variable} is not set"));
     }
     program
+}
+
+pub(crate) fn previous_release() -> Option<PathBuf> {
+    release_in("HOLDFAST_PREVIOUS_SERVER_BIN")
+}
+
+/// The last release in which a copy of a member's disk does not look for its original.
+pub(crate) fn release_0_5() -> Option<PathBuf> {
+    release_in("HOLDFAST_0_5_SERVER_BIN")
 }
 
 /// Clients of one node that wait for a job, for a lock, and for the feed `f`, alone and in a consumer group.

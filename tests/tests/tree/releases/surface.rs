@@ -1,10 +1,12 @@
 //! Commands and their keywords, directives, options and metrics of a release are still there.
+//!
+//! The files in `tests/releases/names` have each name once, behind the release that brought it.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use holdfast_config::table::rows;
@@ -14,8 +16,6 @@ use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::skip;
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within};
 use holdfast_tests::wire::Reply;
-
-use super::folders;
 
 type Names = BTreeSet<String>;
 
@@ -115,10 +115,21 @@ impl Monitored {
     }
 }
 
-pub(super) fn record(program: &Path, folder: &Path) {
+fn path_of(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/names").join(file)
+}
+
+fn name_in(line: &str) -> &str {
+    line.split_once(' ').expect("a release and a name").1
+}
+
+/// Appends the names that `release` is the first to have.
+pub(super) fn record(program: &Path, release: &str) {
     let write = |file: &str, names: &Names| {
-        let text: String = names.iter().flat_map(|name| [name, "\n"]).collect();
-        fs::write(folder.join(file), text).unwrap();
+        let mut text = fs::read_to_string(path_of(file)).unwrap();
+        let known: Names = text.lines().map(|line| name_in(line).to_owned()).collect();
+        text.extend(names.difference(&known).map(|name| format!("{release} {name}\n")));
+        fs::write(path_of(file), text).unwrap();
     };
     let server = Server::start_release(program, &[]);
     let directives = directives(&mut server.client());
@@ -131,19 +142,11 @@ pub(super) fn record(program: &Path, folder: &Path) {
     write("metrics.txt", &metrics.unwrap_or_default());
 }
 
-/// The lines of each release's `file` that are not among `present`.
+/// The lines of `file` whose names are not among `present`.
 fn missing(file: &str, present: &Names) -> Vec<String> {
-    let (mut released, mut missing) = (0, Vec::new());
-    for folder in folders() {
-        for line in fs::read_to_string(folder.join(file)).unwrap().lines() {
-            released += 1;
-            if !present.contains(line) {
-                missing.push(format!("{}: {line}", folder.file_name().unwrap().display()));
-            }
-        }
-    }
-    assert!(released > 0, "no release has anything in {file}");
-    missing
+    let released = fs::read_to_string(path_of(file)).unwrap();
+    assert!(!released.is_empty(), "no release has anything in {file}");
+    released.lines().filter(|line| !present.contains(name_in(line))).map(str::to_owned).collect()
 }
 
 #[track_caller]
