@@ -8,7 +8,7 @@ use crate::value::Value;
 const DAY_S: i128 = 86_400;
 const NO_RDB: &str = "loading and saving are never slowed down";
 const NO_AOF: &str = "the journal is not Redis's append-only file";
-const NO_LAZY_FREE: &str = "values are freed by the thread that removes them, off the shard lock";
+const NO_LAZY_FREE: &str = "large values are always freed in the background";
 
 const POLICIES: Words = &[
     ("volatile-lru", 0),
@@ -61,7 +61,8 @@ pub(super) const MEMORY: &[Directive] = &[
     // Redis replaces a rate out of bounds by the nearer bound instead of rejecting it.
     Directive::int("hz", "10", 0, INT)
         .clamp(1, 500)
-        .about("Rounds of periodic work per second, such as finding expired keys."),
+        .about("Only shown in INFO. Periodic work, such as finding expired keys, runs ten times a \
+             second, and less often on an idle server."),
     Directive::yes_no("dynamic-hz", "yes")
         .inert("the rate of periodic work does not depend on the number of clients"),
     Directive::yes_no("activerehashing", "yes")
@@ -75,8 +76,8 @@ pub(super) const MEMORY: &[Directive] = &[
 
 pub(super) const SCRIPTS: &[Directive] = &[
     Directive::int("busy-reply-threshold", "5000", 0, LONG).alias("lua-time-limit").common().about(
-        "Milliseconds until a running script makes other clients get BUSY. From then on \
-             SCRIPT KILL can stop it.",
+        "Milliseconds until a running script makes other clients get BUSY, 0 for never. \
+             SCRIPT KILL also works before that.",
     ),
     Directive::one_of("busy-reply-scope", BUSY_SCOPES, "keys").common().about(
         "Who gets BUSY. 'keys' means clients that need the script's keys, 'all' every \
@@ -120,7 +121,10 @@ pub(super) const ENCODINGS: &[Directive] = &[
     Directive::int("hash-max-listpack-entries", "512", 0, LONG)
         .set_by_log()
         .alias("hash-max-ziplist-entries")
-        .about("Maximum fields of a hash in the compact encoding."),
+        .about(
+            "Maximum fields of a hash in the compact encoding. A value above 16,000 counts as \
+             16,000.",
+        ),
     Directive::size("hash-max-listpack-value", "64", 0, LONG)
         .set_by_log()
         .alias("hash-max-ziplist-value")
@@ -133,16 +137,20 @@ pub(super) const ENCODINGS: &[Directive] = &[
     Directive::int("set-max-intset-entries", "512", 0, LONG)
         .set_by_log()
         .about("Maximum members of a set stored as integers."),
-    Directive::int("set-max-listpack-entries", "128", 0, LONG)
-        .set_by_log()
-        .about("Maximum members of a set in the compact encoding."),
+    Directive::int("set-max-listpack-entries", "128", 0, LONG).set_by_log().about(
+        "Maximum members of a set in the compact encoding. A value above 16,000 counts as \
+             16,000.",
+    ),
     Directive::size("set-max-listpack-value", "64", 0, LONG)
         .set_by_log()
         .about("Maximum bytes of a member of a set in the compact encoding."),
     Directive::int("zset-max-listpack-entries", "128", 0, LONG)
         .set_by_log()
         .alias("zset-max-ziplist-entries")
-        .about("Maximum members of a sorted set in the compact encoding."),
+        .about(
+            "Maximum members of a sorted set in the compact encoding. A value above 16,000 \
+             counts as 16,000.",
+        ),
     Directive::size("zset-max-listpack-value", "64", 0, LONG)
         .set_by_log()
         .alias("zset-max-ziplist-value")
@@ -166,8 +174,8 @@ pub(super) const SAVING: &[Directive] = &[
         .common()
         .example("3600 1 300 100 60 10000")
         .about(
-            "Write a snapshot after this many seconds if this many keys changed. One line may \
-             hold several such pairs. Unlike Redis, Holdfast has no rule by default.",
+            "Write a snapshot after this many seconds if there were this many changes. One line \
+             may hold several such pairs. Unlike Redis, Holdfast has no rule by default.",
         ),
     Directive::special("dir", Kind::Directory, "")
         .protected()
@@ -183,15 +191,17 @@ pub(super) const SAVING: &[Directive] = &[
     Directive::yes_no("rdb-del-sync-files", "no").inert(NO_REPLICAS),
     Directive::yes_no("rdb-save-incremental-fsync", "yes")
         .inert("a snapshot is always synced in steps"),
-    Directive::yes_no("stop-writes-on-bgsave-error", "yes")
-        .about("Refuse writes after a background save has failed."),
+    Directive::yes_no("stop-writes-on-bgsave-error", "yes").about(
+        "Refuse writes after a background save has failed. It applies only to a single \
+             server with save rules.",
+    ),
 ];
 
 pub(super) const JOURNAL: &[Directive] = &[
-    Directive::yes_no("appendonly", "no")
-        .by_hook()
-        .common()
-        .about("Keep a journal of every change."),
+    Directive::yes_no("appendonly", "no").by_hook().common().about(
+        "Keep a journal of every change. A member of a cluster ignores it, because its Raft \
+             log does that.",
+    ),
     Directive::one_of("appendfsync", FSYNC, "everysec").common().about(
         "When the journal is synced. With 'always' that is before each reply, so a crash \
              loses nothing acknowledged. With 'everysec' a crash of the machine loses about a \

@@ -66,9 +66,9 @@ pub(super) const NEWER: &[Directive] = &[
     text("rdma-bind", NO_RDMA),
     Directive::one_of("cluster-config-save-behavior", CONFIG_SAVES, "sync").hidden().inert(NO_BUS),
     Directive::one_of("log-timestamp-format", TIMES, "legacy").hidden().inert(OWN_TIMES),
-    Directive::one_of("rdb-version-check", STRICTNESS, "strict")
-        .hidden()
-        .inert("a file of an unknown version is never loaded"),
+    Directive::one_of("rdb-version-check", STRICTNESS, "strict").hidden().inert(
+        "a file of a later version loads, unless it has a type or a field that is unknown here",
+    ),
     int("cluster-databases", "1", INT, NO_BUS),
     int("cluster-announce-client-port", "0", PORT, NO_BUS),
     int("cluster-announce-client-tls-port", "0", PORT, NO_BUS),

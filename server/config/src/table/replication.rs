@@ -128,8 +128,8 @@ pub(super) const RAFT: &[Directive] = &[
         .common()
         .about("Port for other members, 0 for the client port plus 10,000."),
     Directive::text("raft-secret", "").immutable().sensitive().common().about(
-        "Secret with which members authenticate each other. Without it they listen on \
-             127.0.0.1 only.",
+        "Secret with which members authenticate each other. Without it or 'raft-tls yes', \
+             they listen on 127.0.0.1 only.",
     ),
     Directive::text("raft-secret-alternate", "").immutable().sensitive().about(
         "A second secret that other members may have while raft-secret is replaced. Restart the \

@@ -70,9 +70,10 @@ pub(super) const NETWORK: &[Directive] = &[
              cluster also probes a few connections of each client host every second, and all of \
              them while none answers, to notice a cut link.",
     ),
-    Directive::int("timeout", "0", 0, INT)
-        .common()
-        .about("Disconnect clients after this many idle seconds, 0 for never."),
+    Directive::int("timeout", "0", 0, INT).common().about(
+        "Disconnect clients after this many idle seconds, 0 for never. Blocked, paused and \
+             subscribed clients stay, as do monitors and replicas.",
+    ),
     Directive::text("unixsocket", "")
         .immutable()
         .common()
@@ -111,7 +112,7 @@ pub(super) const GENERAL: &[Directive] = &[
         .about("Run in the background. Not needed under systemd or in a container."),
     Directive::one_of("supervised", SUPERVISORS, "no").immutable().example("auto").about(
         "Service manager to notify when the server is ready. A systemd unit with \
-             Type=notify needs 'systemd' or 'auto'.",
+             Type=notify needs 'systemd' or 'auto'. With 'upstart', nobody is notified.",
     ),
     Directive::text("pidfile", "")
         .immutable()
@@ -205,9 +206,10 @@ pub(super) const CLIENTS: &[Directive] = &[
              a soft limit, and the seconds for which the soft limit may be exceeded; 0 is no \
              limit.",
     ),
-    Directive::size("proto-max-bulk-len", "536870912", MEGABYTE, LONG)
-        .example("512mb")
-        .about("Maximum bytes of one argument, and so of a string value."),
+    Directive::size("proto-max-bulk-len", "536870912", MEGABYTE, LONG).example("512mb").about(
+        "Maximum bytes of one argument, and so of a string value. In a cluster, APPEND, \
+             SETRANGE and SETBIT keep to the default instead.",
+    ),
     Directive::special("maxmemory-clients", Kind::SizeOrPercent, "0")
         .inert("each client is bounded by its own buffer limits; clients are not evicted"),
     Directive::special("notify-keyspace-events", Kind::Events, "").shared().common().about(
@@ -235,9 +237,10 @@ pub(super) const TLS: &[Directive] = &[
     Directive::yes_no("tls-replication", "no")
         .by_hook()
         .about("Use TLS to the source of replication."),
-    Directive::yes_no("tls-cluster", "no")
-        .by_hook()
-        .about("Use TLS for MIGRATE, and when RAFT.CLUSTER JOIN asks for the leader."),
+    Directive::yes_no("tls-cluster", "no").by_hook().about(
+        "Use TLS for MIGRATE, and when a node looks for its cluster. A node with only a TLS \
+             port does the latter anyway.",
+    ),
     Directive::one_of("tls-auth-clients", TLS_MODES, "yes")
         .by_hook()
         .about("Whether TLS clients need a certificate."),

@@ -7,27 +7,111 @@ use holdfast::route::{CommandEntry, table};
 use super::NOTICE;
 
 const INTRODUCTION: &str = "\
-Every command that the server knows. *Since* is the version of Redis or Valkey that introduced it. A command without a note behaves as in
+Every command that the server knows: first [Holdfast's own](#holdfasts-own-commands), then [those of Redis and Valkey](#commands-of-redis-and-valkey).
+";
+
+const OF_REDIS: &str = "\
+*Since* is the version of Redis or Valkey that introduced the command. One without a note behaves as in
 Redis, apart from the [general differences](differences.md).
 ";
 
-pub(super) fn reference() -> String {
-    holdfast::commands::install();
-    let mut groups: BTreeMap<&str, Vec<&CommandEntry>> = BTreeMap::new();
-    for entry in table().entries() {
-        let shown =
-            if entry.children.is_empty() { vec![entry] } else { entry.children.iter().collect() };
-        groups.entry(entry.row.group.name()).or_default().extend(shown);
+/// A section of the page, which lists our own commands in some groups of the table.
+struct Subject {
+    groups: &'static [&'static str],
+    title: &'static str,
+    guide: &'static str,
+}
+
+const SUBJECTS: [Subject; 5] = [
+    Subject {
+        groups: &["lock"],
+        title: "Locks and leases",
+        guide: "[Locks](../locks.md) explains their options and replies.",
+    },
+    Subject {
+        groups: &["stream"],
+        title: "Change feeds",
+        guide: "[Change feeds](../feeds.md) explains their options and entries.",
+    },
+    Subject {
+        groups: &["hash", "set", "sorted-set"],
+        title: "Members that expire",
+        guide: "[Queues](../queues.md#members-that-expire) has an example.",
+    },
+    Subject {
+        groups: &["string"],
+        title: "Rate limits",
+        guide: "[Queues](../queues.md#rate-limits) has an example.",
+    },
+    Subject {
+        groups: &["cluster"],
+        title: "Raft",
+        guide: "The pages on the [cluster](../cluster.md), its [members](../members.md), \
+                [several groups](../groups.md) and [recovery](../recovery.md) say when to use them.",
+    },
+];
+
+/// The notes of our own commands begin with one of these, which their heading says already.
+const OWN_PREFIXES: [&str; 3] = ["Holdfast's own", "Not in Redis", "ours"];
+
+/// COMMAND DOCS dates the RAFT commands to the version of Redis that the server reports.
+fn is_own(entry: &CommandEntry) -> bool {
+    entry.row.since.starts_with("holdfast") || entry.full_name.starts_with("raft.")
+}
+
+fn syntax(entry: &CommandEntry) -> String {
+    let name = entry.full_name.to_uppercase().replace('|', " ");
+    format!("{name} {}", entry.row.syntax).trim_end().replace('|', "\\|")
+}
+
+fn own_row(entry: &CommandEntry) -> String {
+    assert!(entry.row.summary.ends_with('.'), "{} needs a summary", entry.full_name);
+    let note = entry.row.difference;
+    let note = OWN_PREFIXES.iter().find_map(|prefix| note.strip_prefix(prefix)).unwrap_or(note);
+    let note = note.trim_matches([' ', '.', ',', ':', ';']);
+    format!("| `{}` | {} | {note} |\n", syntax(entry), entry.row.summary)
+}
+
+fn own_commands(mut entries: Vec<&CommandEntry>) -> String {
+    let mut text = "## Holdfast's own commands\n".to_owned();
+    for Subject { groups, title, guide } in SUBJECTS {
+        text += &format!("\n### {title}\n\n{guide}\n\n");
+        text += "| command | summary | note |\n| --- | --- | --- |\n";
+        let of_subject = entries.extract_if(.., |entry| groups.contains(&entry.row.group.name()));
+        text.extend(of_subject.map(own_row));
     }
-    let mut text = format!("# Commands\n\n<!-- {NOTICE} -->\n\n{INTRODUCTION}");
-    for (group, mut entries) in groups {
-        entries.sort_by(|a, b| a.full_name.cmp(&b.full_name));
-        text += &format!("\n## {group}\n\n| command | since | note |\n| --- | --- | --- |\n");
-        for entry in entries {
-            let name = entry.full_name.to_uppercase().replace('|', " ");
-            let syntax = format!("{name} {}", entry.row.syntax).trim_end().replace('|', "\\|");
-            text += &format!("| `{syntax}` | {} | {} |\n", entry.row.since, entry.row.difference);
-        }
+    assert!(entries.is_empty(), "SUBJECTS lacks the group of {}", entries[0].full_name);
+    text
+}
+
+fn commands_of_redis(entries: Vec<&CommandEntry>) -> String {
+    let mut groups: BTreeMap<&str, String> = BTreeMap::new();
+    for entry in entries {
+        *groups.entry(entry.row.group.name()).or_default() +=
+            &format!("| `{}` | {} | {} |\n", syntax(entry), entry.row.since, entry.row.difference);
+    }
+    let mut text = format!("## Commands of Redis and Valkey\n\n{OF_REDIS}");
+    for (group, rows) in groups {
+        text +=
+            &format!("\n### {group}\n\n| command | since | note |\n| --- | --- | --- |\n{rows}");
     }
     text
+}
+
+pub(super) fn reference() -> String {
+    holdfast::commands::install();
+    let mut entries = Vec::new();
+    for entry in table().entries() {
+        if entry.children.is_empty() {
+            entries.push(entry);
+        }
+        entries.extend(&entry.children);
+    }
+    entries.sort_by(|a, b| a.full_name.cmp(&b.full_name));
+    let (own, of_redis) = entries.into_iter().partition(|entry| is_own(entry));
+    format!(
+        "# Commands\n\n<!-- {NOTICE} -->\n\n{INTRODUCTION}\n{}\n{}",
+        own_commands(own),
+        commands_of_redis(of_redis)
+    )
 }

@@ -132,6 +132,8 @@ pub(super) fn sample() -> String {
 fn config_set(row: &Directive) -> &'static str {
     match row.change {
         Change::Immutable => "no",
+        // The server registers no hook for it, so it refuses every change.
+        Change::ByHook if row.name == "worker-threads" => "no",
         Change::Protected => "protected",
         Change::Settable | Change::ByHook if row.is_set_at_founding() => "cluster only",
         Change::Settable | Change::ByHook if row.shared => "cluster",
