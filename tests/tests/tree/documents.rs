@@ -261,60 +261,40 @@ fn the_classic_lock_of_the_readme_answers_as_its_comments_say() {
     assert_eq!(printed.lines().collect::<Vec<_>>(), promised);
 }
 
+/// All procedures that continue the page for production share its cluster, as they do for a reader.
 #[test]
-fn going_to_production_works_word_for_word() {
+fn going_to_production_and_operating_it_works_word_for_word() {
     let Some(_turn) = turn() else { return };
     let Some(mut machines) = Machines::new() else { return };
     if Command::new("haproxy").arg("-v").output().is_err() {
         return skip::missing_tool("going to production: haproxy is missing");
     }
+    let machines = &mut machines;
     let production = page(PRODUCTION_PAGE);
     let (setup, renewal) = production.split_once("\n## Renew the certificates").unwrap();
-    let text = setup.to_owned() + &members_section(PRODUCTION_SECTION);
-    production::go_to_production(&blocks(&text), &mut machines);
-    second_year::renew_certificates(&blocks(renewal)[0], &mut machines);
-    second_year::replace_a_machine(&mut machines);
-    production::lose_all_machines(&mut machines);
-}
+    let setup = blocks(setup);
+    let block_with = |text| setup.iter().find(|block| block.contains(text)).unwrap();
+    let shell = block_with("alias ");
+    production::go_to_production(&setup, machines);
 
-#[test]
-fn clients_in_production_end_at_the_leader_and_survive_any_machine() {
-    let Some(_turn) = turn() else { return };
-    let Some(mut machines) = Machines::new() else { return };
-    if Command::new("haproxy").arg("-v").output().is_err() {
-        return skip::missing_tool("the proxies in production: haproxy is missing");
-    }
-    let production = blocks(&page(PRODUCTION_PAGE));
-    machines.run(&production[..3].join("\n"));
-    proxies::wait_until_all_serve(&mut machines);
-    proxies::assert_unprivileged(&mut machines);
-    let shell = production.iter().find(|block| block.contains("alias ")).unwrap();
+    staging::start_copies_by_mistake(machines);
+    staging::separate_the_copies(&staging_block(), machines);
+
+    proxies::assert_unprivileged(machines);
     let restart = format!("{shell}\n{}", blocks(&page("docs/upgrade.md"))[0]);
-    proxies::restart_under_a_pool(&restart, &mut machines);
-    proxies::lose_each_machine(&mut machines);
-}
+    proxies::restart_under_a_pool(&restart, machines);
+    proxies::lose_each_machine(machines);
 
-#[test]
-fn copies_of_the_disks_leave_production_and_its_backup_alone() {
-    let Some(_turn) = turn() else { return };
-    let Some(mut machines) = Machines::new() else { return };
-    machines.run(&blocks(&page(PRODUCTION_PAGE))[..2].join("\n"));
-    machines.run("for host in a c; do until curl -sf http://$host:9121/health/ready; do sleep 0.1; done; done");
-    staging::start_copies_by_mistake(&mut machines);
-    staging::separate_the_copies(&staging_block(), &mut machines);
-}
+    if is_available(Kind::Oracle) {
+        migration::move_in_and_back(shell, &page(MIGRATION_PAGE), machines);
+    }
+    production::restart_all(machines);
 
-#[test]
-fn moving_in_and_back_works_word_for_word() {
-    let Some(_turn) = turn() else { return };
-    let Some(mut machines) = is_available(Kind::Oracle).then(Machines::new).flatten() else {
-        return;
-    };
-    let production = blocks(&page(PRODUCTION_PAGE));
-    machines.run(&production[..2].join("\n"));
-    machines.run("for host in a c; do until curl -sf http://$host:9121/health/ready; do sleep 0.1; done; done");
-    let shell = production.iter().find(|block| block.contains("alias ")).unwrap();
-    migration::move_in_and_back(shell, &page(MIGRATION_PAGE), &mut machines);
+    let addition = &blocks(&members_section(PRODUCTION_SECTION))[0];
+    production::add_a_machine(addition, block_with("haproxy"), machines);
+    second_year::renew_certificates(&blocks(renewal)[0], machines);
+    second_year::replace_a_machine(machines);
+    production::lose_all_machines(machines);
 }
 
 #[test]

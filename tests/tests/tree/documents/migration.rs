@@ -3,12 +3,13 @@
 use holdfast_tests::server::Kind;
 
 use super::machines::Machines;
-use super::production::CLI;
+use super::production::{CLI, wait_until_all_are_ready};
 
 const OLD_CLI: &str = "REDISCLI_AUTH=$OLD_PASSWORD redis-cli -h old";
 
 /// `shell` is the block that sets redis-cli up.
 pub(super) fn move_in_and_back(shell: &str, page: &str, machines: &mut Machines) {
+    wait_until_all_are_ready(machines);
     let redis = Kind::Oracle.binary().unwrap();
     machines.run(&format!(
         "ssh old '{} --requirepass \"$OLD_PASSWORD\" --repl-diskless-sync-delay 0 --daemonize yes --pidfile pid'

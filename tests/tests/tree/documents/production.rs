@@ -24,7 +24,7 @@ fn wait_for_greeting(machines: &mut Machines, cli: &str, host: &str) {
     wait_until("the node has the first write", || machines.run(&get) == "hello\n");
 }
 
-/// `blocks` are those of `docs/production.md`, and the one that adds a machine.
+/// `blocks` are those of `docs/production.md`, up to the renewal of the certificates.
 pub(super) fn go_to_production(blocks: &[String], machines: &mut Machines) {
     let printed: Vec<_> = blocks.iter().map(|block| machines.run(block)).collect();
     assert_no_warning(&printed.concat());
@@ -32,9 +32,27 @@ pub(super) fn go_to_production(blocks: &[String], machines: &mut Machines) {
 
     proxies::wait_until_all_serve(machines);
     machines.run("ssh a sh $MACHINES/postinst configure 0.1; ssh a cat /etc/holdfast/holdfast.conf | cmp - cluster/a/holdfast.conf");
+    wait_until_all_are_ready(machines);
+    for host in ["a", "b", "c"] {
+        assert_no_warning(&machines.log(host));
+    }
+}
 
-    // The last block adds a machine, and prints the commands that start it.
-    let steps = printed.last().unwrap();
+pub(super) fn wait_until_all_are_ready(machines: &mut Machines) {
+    machines.run("for host in a b c; do until curl -sf http://$host:9121/health/ready; do sleep 0.1; done; done");
+}
+
+/// Starts the nodes that a procedure has stopped, and empties the logs of the warnings that its faults have caused.
+pub(super) fn restart_all(machines: &mut Machines) {
+    machines.run("for host in a b c; do ssh $host systemctl restart holdfast; done");
+    wait_until_all_are_ready(machines);
+    proxies::wait_until_all_serve(machines);
+}
+
+/// The block `addition` prints the commands that start the machine `d`, and `proxy_setup` tells the proxies of it.
+pub(super) fn add_a_machine(addition: &str, proxy_setup: &str, machines: &mut Machines) {
+    let steps = machines.run(addition);
+    assert_no_warning(&steps);
     let (_, rest) = steps.split_once("    for ").unwrap();
     let (commands, _) = rest.split_once("\n\n").unwrap();
     machines.run(&format!("for {commands}"));
@@ -50,7 +68,7 @@ pub(super) fn go_to_production(blocks: &[String], machines: &mut Machines) {
         assert_no_warning(&machines.log(host));
     }
 
-    machines.run(blocks.iter().find(|block| block.contains("haproxy")).unwrap());
+    machines.run(proxy_setup);
     proxies::wait_until_all_serve(machines);
 
     let status = |url: &str| {

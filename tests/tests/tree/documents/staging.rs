@@ -40,7 +40,7 @@ pub(super) fn start_copies_by_mistake(machines: &mut Machines) {
     }
 }
 
-/// `procedure` is the documented block.
+/// `procedure` is the documented block. Production has only its greeting before the copies, and again after this.
 pub(super) fn separate_the_copies(procedure: &str, machines: &mut Machines) {
     machines.run(procedure);
     let staging = CLI.replace("cluster/", "staging/");
@@ -54,6 +54,9 @@ pub(super) fn separate_the_copies(procedure: &str, machines: &mut Machines) {
     }
     let key = "--backup-key-file cluster/backup.key";
     machines.run(&format!(
-        "until holdfast-server --verify-backup $URL {key} | grep 'restores 1 '; do sleep 0.2; done"
+        "until holdfast-server --verify-backup $URL {key} | grep 'restores 2 '; do sleep 0.2; done"
+    ));
+    machines.run(&format!(
+        "{CLI} -h a DEL job; for host in x y z; do ssh $host 'kill -KILL $(cat $MACHINE/pid)'; done"
     ));
 }
