@@ -38,10 +38,11 @@ attempt() {
 
 # step NAME COMMAND…: counts the command as one test, unless it records results of its own.
 step() {
-    local earlier_results
+    local earlier_results step_began=$SECONDS
     earlier_results=$(count_results)
     echo "== $1"
     attempt "$@"
+    echo "$((SECONDS - step_began)) $1" >>"${HOLDFAST_TEST_TIMES:-/dev/null}"
     (($(count_results) > earlier_results)) || record passed "$1"
 }
 

@@ -71,17 +71,19 @@ nextest() {
     return $status
 }
 
-# Builds the last release, for clusters that mix it with this one.
+# Clusters mix this build with the last release. The test of copied disks needs 0.5.0, whose copies do not stop by themselves.
+releases=(last 23478b3b)
+
 build_release() {
-    local program
-    program=$(scripts/previous-release) || return
-    [[ -z $program ]] || export HOLDFAST_PREVIOUS_SERVER_BIN=$program
+    local servers
+    servers=$(scripts/previous-release "${releases[@]}") || return
+    [[ -z $servers ]] || export HOLDFAST_PREVIOUS_SERVER_BIN=${servers%$'\n'*} HOLDFAST_0_5_SERVER_BIN=${servers#*$'\n'}
 }
 
 # Later parts report what has failed.
 prepare_release() {
     renice -n 10 "$BASHPID"
-    scripts/previous-release
+    scripts/previous-release "${releases[@]}"
     return 0
 }
 
@@ -112,6 +114,14 @@ test_judges() {
     fi
 }
 
+test_libraries() {
+    # One core is left to the clusters of the clients.
+    CARGO_BUILD_JOBS=1 TMPDIR=$HOLDFAST_MEMORY_DIR part "Python and Node.js" scripts/languages
+    part judges test_judges
+}
+
+test_clients() { part clients scripts/clients; }
+
 integration() {
     local clients release
     compile_once
@@ -136,7 +146,6 @@ integration() {
         part "the last release" build_release
         HOLDFAST_TEST_TIMEOUT=1800 part "all tests of cargo" cargo_test --tests -- --skip languages::
     fi
-    TMPDIR=$HOLDFAST_MEMORY_DIR part "Python and Node.js" scripts/languages
-    part clients scripts/clients
-    part judges test_judges
+    # Each runs one test at a time, which mostly waits.
+    side_by_side test_libraries test_clients
 }

@@ -31,6 +31,8 @@ show_progress() {
 # part NAME COMMAND…: shows the command's progress, and its output only if it fails.
 part() {
     local began=$SECONDS log=$target/test-logs/${1// /-}.log progress verdict=ok
+    # CI creates this file when a check beside the tests has failed.
+    [[ ! -e ${HOLDFAST_STOP_FILE:-} ]] || exit 1
     mkdir -p "${log%/*}" && : >"$log.running"
     show_progress "$1" "$log.running" &
     progress=$!
@@ -38,8 +40,21 @@ part() {
     mv "$log.running" "$log"
     wait "$progress"
     [[ $verdict = ok ]] || grep -avE "$progress_lines" "$log"
-    printf '%5d s  %s: %s\n' $((SECONDS - began)) "$1" "$verdict"
+    printf '%5d s  %s: %s\n' $((SECONDS - began)) "$1" "$verdict" | tee -a "${HOLDFAST_PART_TIMES:-/dev/null}"
     [[ $verdict = ok ]]
+}
+
+# side_by_side FUNCTION FUNCTION: runs two series of parts at once.
+side_by_side() {
+    local results_of_first first
+    # A step finds its results by their position in the file, so the two cannot share one.
+    results_of_first=$(mktemp)
+    HOLDFAST_RESULTS=$results_of_first attempt "$1" "$1" &
+    first=$!
+    "$2"
+    wait "$first"
+    cat "$results_of_first" >>"$HOLDFAST_RESULTS"
+    rm "$results_of_first"
 }
 
 # Chooses few large units, which make a first build cheaper and a build after an edit dearer.
