@@ -31,7 +31,7 @@ def make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="scripts/bench", usage="%(prog)s SUITE [options]", formatter_class=argparse.RawDescriptionHelpFormatter,
         description=f"Measures Holdfast. docs/benchmarks.md has the methods.\n\nsuites:\n"
-                    f"  {ALL:15}everything that docs/benchmarks.md shows\n{suites}",
+                    f"  {ALL:15}every table that the manual shows\n{suites}",
         epilog="Without a suite it runs `server`. Exits with 1 if a row fails.")
     add = parser.add_argument
     add("words", nargs="*", help=argparse.SUPPRESS)
@@ -42,7 +42,7 @@ def make_parser() -> argparse.ArgumentParser:
     add("--scale", type=float, help="a factor for the numbers of keys and clients, and for the rates of soak")
     add("--quick", action="store_true", help="one short round on little data: a trial, not a result")
     add("--prepare", action="store_true", help="only install the peers and build the clients")
-    add("--write", action="store_true", help="measure the suite's tables of docs/benchmarks.md, and write them there")
+    add("--write", action="store_true", help="measure the suite's tables in the manual, and write them there")
     add("--mix", action="store_true", help="with --write: allow tables of different commits on the page")
     add("--json", metavar="FILE", help="also write the tables and the figures of each round to this file")
     add("--data", metavar="DIRECTORY", default=tempfile.gettempdir(), help="where the servers keep their files")

@@ -72,6 +72,14 @@ class Writing(unittest.TestCase):
         self.assertIn("`scripts/bench second --only A --seconds 7`: one run; profile `release`; commit aaaaaaaa; ", second.text)
         self.assertEqual(self.page.path.read_text().replace(first.text, "").replace(second.text, ""), PAGE)
 
+    def test_a_block_is_written_to_the_file_that_has_it(self):
+        other = self.page.path.with_name("internals.md")
+        other.write_text("<!-- scripts/bench third -->\n<!-- end -->\n")
+        self.page = Page(self.page.path, other)
+        self.assertEqual(self.bench("third --write"), [])
+        self.assertIn("| third A ", other.read_text())
+        self.assertEqual(self.page.path.read_text(), PAGE)
+
     def test_details_are_printed_but_not_written(self):
         self.bench("all --write")
         self.assertIn("| first A | 4 |", self.printed.getvalue())
