@@ -114,6 +114,14 @@ test_judges() {
     fi
 }
 
+# test_week OPTION…: ages the recommended cluster by lone writes.
+test_week() {
+    unshare --map-root-user --net true 2>/dev/null || { unsupported "a quiet week" "it needs a network namespace"; return 0; }
+    command -v haproxy >/dev/null && [[ -e .peers/applications/node/installed ]] ||
+        { skip "a quiet week" "HAProxy or BullMQ is missing"; return 0; }
+    PYTHONPATH=tests python3 -B tests/week/main.py "$HOLDFAST_SERVER_BIN" "$@" && record passed "a quiet week $*"
+}
+
 test_libraries() {
     # One core is left to the clusters of the clients.
     CARGO_BUILD_JOBS=1 TMPDIR=$HOLDFAST_MEMORY_DIR part "Python and Node.js" scripts/languages
@@ -146,6 +154,7 @@ integration() {
         part "the last release" build_release
         HOLDFAST_TEST_TIMEOUT=1800 part "all tests of cargo" cargo_test --tests -- --skip languages::
     fi
+    part "a quiet week" test_week --maxmemory 16 --writes 6000 --raft-snapshot-log-size 1mb
     # Each runs one test at a time, which mostly waits.
     side_by_side test_libraries test_clients
 }
