@@ -16,8 +16,13 @@ use crate::net::stream::Peer;
 use crate::route::wake;
 use crate::session::Kill;
 
-/// A client that has closed its connection resets it within this time of a write, unless it is very far away.
-const RESET_TIMEOUT: Duration = Duration::from_millis(200);
+/// The steps of a probe: the bytes that each holds back, and its wait for a reset. A client that has closed its connection
+/// resets it within their sum, unless it is very far away. A proxy passes that on only when it gets further bytes.
+const PROBE_STEPS: &[(usize, Duration)] = &[
+    (3, Duration::from_millis(25)),
+    (2, Duration::from_millis(25)),
+    (1, Duration::from_millis(150)),
+];
 const RESET_POLL: Duration = Duration::from_millis(1);
 /// The close of a client follows the input that a cut link has held back within this time, unless that is very long.
 /// A client that is still there waits as long for its reply, so this must stay far below the usual timeouts.
@@ -59,19 +64,22 @@ impl Connection {
         if self.output.is_empty() {
             return;
         }
-        let limit = if self.departure.is_proven_reader() { Duration::ZERO } else { RESET_TIMEOUT };
-        if timeout(limit, self.provoke_reset()).await.is_err() {
-            self.departure.prove_reader();
-            return;
+        let steps =
+            if self.departure.is_proven_reader() { &[(1, Duration::ZERO)] } else { PROBE_STEPS };
+        for &(held_len, wait) in steps {
+            if timeout(wait, self.provoke_reset(held_len)).await.is_ok() {
+                self.departure.end_output();
+                self.judge_reply(Stage::Taken, Delay::default(), || undo);
+                return;
+            }
         }
-        self.departure.end_output();
-        self.judge_reply(Stage::Taken, Delay::default(), || undo);
+        self.departure.prove_reader();
     }
 
-    /// Sends all but the last byte of the output. Ends once the connection is reset.
-    async fn provoke_reset(&mut self) {
-        while self.output.len() > 1 {
-            let len = self.output.len() - 1;
+    /// Sends all but the last `held_len` bytes of the output. Ends once the connection is reset.
+    async fn provoke_reset(&mut self, held_len: usize) {
+        while self.output.len() > held_len {
+            let len = self.output.len() - held_len;
             let mut first = (&mut self.output).take(len);
             match poll_fn(|context| self.stream.poll_write_buf(context, &mut first)).await {
                 Ok(0) | Err(_) => return,

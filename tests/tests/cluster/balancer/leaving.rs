@@ -1,5 +1,7 @@
 //! Clients that close their sending side behind HAProxy.
 
+use std::time::Duration;
+
 use holdfast_tests::cluster::Place;
 use holdfast_tests::slow_disk;
 use holdfast_tests::wait::wait_until;
@@ -27,4 +29,26 @@ fn haproxy_waits_for_the_replies_to_an_import_that_has_closed() {
     let expected: String = (1..=COUNT).map(|len| format!(":{len}\r\n")).collect();
     assert!(replies_on(import) == Ok(expected));
     assert_has_pushes(&mut client, "jobs", COUNT);
+}
+
+#[test]
+fn a_job_goes_back_if_its_worker_has_left_haproxy_while_the_node_stalled() {
+    let Some(program) = haproxy() else { return };
+    let (mut cluster, endpoints) = form(&[Place::default()]);
+    let balancer = Balancer::start(program, &[endpoints[0]; 3]);
+    let client = &mut cluster.client();
+    assert!(client.line("CONFIG SET redeliver-keys kept").is_ok());
+    let node = &cluster.nodes[0];
+    for key in ["kept", "other"] {
+        client.cmd(&["RPUSH", key, "job"]);
+        let mut worker = balancer.wait_until_it_prefers(node);
+        node.signal("STOP");
+        worker.send(&["BRPOP", key, "1"]).unwrap();
+        drop(worker);
+        // The proxy passes the close on meanwhile, and does not yet mark the node as down.
+        std::thread::sleep(Duration::from_millis(300));
+        node.signal("CONT");
+        wait_until("the worker has left", || client.info("clients", "connected_clients") == "1");
+        wait_until("the job is back", || client.cmd(&["LLEN", key]).int() == 1);
+    }
 }
