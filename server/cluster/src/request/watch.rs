@@ -37,7 +37,7 @@ impl Router {
             }
             let watches = self.read_versions(keys, Access::LeaderRead).await?;
             if watches.iter().any(Watch::is_absent)
-                && let Ok(Some(watched)) = self.reader.watch_committed(&watches).await
+                && let Ok(watched) = self.catch_up_and_watch(&watches).await
             {
                 return Ok(watched);
             }

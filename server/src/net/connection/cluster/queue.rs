@@ -284,7 +284,7 @@ impl CommandQueue {
             }
             Kind::Exec => exec::prepare(node, session).map(|prepared| {
                 exec::propose(node, session, &prepared, &mut self.batch.items);
-                let sent = exec.insert(Box::new(SentExec::new(prepared, sender)));
+                let sent = exec.insert(Box::new(SentExec::new(node, prepared, sender)));
                 // MONITOR shows a transaction when it is answered, and other commands before.
                 if sent.transaction.has_server_commands()
                     || sent.may_repeat()

@@ -7,6 +7,7 @@ use holdfast_engine::transaction::Watch;
 use holdfast_engine::watched::WATCH_LOST;
 
 use crate::net::connection::state::{Connection, End};
+use crate::node::Node;
 use crate::route::admit;
 use crate::route::exec::{self, Transaction};
 
@@ -18,19 +19,20 @@ pub(super) struct SentExec {
     pub(super) transaction: Transaction,
     /// Its client, if that uses tracking.
     sender: Option<Sender>,
-    watches_absent_key: bool,
+    may_repeat: bool,
     repetitions_left: u8,
 }
 
 impl SentExec {
-    pub(super) fn new(mut transaction: Transaction, sender: Option<Sender>) -> Self {
-        let watches_absent_key = transaction.watched().watches().iter().any(Watch::is_absent);
-        Self { transaction, sender, watches_absent_key, repetitions_left: REPETITIONS_MAX }
+    pub(super) fn new(node: &Node, mut transaction: Transaction, sender: Option<Sender>) -> Self {
+        let may_repeat = transaction.watched().watches().iter().any(Watch::is_absent)
+            && !node.replica.engine.keyspace().is_partial();
+        Self { transaction, sender, may_repeat, repetitions_left: REPETITIONS_MAX }
     }
 
     /// Whether it may have to be sent again, so that no later command may be sent before its reply.
     pub(super) fn may_repeat(&self) -> bool {
-        self.watches_absent_key
+        self.may_repeat
     }
 
     /// Whether this result needs [`Self::review`] before the client may get it.
