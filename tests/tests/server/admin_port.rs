@@ -418,9 +418,12 @@ fn the_checks_of_200_proxies_outlast_a_pause() {
     let connect = |_| TcpStream::connect_timeout(&admin.0, Duration::from_secs(5)).unwrap();
     let checks: Vec<TcpStream> = (0..200 * 4).map(connect).collect();
     server.signal("CONT");
-    // The newest asks first, so all of them are open in the server at once.
-    for mut check in checks.into_iter().rev() {
+    // Once a later connection is answered, all of them are open in the server at once.
+    assert_eq!(admin.get("/health/live", &[]).0, 200);
+    for mut check in &checks {
         check.write_all(b"GET /health/leader HTTP/1.0\r\n\r\n").unwrap();
+    }
+    for mut check in checks {
         let mut answer = String::new();
         check.read_to_string(&mut answer).unwrap();
         assert!(answer.starts_with("HTTP/1.0 200"), "{answer:?}");
