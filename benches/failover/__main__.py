@@ -1,5 +1,5 @@
-"""Runs BullMQ, a SET NX lock and a counter on Redis with Sentinel and on three Holdfast nodes, while their primaries
-are killed, paused and cut off. Prints what each has lost and how long it paused, and draws both timelines.
+"""Runs BullMQ, BRPOP workers, a SET NX lock and a counter on Redis with Sentinel and on three Holdfast nodes, while their
+primaries are killed, paused and cut off. Prints what each has lost and how long it paused, and draws both timelines.
 
 Takes under four minutes once Holdfast is built. Needs Linux, Node.js, a C compiler and iproute2. Installs Redis
 (with micromamba), the clients and matplotlib for this user. docs/failover.md has the method.
@@ -48,6 +48,8 @@ def parse_options() -> argparse.Namespace:
     add("--rounds", type=positive, default=2, metavar="N",
         help=f"each has one fault of each kind, and takes {len(schedule.KINDS) * schedule.PERIOD_S} s (2)")
     add("--only", choices=NAMES, help="run one system")
+    add("--redeliver-keys", default="queue:*", metavar="PATTERN",
+        help="Holdfast's setting (queue:*). With '' it runs without, and can lose jobs of the BRPOP workers")
     add("--down-after-ms", type=positive, default=1000, metavar="N", help="Sentinel's down-after-milliseconds (1000)")
     add("--redis", metavar="PROGRAM", help="another redis-server than that of conda-forge")
     add("--server-bin", metavar="PATH", default=os.environ.get("HOLDFAST_SERVER_BIN"),
@@ -109,7 +111,8 @@ def run(options: argparse.Namespace) -> int:
     with tempfile.TemporaryDirectory(prefix="data-", dir=options.output) as scratch:
         run_side_by_side([
             Trial(system=system, server=servers[system], clients=clients, seed=options.seed, rounds=options.rounds,
-                  down_after_ms=options.down_after_ms, scratch=tempfile.mkdtemp(dir=scratch), results=str(directory))
+                  down_after_ms=options.down_after_ms, redeliver_keys=options.redeliver_keys,
+                  scratch=tempfile.mkdtemp(dir=scratch), results=str(directory))
             for system, directory in results.items()], isolation)
 
     records = {system: record.load(directory) for system, directory in results.items()}

@@ -1,5 +1,6 @@
 'use strict';
-// Three applications that count, take a lock, and add and run BullMQ jobs. They cannot tell which system they use.
+// Three applications that count, take a lock, and add and run BullMQ jobs, and workers that fetch a backlog with BRPOP.
+// They cannot tell which system they use.
 // Usage: clients.js RECORD SERVICE SENTINEL... Prints "ready", reads the origin of its times, works until its
 // input ends, and writes what it has seen to RECORD. record.py describes the fields. Nothing is judged here.
 
@@ -17,6 +18,14 @@ const JOB_INTERVAL_MS = 200;
 const LOCK_INTERVAL_MS = 100;
 // Every second job is due this much later. The others run at once, so they hardly depend on being stored.
 const JOB_DELAY_MS = 3000;
+// The BRPOP workers are always busy, as those of Sidekiq are with a backlog.
+const LIST = 'queue:default';
+const LIST_WORKERS = 20;
+const LIST_JOB_MS = 100;
+const LIST_BACKLOG = 200;
+const LIST_BATCH = 25;
+// BRPOP must end before its command times out.
+const BLOCK_S = 0.5;
 const LOCK_TTL_MS = 3000;
 const LOCK_WORK_MS = 1000;
 // A holder relies on this part of the TTL, in case the server's clock runs faster than its own.
@@ -51,6 +60,7 @@ const seen = {
   increments: /** @type {Request[]} */ ([]),
   reads: /** @type {Request[]} */ ([]),
   jobs: /** @type {Request[]} */ ([]),
+  list_jobs: /** @type {Request[]} */ ([]),
   holds: /** @type {{ call_s: number, return_s: number, until_s: number }[]} */ ([]),
   runs: /** @type {number[]} */ ([]),
 };
@@ -174,6 +184,33 @@ async function addJob(client, queue) {
 }
 
 /**
+ * Tops the backlog up. No push is sent twice, so only the server can repeat one of these jobs.
+ * @param {number} client
+ * @param {Redis} redis
+ */
+async function addListJobs(client, redis) {
+  const { value: length } = await request(client, redis, () => redis.llen(LIST));
+  if (length === null || length >= LIST_BACKLOG) return;
+  const ids = Array.from({ length: LIST_BATCH }, () => (lastId += 1));
+  const push = await request(client, redis, () => redis.lpush(LIST, ...ids));
+  seen.list_jobs.push(...ids.map((id) => ({ ...push, id, value: null })));
+}
+
+/**
+ * Fetches and runs jobs until the process ends.
+ * @param {number} client
+ */
+async function runListJobs(client) {
+  const redis = connectWithoutRetries(client);
+  for (;;) {
+    const { value } = await request(client, redis, () => redis.brpop(LIST, BLOCK_S).then((job) => job && Number(job[1])));
+    if (value !== null) seen.runs.push(value);
+    // Jobs of equal length would keep the workers in step.
+    await sleep(LIST_JOB_MS * (0.5 + Math.random()));
+  }
+}
+
+/**
  * @param {number} intervalMs
  * @param {() => Promise<unknown>} step
  */
@@ -186,7 +223,7 @@ async function repeat(intervalMs, step) {
  * @param {number} client
  */
 async function prepare(client) {
-  const [counter, lock] = [connectWithoutRetries(client), connectWithoutRetries(client)];
+  const [counter, lock, list] = [0, 1, 2].map(() => connectWithoutRetries(client));
   const [adding, working] = [0, 1].map(() => connect(client, { maxRetriesPerRequest: null }));
   const queue = new Queue('jobs', { connection: adding }).on('error', ignore);
   const worker = new Worker('jobs', async (job) => { seen.runs.push(job.data.id); }, { connection: working, ...WORKER_TIMERS });
@@ -196,6 +233,7 @@ async function prepare(client) {
     repeat(READ_INTERVAL_MS, async () => seen.reads.push(await request(client, lock, () => readCounter(lock)))),
     repeat(LOCK_INTERVAL_MS, () => useLock(client, lock)),
     repeat(JOB_INTERVAL_MS, () => addJob(client, queue)),
+    repeat(JOB_INTERVAL_MS, () => addListJobs(client, list)),
   ]);
 }
 
@@ -204,8 +242,12 @@ async function readFinalState() {
   const redis = connect(0, { maxRetriesPerRequest: null });
   const queue = new Queue('jobs', { connection: redis }).on('error', ignore);
   const deadlineMs = performance.now() + DRAIN_TIMEOUT_MS;
-  while (await queue.getJobCountByTypes(...PENDING) > 0 && performance.now() < deadlineMs) await sleep(RETRY_MS);
-  const queued = (await queue.getJobs(PENDING)).map((job) => job.data.id);
+  const hasWork = async () => /^unconfirmed_jobs:[1-9]/m.test(await redis.info('stats'))
+    || await redis.llen(LIST) + await queue.getJobCountByTypes(...PENDING) > 0;
+  while (await hasWork() && performance.now() < deadlineMs) await sleep(RETRY_MS);
+  const queued = [...(await queue.getJobs(PENDING)).map((job) => job.data.id), ...(await redis.lrange(LIST, 0, -1)).map(Number)];
+  // A job that has just left the list must reach its worker before the record is written.
+  await sleep(COMMAND_TIMEOUT_MS);
   const [id, call_s] = [(lastId += 1), nowS()];
   const [value, counted] = await Promise.all([readCounter(redis), redis.smembers('counted')]);
   seen.reads.push({ id, client: 0, call_s, return_s: nowS(), outcome: 'acknowledged', value });
@@ -219,6 +261,7 @@ async function main() {
   clearTimeout(startTimer);
   console.log('ready');
   originNs = BigInt(String(await once(process.stdin, 'data')));
+  for (let worker = 0; worker < LIST_WORKERS; worker += 1) runListJobs(worker % sentinels.length);
   const work = Promise.all(applications.map((run) => run()));
   await Promise.race([once(process.stdin, 'end'), work]);
   const length_s = nowS();

@@ -7,13 +7,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from harness.deployments import Node, Site
-from harness.network import Host
-from harness.processes import output
+from harness.network import cut_off
 
 from .systems import System
-
-# No host has this hardware address, so packets for it vanish without an error, as in a real partition.
-NOWHERE = "02:00:00:00:00:01"
 
 
 @contextmanager
@@ -30,23 +26,10 @@ def pause(_site: Site, _system: System, node: Node) -> Iterator[None]:
     node.process.send_signal(signal.SIGCONT)
 
 
-def redirect(source: Host, target: Host, hardware_address: str) -> str:
-    """Sends the packets from `source` for `target` to this hardware address. Returns the previous one."""
-    neighbours, device = [*source.prefix, "ip", "neigh"], ["dev", "eth0"]
-    words = output([*neighbours, "show", target.address, *device]).split()
-    output([*neighbours, "replace", target.address, "lladdr", hardware_address, "nud", "permanent", *device])
-    return words[words.index("lladdr") + 1]
-
-
 @contextmanager
 def cut(site: Site, _system: System, node: Node) -> Iterator[None]:
-    """Cuts the node's host off from the other two. Clients still reach all three."""
-    others = [host for host in site.network.nodes if host != node.host]
-    links = [link for other in others for link in ((node.host, other), (other, node.host))]
-    previous = {link: redirect(*link, NOWHERE) for link in links}
-    yield
-    for link, hardware_address in previous.items():
-        redirect(*link, hardware_address)
+    with cut_off(site.network, node.host):
+        yield
 
 
 BY_KIND = {"kill": kill, "pause": pause, "cut": cut}

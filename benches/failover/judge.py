@@ -28,14 +28,15 @@ def lost_writes(record: Record) -> list[Request]:
     return [write for write in acknowledged(record.increments) if write.id not in record.counted]
 
 
-def lost_jobs(record: Record) -> list[Request]:
+def lost_jobs(record: Record, jobs: Iterable[Request]) -> list[Request]:
     """Returns the jobs that were acknowledged, never ran, and are not in the queue."""
     kept = record.queued.union(record.runs)
-    return [job for job in acknowledged(record.jobs) if job.id not in kept]
+    return [job for job in acknowledged(jobs) if job.id not in kept]
 
 
-def repeated_jobs(record: Record) -> int:
-    return sum(count > 1 for count in Counter(record.runs).values())
+def repeated_jobs(record: Record, jobs: Iterable[Request]) -> int:
+    runs = Counter(record.runs)
+    return sum(runs[job.id] > 1 for job in jobs)
 
 
 def double_holders(record: Record) -> list[Hold]:
@@ -49,7 +50,7 @@ def double_holders(record: Record) -> list[Hold]:
 
 
 def is_safe(record: Record) -> bool:
-    return not (lost_writes(record) or lost_jobs(record) or double_holders(record))
+    return not (lost_writes(record) or lost_jobs(record, record.all_jobs) or double_holders(record))
 
 
 def pauses(writes: Iterable[Request], length_s: float) -> list[Pause]:

@@ -32,7 +32,7 @@ def draw_timeline(axes: Axes, title: str, record: Record, peak: float) -> None:
     rates = write_rates(record)
     axes.stairs(rates, [number * BIN_S for number in range(len(rates) + 1)], fill=True, color=SERVED,
                 label="acknowledged writes")
-    writes, jobs, holders = judge.lost_writes(record), judge.lost_jobs(record), judge.double_holders(record)
+    writes, jobs, holders = judge.lost_writes(record), judge.lost_jobs(record, record.all_jobs), judge.double_holders(record)
     for label, times, row, marker, color in (
         ("write lost", [write.return_s for write in writes], WRITES_ROW, "x", "#d62728"),
         ("job lost", [job.return_s for job in jobs], JOBS_ROW, "v", "#e08a00"),

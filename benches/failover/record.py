@@ -46,7 +46,9 @@ class Record:
     faults: Sequence[Fault]
     increments: Sequence[Request]
     reads: Sequence[Request]
+    # The jobs of BullMQ, and those of the BRPOP workers. No two have the same id.
     jobs: Sequence[Request]
+    list_jobs: Sequence[Request]
     holds: Sequence[Hold]
     # The id of a job for each time that a worker ran it.
     runs: Sequence[int]
@@ -54,12 +56,17 @@ class Record:
     counted: frozenset[int]
     queued: frozenset[int]
 
+    @property
+    def all_jobs(self) -> list[Request]:
+        return [*self.jobs, *self.list_jobs]
+
 
 def load(directory: Path) -> Record:
     seen = json.loads((directory / CLIENTS_FILE).read_text())
-    increments, reads, jobs = ([Request(**each) for each in seen[name]] for name in ("increments", "reads", "jobs"))
+    increments, reads, jobs, list_jobs = (
+        [Request(**each) for each in seen[name]] for name in ("increments", "reads", "jobs", "list_jobs"))
     return Record(
         length_s=seen["length_s"],
         faults=[Fault(**each) for each in json.loads((directory / FAULTS_FILE).read_text())],
-        increments=increments, reads=reads, jobs=jobs, holds=[Hold(**each) for each in seen["holds"]],
+        increments=increments, reads=reads, jobs=jobs, list_jobs=list_jobs, holds=[Hold(**each) for each in seen["holds"]],
         runs=seen["runs"], counted=frozenset(seen["counted"]), queued=frozenset(seen["queued"]))

@@ -29,8 +29,9 @@ class System(Protocol):
 class Holdfast:
     """Three nodes with default timers. Each answers Sentinel clients itself."""
 
-    def __init__(self, site: Site, server: str) -> None:
-        self.nodes: Sequence[Node] = Cluster(site, [server, "--sentinel", "yes"]).nodes
+    def __init__(self, site: Site, server: str, redeliver_keys: str) -> None:
+        setting = ["--redeliver-keys", redeliver_keys] if redeliver_keys else []
+        self.nodes: Sequence[Node] = Cluster(site, [server, "--sentinel", "yes", *setting]).nodes
         self.sentinels = self.nodes
 
     def healthy_primary(self) -> Node | None:

@@ -39,6 +39,7 @@ class Trial:
     seed: int
     rounds: int
     down_after_ms: int
+    redeliver_keys: str
     # For the servers' data, and for what is kept.
     scratch: str
     results: str
@@ -103,7 +104,7 @@ def run(trial: Trial, stack: ExitStack) -> None:
     # The harness looks for free ports on loopback.
     output(["ip", "link", "set", "lo", "up"])
     site = Site(stack, scratch, delayed(stack, scratch, LINK_DELAY_MS))
-    system: System = (Holdfast(site, trial.server) if trial.system == "holdfast"
+    system: System = (Holdfast(site, trial.server, trial.redeliver_keys) if trial.system == "holdfast"
                       else RedisWithSentinel(site, trial.server, trial.down_after_ms))
     await_primary(system)
 

@@ -10,7 +10,8 @@ import os
 import random
 import socket
 import subprocess
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -20,6 +21,8 @@ NODES = 3
 # Below the ports that Linux gives to outgoing connections. Other runs on the machine begin elsewhere.
 PORTS = range(25_000, 32_000)
 port_numbers = itertools.count(random.randrange(len(PORTS)))
+# No host has this hardware address, so packets for it vanish without an error, as in a real partition.
+NOWHERE = "02:00:00:00:00:01"
 
 
 @dataclass(frozen=True)
@@ -85,3 +88,21 @@ def delayed(stack: ExitStack, scratch: Path, delay_ms: int) -> Network:
         ip(space, *(f"neigh replace {node.address} lladdr 06:{to:02x}:{high:02x}:{low:02x}:00:00 nud permanent dev eth0"
                     for to, node in enumerate(nodes) if to != n))
     return Network(clients, tuple(nodes))
+
+
+def redirect(source: Host, target: Host, hardware_address: str) -> str:
+    """Sends the packets from `source` for `target` to this hardware address. Returns the previous one."""
+    neighbours, device = [*source.prefix, "ip", "neigh"], ["dev", "eth0"]
+    words = output([*neighbours, "show", target.address, *device]).split()
+    output([*neighbours, "replace", target.address, "lladdr", hardware_address, "nud", "permanent", *device])
+    return words[words.index("lladdr") + 1]
+
+
+@contextmanager
+def cut_off(network: Network, host: Host) -> Iterator[None]:
+    """Cuts a host of a delayed network off from the other nodes. Clients still reach all."""
+    links = [link for other in network.nodes if other != host for link in ((host, other), (other, host))]
+    previous = {link: redirect(*link, NOWHERE) for link in links}
+    yield
+    for link, hardware_address in previous.items():
+        redirect(*link, hardware_address)

@@ -9,7 +9,7 @@ from failover import history, judge, report, schedule
 from failover.record import ACKNOWLEDGED, REFUSED, UNKNOWN, Hold, Record, Request
 from failover.schedule import Fault
 
-EMPTY = Record(length_s=10, faults=[], increments=[], reads=[], jobs=[], holds=[], runs=[],
+EMPTY = Record(length_s=10, faults=[], increments=[], reads=[], jobs=[], list_jobs=[], holds=[], runs=[],
                counted=frozenset(), queued=frozenset())
 
 
@@ -44,13 +44,19 @@ class Jobs(unittest.TestCase):
     def test_a_job_is_lost_if_it_is_acknowledged_has_not_run_and_does_not_wait(self) -> None:
         record = replace(EMPTY, jobs=[request(1), request(2), request(3), request(4, UNKNOWN)],
                          runs=[1], queued=frozenset({2}))
-        self.assertEqual(ids(judge.lost_jobs(record)), [3])
+        self.assertEqual(ids(judge.lost_jobs(record, record.jobs)), [3])
         self.assertFalse(judge.is_safe(record))
 
     def test_a_repeated_job_counts_once_and_is_no_loss(self) -> None:
         record = replace(EMPTY, jobs=[request(1), request(2)], runs=[1, 2, 1, 1])
-        self.assertEqual(judge.repeated_jobs(record), 1)
+        self.assertEqual(judge.repeated_jobs(record, record.jobs), 1)
         self.assertTrue(judge.is_safe(record))
+
+    def test_a_lost_job_of_the_brpop_workers_is_unsafe_and_a_repeated_one_is_not(self) -> None:
+        record = replace(EMPTY, list_jobs=[request(1), request(2), request(3, UNKNOWN)], runs=[1, 1])
+        self.assertEqual(ids(judge.lost_jobs(record, record.list_jobs)), [2])
+        self.assertFalse(judge.is_safe(record))
+        self.assertTrue(judge.is_safe(replace(record, queued=frozenset({2}))))
 
 
 class Locks(unittest.TestCase):
@@ -116,13 +122,19 @@ class Output(unittest.TestCase):
             {"key": "job:7", "op": "read", "result": None, "call": 8500 * ms, "return": 8500 * ms},
         ])
 
+    def test_each_kind_of_job_has_its_own_counts(self) -> None:
+        cells = report.cells(replace(self.RECORD, list_jobs=[request(8), request(9), request(10)], runs=[6, 8, 8]))
+        for name, expected in ("BullMQ", ("1 of 2", "0")), ("BRPOP", ("2 of 3", "1")):
+            self.assertEqual((cells[f"acknowledged {name} jobs lost"], cells[f"{name} jobs that ran more than once"]), expected)
+
     def test_each_system_has_its_own_column(self) -> None:
         sound = replace(self.RECORD, counted=frozenset({1}), runs=[6, 7])
-        self.assertEqual(report.markdown({"A": self.RECORD, "B": sound}).splitlines()[:6], [
+        self.assertEqual(report.markdown({"A": self.RECORD, "B": sound}).splitlines()[:7], [
             "|  | A | B |",
             "| --- | --- | --- |",
             "| acknowledged writes lost | 1 of 1 | 0 of 1 |",
-            "| acknowledged jobs lost | 1 of 2 | 0 of 2 |",
+            "| acknowledged BullMQ jobs lost | 1 of 2 | 0 of 2 |",
+            "| acknowledged BRPOP jobs lost | 0 of 0 | 0 of 0 |",
             "| double holders of the lock | 0 of 1 | 0 of 1 |",
             "| longest pause of all clients | 8.50 s | 8.50 s |",
         ])
