@@ -3,10 +3,11 @@
 from .comparisons import builds, default_run, etcd, feed, fixed_rate, locks, loopback, migration, mixed, server, zones
 from .costs import fragmentation, groups, month, restarts, sizing, soak, stalls
 from .counts import instructions, round_trips
+from .jobs import suite as jobs
 from .overload import suite as overload
 
 SUITES = {module.SUITE.name: module.SUITE for module in (
-    zones, mixed, loopback, fixed_rate, overload, round_trips, instructions, server, etcd, feed, groups, locks, migration,
+    zones, mixed, loopback, fixed_rate, overload, jobs, round_trips, instructions, server, etcd, feed, groups, locks, migration,
     stalls, default_run, restarts, fragmentation, sizing, month, soak, builds)}
 
 # For each former suite, the suite and the rows that come nearest to it.

@@ -16,12 +16,12 @@ PORT = "6379"
 class ClusterFiles:
     """What `--new-cluster` writes for the hosts of a site, each in a zone of its own."""
 
-    def __init__(self, site: Site, server: str, client_names: Sequence[str] = ()) -> None:
+    def __init__(self, site: Site, server: str, client_names: Sequence[str] = (), options: Sequence[str] = ()) -> None:
         self.directory = Path(tempfile.mkdtemp(dir=site.directory), "cluster")
         addresses = [host.address for host in site.network.nodes]
         zones = [f"z{nth}" for nth in range(len(addresses))]
         names = ["--client-names", *client_names] if client_names else []
-        output([server, "--new-cluster", *addresses, "--zones", *zones, *names, "--out", str(self.directory)])
+        output([server, "--new-cluster", *addresses, "--zones", *zones, *names, *options, "--out", str(self.directory)])
         self.credentials = Credentials(self.directory / "ca.pem", (self.directory / "password").read_text().strip())
 
     def relocate(self, address: str) -> str:
@@ -43,8 +43,9 @@ class ProductionCluster(RaftDeployment):
     """Each node is in a zone of its own. Only the paths in the files, and the address to bind, are changed."""
 
     def __init__(self, site: Site, server: str, prefix: Sequence[str] = (), directives: Sequence[str] = (),
-                 client_names: Sequence[str] = ()) -> None:
-        files, hosts = ClusterFiles(site, server, client_names), site.network.nodes
+                 client_names: Sequence[str] = (), options: Sequence[str] = ()) -> None:
+        """`options` are further ones for `--new-cluster`."""
+        files, hosts = ClusterFiles(site, server, client_names, options), site.network.nodes
         self.files = files
         self.credentials = files.credentials
         self.site = replace(site, credentials=self.credentials)

@@ -1,0 +1,1 @@
+"""What becomes of the jobs of Sidekiq and Celery when nodes fail."""
