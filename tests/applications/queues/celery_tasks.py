@@ -3,8 +3,7 @@ import socket
 import ssl
 
 from celery import Celery
-from kombu import Message
-from kombu.transport.redis import Channel, QoS, Transport
+from kombu.transport.redis import Transport
 
 from events import URL, produce, report
 
@@ -16,20 +15,6 @@ app.conf.broker_transport_options = {
 app.conf.broker_use_ssl = {"ssl_cert_reqs": ssl.CERT_REQUIRED}
 app.conf.task_acks_late = True
 Transport.connection_errors += (AttributeError,)
-
-
-class ReportingQoS(QoS):
-    """Celery pops a task, and then records it with a second command. If that fails, it forgets the task."""
-
-    def append(self, message: Message, delivery_tag: str) -> None:
-        try:
-            super().append(message, delivery_tag)
-        except Exception:
-            report("dropped", "task", message.headers.get("argsrepr", "").strip("(,)"))
-            raise
-
-
-Channel.QoS = ReportingQoS
 
 
 @app.task

@@ -10,7 +10,8 @@ const { IMPORTED, fold } = require('./imports');
 const { ROUTES, choose, isStopped, pause, report } = require('./reports');
 
 const NODES = [1, 2, 3];
-const KEYS = ['ledger', 'urgent', 'backlog', 'reliable', 'running', 'delayed', IMPORTED, ...ROUTES.map((route) => `inbox-${route}`)];
+const KEYS = ['ledger', 'urgent', 'backlog', 'reliable', 'running', 'delayed', 'queue:busy', 'queue:idle', IMPORTED,
+  ...ROUTES.map((route) => `inbox-${route}`)];
 // Unlike a transaction, it also runs while memory is full.
 const AUDIT = `
   local all = {}

@@ -4,6 +4,9 @@ use super::incidents::Trouble;
 use super::{APPLICATION_HOST, NODES};
 use crate::conditions::{Conditions, Life};
 
+/// The one cause that is no fault.
+pub(super) const PLANNED_STOP: &str = "planned stop";
+
 /// An injected fault, or a stop that an operator has planned.
 #[derive(Clone, Debug)]
 pub(super) struct Cause {
@@ -30,10 +33,14 @@ impl Cause {
                 conditions.links[node][APPLICATION_HOST],
                 conditions.links[APPLICATION_HOST][node],
             ];
+            let is_severed = !conditions.is_linked(node, APPLICATION_HOST);
+            let is_healthy = conditions.nodes[node].works()
+                && (0..NODES).any(|other| other != node && conditions.is_linked(node, other));
             let possible = [
                 (Trouble::Dying, life >= Life::Terminated),
                 (Trouble::Paused, life == Life::Paused),
-                (Trouble::Severed, !conditions.is_linked(node, APPLICATION_HOST)),
+                (Trouble::Severed, is_severed),
+                (Trouble::SeveredWhileHealthy, is_severed && is_healthy),
                 (Trouble::Lossy, links.iter().any(|link| link.loss_percent > 0 && !link.is_cut())),
                 (Trouble::Hindered, hinders),
             ];
@@ -45,22 +52,27 @@ impl Cause {
     /// The clients of the other nodes must not notice it, even if this node leads.
     pub(super) fn planned_stop(node: usize) -> Self {
         let troubles = vec![(node, Trouble::Dying), (node, Trouble::Hindered)];
-        Self { name: "planned stop", troubles }
+        Self { name: PLANNED_STOP, troubles }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Trouble::{Dying, Hindered, Lossy, Paused, Severed};
+    use super::Trouble::{Dying, Hindered, Lossy, Paused, Severed, SeveredWhileHealthy};
     use super::*;
 
     #[test]
     fn a_fault_excuses_only_what_it_can_cause() {
         type Row = (fn(&mut Conditions), &'static [Trouble], &'static [Trouble]);
-        let table: [Row; 8] = [
+        let table: [Row; 9] = [
             (|all| all.nodes[0].life = Life::Killed, &[Dying, Hindered], &[Hindered]),
             (|all| all.nodes[0].life = Life::Paused, &[Paused, Hindered], &[Hindered]),
             (|all| all.isolate(0), &[Severed, Hindered], &[Hindered]),
+            (
+                |all| all.cut(|from, to| (from, to) == (0, NODES)),
+                &[Severed, SeveredWhileHealthy, Hindered],
+                &[Hindered],
+            ),
             (|all| all.cut(|from, to| (from, to) == (0, 1)), &[Hindered], &[Hindered]),
             (|all| all.links[0][NODES].loss_percent = 5, &[Lossy, Hindered], &[Hindered]),
             (|all| all.nodes[0].is_stalled = true, &[Hindered], &[Hindered]),

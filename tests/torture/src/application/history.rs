@@ -73,7 +73,7 @@ impl History {
     /// | `open NODE`, `unreachable NODE TEXT` | its connection has reached that node, or has failed. NODE may be `proxy` |
     /// | `close own`, `close timeout` | it has closed by its own choice, or because nothing came for too long |
     /// | `close early`, `close peer` | the other side has closed in order but owes replies, or has closed in any way |
-    /// | `write LIST ID SHAPE`, `import FIRST-LAST SHAPE`, `read LIST`, `pop LIST`, `move LIST`, `publish CHANNEL ID`, `await` | a call begins |
+    /// | `write LIST ID SHAPE`, `import FIRST-LAST SHAPE`, `read LIST`, `pop LIST`, `move LIST`, `supply LIST FIRST-LAST`, `fetch LIST`, `publish CHANNEL ID`, `await` | a call begins |
     /// | `sent` | the kernel has all of the call |
     /// | `ok REPLY`, `error TEXT`, `partly TEXT`, `unanswered TEXT` | the call has ended; `partly` with errors for a part of it |
     /// | `subscribe CHANNEL`, `refused TEXT` | it has sent SUBSCRIBE, or has got an error outside a call |
@@ -118,6 +118,8 @@ impl History {
             ["read", list] => self.begin(source, Verb::Read, [list, "", ""]),
             ["pop", list] => self.begin(source, Verb::Pop, [list, "", ""]),
             ["move", list] => self.begin(source, Verb::Move, [list, "", ""]),
+            ["supply", list, jobs] => self.begin(source, Verb::Supply, [list, jobs, ""]),
+            ["fetch", list] => self.begin(source, Verb::Fetch, [list, "", ""]),
             ["publish", channel, id] => self.begin(source, Verb::Publish, [channel, id, ""]),
             ["await"] => self.begin(source, Verb::Await, ["", "", "busy"]),
             ["sent"] => {
@@ -129,7 +131,9 @@ impl History {
                 client.last_success = Some(at);
                 let call = self.end(source, Outcome::Answered);
                 match (call.verb, words.get(3)) {
-                    (Verb::Pop | Verb::Move, Some(job)) => call.id = (*job).to_owned(),
+                    (Verb::Pop | Verb::Move | Verb::Fetch, Some(job)) => {
+                        call.id = (*job).to_owned()
+                    }
                     (Verb::Write | Verb::Read, Some(length)) => call.length = length.parse().ok(),
                     _ => {}
                 }

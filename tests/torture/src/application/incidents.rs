@@ -51,6 +51,8 @@ pub(super) enum Trouble {
     Paused,
     /// Its connections to the application's host are cut, reset or forgotten.
     Severed,
+    /// It is severed although it runs and is linked to another node, so it has no reason to doubt its deliveries.
+    SeveredWhileHealthy,
     /// Its link to the application's host loses some packets, so TCP may back off.
     Lossy,
     /// It may be slow, or unable to serve.

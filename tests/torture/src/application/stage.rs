@@ -153,7 +153,8 @@ impl<'a> Stage<'a> {
         }
         self.start_script("ioredis", &["torture/application.js"], Ends::WhenTold);
         self.start_script("redis-py", &["torture/impatient.py"], Ends::WhenTold);
-        if self.has_locks() {
+        if self.is_holdfast() {
+            self.start_script("workers", &["torture/workers.js"], Ends::WhenTold);
             self.start_lock_client("locks-proxy", &[self.deployment.proxy_url()]);
             self.start_lock_client("locks-direct", &self.deployment.node_urls());
         }
@@ -167,13 +168,13 @@ impl<'a> Stage<'a> {
         self.started = self.timeline.elapsed();
         self.start_script("habits", &["torture/habits.js"], Ends::WhenTold);
         if self.mode != Mode::Faults {
-            let locks = if self.has_locks() { "fenced" } else { "plain" };
+            let locks = if self.is_holdfast() { "fenced" } else { "plain" };
             self.start_script("neighbours", &["torture/neighbours.js", locks], Ends::WhenTold);
         }
     }
 
-    /// Redis lacks the commands of the lock library.
-    fn has_locks(&self) -> bool {
+    /// Redis lacks the commands of the lock library, and `redeliver-keys`.
+    fn is_holdfast(&self) -> bool {
         self.mode != Mode::Calibration
     }
 
@@ -306,13 +307,24 @@ impl<'a> Stage<'a> {
         let missing = |stage: &Self| {
             let mut missing = stage.history.unserved_since(since);
             missing.extend(stage.history.subscriptions.is_empty().then(|| "ioredis".to_owned()));
-            let lacks_grant = stage.has_locks() && stage.locks.count(LOCK, "hold") == grants;
+            let lacks_grant = stage.is_holdfast() && stage.locks.count(LOCK, "hold") == grants;
             missing.extend(lacks_grant.then(|| "the lock".to_owned()));
             let idle = stage.queues.iter().filter(|queue| !queue.jobs().has_run_one_since(since));
             missing.extend(idle.map(|queue| queue.library().name().to_owned()));
             missing
         };
         self.timeline.catch(|| self.require("serving all clients", missing));
+    }
+
+    /// Waits until no job is unconfirmed. One that returned after the verdict would be a repeat that nobody sees.
+    fn require_confirmations(&mut self) {
+        let missing = |stage: &Self| {
+            let nodes = 0..stage.deployment.node_count();
+            let keeping = nodes
+                .filter(|node| stage.deployment.admin(*node).number("unconfirmed_jobs") > Some(0));
+            keeping.map(|node| format!("node {}", node + 1)).take(1).collect()
+        };
+        self.timeline.catch(|| self.require("confirming or returning all jobs", missing));
     }
 
     /// Lets the clients recover and finish, and judges the run.
@@ -322,6 +334,7 @@ impl<'a> Stage<'a> {
         self.require("stopping the clients", |stage| stage.clients.unfinished());
         let is_drained = |stage: &Self| stage.queues.iter().all(|queue| queue.jobs().are_settled());
         self.watch_until(self.timeline.elapsed() + REDELIVERY_LIMIT, is_drained);
+        self.require_confirmations();
         let mut verdict = self.judge();
         if !verdict.violations.is_empty() {
             self.watch_until(self.timeline.elapsed() + RETURN_LIMIT, |_| false);
@@ -334,6 +347,10 @@ impl<'a> Stage<'a> {
         self.locks.check(self.timeline);
         let mut counts = verdict.counts;
         counts.add("work: locks held", self.locks.count(LOCK, "hold") as usize);
+        counts.add(
+            "work: returns of unconfirmed jobs",
+            self.count_logged("unconfirmed jobs go back"),
+        );
         counts.add("work: snapshots sent to a node", self.snapshots_sent());
         counts.add("work: hand-overs to the preferred zone", self.moves_to_preferred_zone());
         counts

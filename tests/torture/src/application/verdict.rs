@@ -4,6 +4,7 @@
 //! Nothing is taken from the list `ledger`, so its order also shows when a write has landed. Every deviation needs
 //! one of the `excuses`, and is counted under it.
 
+mod covered;
 mod drops;
 mod excuses;
 mod imports;
@@ -78,7 +79,10 @@ pub(super) fn judge(history: &History, incidents: &Incidents, end: &EndState<'_>
     let deliveries: Vec<&Call> = history.calls.iter().filter(is_delivery).collect();
     let mut copies = BTreeMap::<&str, usize>::new();
     let delivered = deliveries.iter().map(|call| call.id.as_str());
-    let lists = end.lists.iter().filter(|(name, _)| **name != IMPORTED);
+    let lists = end
+        .lists
+        .iter()
+        .filter(|(name, _)| **name != IMPORTED && !name.starts_with(covered::PREFIX));
     for id in lists.flat_map(|(_, ids)| ids).copied().chain(delivered) {
         *copies.entry(id).or_default() += 1;
     }
@@ -101,6 +105,7 @@ pub(super) fn judge(history: &History, incidents: &Incidents, end: &EndState<'_>
     }
     judge_order(end.list("ledger"), &writes, &excuses, &mut verdict);
     imports::judge(history, end.list(IMPORTED), &excuses, &mut verdict);
+    covered::judge(history, end, &excuses, &mut verdict);
     reads::judge(history, &mut verdict);
     stalls::judge(history, &excuses, &mut verdict);
     messages::judge(history, &excuses, &mut verdict);

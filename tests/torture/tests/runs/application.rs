@@ -26,9 +26,14 @@ fn passed(args: &[&str]) -> Option<String> {
     Some(text)
 }
 
-/// The summary must count each of these lines, and some reads, imports and messages.
+/// The summary must count each of these lines, and some reads, imports, messages and jobs.
 fn assert_counted(text: &str, lines: &[&str]) {
-    let work = ["work: reads checked", "work: commands imported", "work: messages heard"];
+    let work = [
+        "work: reads checked",
+        "work: commands imported",
+        "work: messages heard",
+        "work: covered jobs delivered",
+    ];
     for what in work.iter().chain(lines) {
         let count = text.lines().find_map(|line| line.strip_prefix(what)?.trim().parse().ok());
         assert!(count > Some(0_u64), "no {what} in {text}");

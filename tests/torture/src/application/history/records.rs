@@ -15,6 +15,10 @@ pub(in crate::application) enum Verb {
     Pop,
     /// BLMOVE, after which the server still has the job.
     Move,
+    /// Pushes jobs to a list under `redeliver-keys`. It runs at most once, however often it is sent.
+    Supply,
+    /// Any pop from such a list.
+    Fetch,
     Publish,
     /// A client that never stops sending waits for its next reply.
     Await,

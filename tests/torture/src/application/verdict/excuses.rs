@@ -7,6 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::service::Service;
+use crate::application::causes::PLANNED_STOP;
 use crate::application::history::{Attempt, Call, Outcome};
 use crate::application::incidents::{Incident, Incidents, Span, Trouble};
 
@@ -134,10 +135,8 @@ impl<'a> Excuses<'a> {
         {
             return ground(Reason::Died.by(death.cause), self.service.any_settled(death.span.to));
         }
-        // The node cannot know that nobody listens, and waits until the pop times out.
-        if let Some(cut) = self.severed(attempt) {
-            let end = self.service.settled(node, cut.span.to.max(span.to) + BLOCK_MAX);
-            return ground(Reason::Severed.by(cut.cause), end);
+        if let Some(unheard) = self.unheard(attempt) {
+            return Some(unheard);
         }
         let close = Span::around(span.to, MARGIN);
         if self.service.outages(node).any(|it| it.from < close.from && close.to < it.to) {
@@ -146,6 +145,34 @@ impl<'a> Excuses<'a> {
         let timeout = self.cause(node, span).filter(|_| outcome == Outcome::TimedOut);
         let cause = timeout.or_else(|| self.cause_of_drop(call, node, span))?;
         ground(Reason::Crossed.by(cause), close.to)
+    }
+
+    /// The same under `redeliver-keys`, where only a cut between the worker and a healthy node counts.
+    pub(super) fn for_covered_loss(&self, attempt: &Attempt) -> Option<Ground> {
+        self.incidents.during(attempt.node, Trouble::SeveredWhileHealthy, attempt.span)?;
+        self.unheard(attempt)
+    }
+
+    /// After a cut the node cannot know that nobody listens, and waits until the pop times out.
+    fn unheard(&self, attempt: &Attempt) -> Option<Ground> {
+        let Attempt { node, span, .. } = *attempt;
+        let cut = self.severed(attempt)?;
+        let to = self.service.settled(node, cut.span.to.max(span.to) + BLOCK_MAX);
+        Some(Ground { excuse: Reason::Severed.by(cut.cause), span: Span { to, ..span } })
+    }
+
+    /// Which fault has kept the node from confirming the job with which it has answered this pop.
+    pub(super) fn for_redelivery(&self, pop: &Call) -> Option<Excuse> {
+        let Attempt { node, span, .. } = *pop.attempts.last()?;
+        let span = Span { to: self.service.settled(node, span.to), ..span };
+        let during = |trouble| self.incidents.during(node, trouble, span).map(|it| it.cause);
+        let excuse = first([
+            (Reason::Died, during(Trouble::Dying)),
+            (Reason::Outage, self.cause_of_outage(node, span, |outage| outage.overlaps(span))),
+            (Reason::Severed, during(Trouble::Severed)),
+            (Reason::Dropped, self.cause_of_drop(pop, node, span)),
+        ]);
+        excuse.filter(|excuse| excuse.cause != PLANNED_STOP)
     }
 
     /// Until when this attempt may land without an excuse. As in Redis, it can still be on its way when it ends.

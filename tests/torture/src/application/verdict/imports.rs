@@ -10,7 +10,7 @@ use super::excuses::Excuses;
 use super::{Verdict, drops};
 use crate::application::history::{History, Verb};
 
-fn numbers(text: &str) -> RangeInclusive<u64> {
+pub(super) fn numbers(text: &str) -> RangeInclusive<u64> {
     let (first, last) = text.split_once('-').expect("a range of numbers");
     first.parse().expect("a number")..=last.parse().expect("a number")
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::excuses::{Excuses, Ground, MARGIN, Reason, take_ground};
+use super::excuses::{Excuse, Excuses, Ground, MARGIN, Reason, take_ground};
 use super::{Service, Verdict};
 use crate::application::incidents::{Incidents, NEVER, Span, Trouble};
 use crate::application::{Library, Mode, NODES};
@@ -67,10 +67,17 @@ impl Jobs {
     ) {
         let library_name = library.name();
         let disruptions = disruptions(service, incidents);
-        // Only Celery takes jobs with BRPOP. Its one worker can lose one job in each incident.
-        let mut for_losses = disruptions.clone();
-        for_losses
-            .retain(|ground| library == Library::Celery && ground.excuse.reason != Reason::Outage);
+        // Only Celery takes jobs with BRPOP. Its one worker can lose one job in each incident that `redeliver-keys` does
+        // not cover, and Redis lacks that setting.
+        let mut for_losses = match (library, mode) {
+            (Library::Celery, Mode::Calibration) => {
+                grounds(service, incidents, Trouble::Dying, Reason::Died)
+            }
+            (Library::Celery, _) => {
+                grounds(service, incidents, Trouble::SeveredWhileHealthy, Reason::Severed)
+            }
+            _ => Vec::new(),
+        };
         let mut jobs: Vec<_> =
             self.jobs.iter().filter_map(|(name, job)| Some((name, job, job.added?))).collect();
         jobs.sort_by_key(|(.., added)| added.to);
@@ -116,24 +123,32 @@ impl Jobs {
     }
 }
 
+fn ground(service: &Service, excuse: Excuse, span: Span) -> Ground {
+    let span = Span { from: span.from.saturating_sub(MARGIN), to: service.any_settled(span.to) };
+    Ground { excuse, span }
+}
+
+/// Returns one for each time that a node had this trouble.
+fn grounds(
+    service: &Service,
+    incidents: &Incidents,
+    trouble: Trouble,
+    reason: Reason,
+) -> Vec<Ground> {
+    let found = (0..NODES).flat_map(|node| incidents.of(node, trouble));
+    found.map(|it| ground(service, reason.by(it.cause), it.span)).collect()
+}
+
 /// Everything that may have cost a client behind the proxy its connection.
 fn disruptions(service: &Service, incidents: &Incidents) -> Vec<Ground> {
-    let ground = |excuse, span: Span| {
-        let span =
-            Span { from: span.from.saturating_sub(MARGIN), to: service.any_settled(span.to) };
-        Ground { excuse, span }
-    };
     let excuses = Excuses::new(service, incidents);
-    let mut all = Vec::new();
-    for (trouble, reason) in [(Trouble::Dying, Reason::Died), (Trouble::Severed, Reason::Severed)] {
-        let found = (0..NODES).flat_map(|node| incidents.of(node, trouble));
-        all.extend(found.map(|it| ground(reason.by(it.cause), it.span)));
-    }
+    let mut all = grounds(service, incidents, Trouble::Dying, Reason::Died);
+    all.extend(grounds(service, incidents, Trouble::Severed, Reason::Severed));
     for node in 0..NODES {
         let drops = incidents.of(node, Trouble::Dropped).map(|it| (Reason::Dropped, it.span));
         let effects = drops.chain(service.outages(node).map(|span| (Reason::Outage, span)));
         all.extend(effects.filter_map(|(reason, span)| {
-            Some(ground(reason.by(excuses.cause(node, span)?), span))
+            Some(ground(service, reason.by(excuses.cause(node, span)?), span))
         }));
     }
     all

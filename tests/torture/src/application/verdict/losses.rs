@@ -11,7 +11,7 @@ use crate::application::history::{Call, History, Verb};
 use crate::application::incidents::{NEVER, Span};
 
 /// A violation names so many of the pops that may have taken the job.
-const SUSPECTS_MAX: usize = 8;
+pub(super) const SUSPECTS_MAX: usize = 8;
 
 /// A job has left its queue once a later one is delivered. But a node that has taken it may still put it back.
 pub(super) fn time_in_queue(

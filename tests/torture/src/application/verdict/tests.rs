@@ -1,5 +1,6 @@
 //! Each rule of the verdict on a small history: without its excuse, with it, and beyond its bound.
 
+mod covered;
 mod habits;
 
 use std::ops::Range;
@@ -46,6 +47,14 @@ impl Run {
 
     fn hindered(self, seconds: Range<f64>) -> Self {
         self.with(1, Trouble::Hindered, seconds)
+    }
+
+    fn severed_while_healthy(self, node: usize, seconds: Range<f64>) -> Self {
+        self.with(node, Trouble::Severed, seconds.clone()).with(
+            node,
+            Trouble::SeveredWhileHealthy,
+            seconds,
+        )
     }
 
     fn stopped(self, node: usize, seconds: Range<f64>) -> Self {
@@ -255,12 +264,13 @@ fn a_subscriber_misses_a_message_only_between_two_connections() {
 fn of_the_libraries_only_celery_may_lose_a_job_and_none_repeats_one_in_calm() {
     let lost = "9 acknowledged a; 9 done a; 10 acknowledged b; 11 acknowledged c; 12 done c";
     let death = |at: f64| Run::calm().with(1, Trouble::Dying, at..at + 0.1);
-    assert_eq!(
-        death(10.0).judge_jobs(Library::Celery, lost),
-        "excused: Celery lost, its node died (fault)"
-    );
-    assert_eq!(death(10.0).judge_jobs(Library::Bullmq, lost), "VIOLATION: BullMQ lost");
-    for run in [death(2.0), death(30.0), Run::outage(10.0..20.0).hindered(10.0..20.0)] {
+    let cut = |at: f64| Run::calm().severed_while_healthy(1, at..at + 0.1);
+    let stop = || Run::calm().stopped(1, 10.0..10.1);
+    assert!(cut(10.0).judge_jobs(Library::Celery, lost).starts_with("excused: Celery lost"));
+    assert!(stop().judge_jobs_in(Mode::Calibration, Library::Celery, lost).starts_with("excused"));
+    assert_eq!(cut(10.0).judge_jobs(Library::Bullmq, lost), "VIOLATION: BullMQ lost");
+    let isolation = Run::outage(10.0..20.0).with(1, Trouble::Severed, 10.0..20.0).dropped(1, 12.0);
+    for run in [cut(2.0), cut(30.0), death(10.0), stop(), isolation] {
         assert_eq!(run.judge_jobs(Library::Celery, lost), "VIOLATION: Celery lost");
     }
     let repeated = format!("{lost}; 12 done b; 60 done b");
