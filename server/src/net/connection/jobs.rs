@@ -26,6 +26,8 @@ enum Transfer {
     Unsent,
     /// The socket has all of it. The jobs came to this node so long ago.
     Unacknowledged(Duration),
+    /// The socket has all of it, and the client has closed before it arrived.
+    Crossed,
     /// The client's machine has all of it. It was written so long ago.
     Acknowledged(Duration),
 }
@@ -69,6 +71,7 @@ pub(super) struct JobReplies {
     replies: VecDeque<JobReply>,
     /// No event announces an acknowledgement.
     timer: Option<Pin<Box<Sleep>>>,
+    has_client_closed: bool,
 }
 
 impl JobReplies {
@@ -113,11 +116,13 @@ impl JobReplies {
     /// Ends the deliveries that this sign decides.
     pub(super) fn review(&mut self, sign: Sign, stream: &Stream, output: &Output) {
         self.note_written(output);
+        self.has_client_closed |= sign == Sign::Close;
         let acknowledged = output.sent_len().saturating_sub(stream.unacknowledged_len());
         while let Some(reply) = self.replies.pop_front() {
             let transfer = match reply.written_at {
                 None => Transfer::Unsent,
                 Some(at) if reply.end <= acknowledged => Transfer::Acknowledged(at.elapsed()),
+                Some(_) if self.has_client_closed => Transfer::Crossed,
                 Some(_) => Transfer::Unacknowledged(reply.delivery.age()),
             };
             match decide(transfer, sign) {
@@ -144,6 +149,7 @@ mod tests {
             (Unsent, [None, None, None, Some(Failed)]),
             (Unacknowledged(ms(999)), [None, None, None, Some(Presumed)]),
             (Unacknowledged(ms(1000)), [None, None, None, Some(Failed)]),
+            (Crossed, [None, None, None, Some(Failed)]),
             (Acknowledged(ms(49)), [None, Some(Confirmed), Some(Presumed), Some(Presumed)]),
             (
                 Acknowledged(ms(50)),
