@@ -26,6 +26,8 @@ const LIST_BACKLOG = 200;
 const LIST_BATCH = 25;
 // BRPOP must end before its command times out.
 const BLOCK_S = 0.5;
+// A worker that closes still reads for this long, as is ioredis's default, because a job may be on its way.
+const WORKER_DISCONNECT_TIMEOUT_MS = 2000;
 const LOCK_TTL_MS = 3000;
 const LOCK_WORK_MS = 1000;
 // A holder relies on this part of the TTL, in case the server's clock runs faster than its own.
@@ -109,9 +111,12 @@ function connect(client, options) {
 /**
  * A connection that sends each command at most once, so that its replies say what the server has done.
  * @param {number} client
+ * @param {import('ioredis').RedisOptions} options
  */
-function connectWithoutRetries(client) {
-  return connect(client, { commandTimeout: COMMAND_TIMEOUT_MS, autoResendUnfulfilledCommands: false, enableOfflineQueue: false });
+function connectWithoutRetries(client, options = {}) {
+  return connect(client, {
+    commandTimeout: COMMAND_TIMEOUT_MS, autoResendUnfulfilledCommands: false, enableOfflineQueue: false, ...options,
+  });
 }
 
 /**
@@ -197,14 +202,15 @@ async function addListJobs(client, redis) {
 }
 
 /**
- * Fetches and runs jobs until the process ends.
+ * Fetches and runs jobs until the process ends. It has its own timeout, because that of ioredis discards a late job.
  * @param {number} client
  */
 async function runListJobs(client) {
-  const redis = connectWithoutRetries(client);
+  const redis = connectWithoutRetries(client, { commandTimeout: undefined, disconnectTimeout: WORKER_DISCONNECT_TIMEOUT_MS });
+  const fetchJob = () => redis.brpop(LIST, BLOCK_S).then((job) => job && seen.runs.push(Number(job[1])));
+  const timeOut = () => sleep(COMMAND_TIMEOUT_MS).then(() => Promise.reject(new Error('BRPOP has timed out')));
   for (;;) {
-    const { value } = await request(client, redis, () => redis.brpop(LIST, BLOCK_S).then((job) => job && Number(job[1])));
-    if (value !== null) seen.runs.push(value);
+    await request(client, redis, () => Promise.race([fetchJob(), timeOut()]));
     // Jobs of equal length would keep the workers in step.
     await sleep(LIST_JOB_MS * (0.5 + Math.random()));
   }
