@@ -22,7 +22,7 @@ from .queues import CELERY, JOB_S, SIDEKIQ, WORKERS, Library, Queue, install
 
 PATTERNS = ("queue:*", "celery*")
 COLUMNS = ("", "event", "times", "`redeliver-keys`", "jobs", "lost", "ran again")
-# A turn takes under a second, so both turns of a pair meet the same speed of the machine.
+# Turns are short, so that both turns of a pair meet the same speed of the machine.
 TURN_JOBS = 400
 PAIRS_PER_ROUND = 8
 
