@@ -7,8 +7,20 @@ use std::cell::Cell;
 use std::ffi::c_void;
 use std::ptr;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-use crate::{FLUSH_BYTES, flush};
+use crate::buffers;
+
+/// A thread adds its balance to the shared count once it is further from 0 than this.
+pub const FLUSH_BYTES: i64 = 64 << 10;
+
+#[repr(align(128))]
+pub(crate) struct Shared {
+    pub(crate) used: AtomicI64,
+    pub(crate) peak: AtomicI64,
+}
+
+pub(crate) static SHARED: Shared = Shared { used: AtomicI64::new(0), peak: AtomicI64::new(0) };
 
 /// Stands for a balance of 0 before a thread's first allocation and after its end. It is so large that the next
 /// change takes the slow path, so the fast one needs no further test.
@@ -43,6 +55,15 @@ pub fn settle() {
         }
     }
     flush(balance);
+}
+
+fn flush(bytes: i64) {
+    buffers::note_flush(bytes);
+    let used = SHARED.used.fetch_add(bytes, Relaxed) + bytes;
+    // Most flushes reach no new peak, and a needless write would slow down readers of the line.
+    if used > SHARED.peak.load(Relaxed) {
+        SHARED.peak.fetch_max(used, Relaxed);
+    }
 }
 
 /// Has [`end_thread`] called when this thread ends. Rust's own destructors of thread-local values may allocate.

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use crate::block_len;
+use crate::sizes::block_len;
 
 /// What the server keeps in memory for its own work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

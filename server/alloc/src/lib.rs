@@ -16,34 +16,25 @@ mod balance;
 pub mod buffers;
 pub mod cow;
 pub mod defrag;
+mod sizes;
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ffi::c_long;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use libmimalloc_sys::{
     mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_set, mi_option_t, mi_realloc,
     mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
 };
 
-use balance::count;
-pub use balance::settle;
-
-/// A thread adds its balance to the shared count once it is further from 0 than this.
-pub const FLUSH_BYTES: i64 = 64 << 10;
+pub use balance::{FLUSH_BYTES, settle};
+use balance::{SHARED, count};
+pub use sizes::block_len;
 
 /// The counting allocator. A binary selects it with `#[global_allocator]`.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct CountingAlloc;
-
-#[repr(align(128))]
-struct Shared {
-    used: AtomicI64,
-    peak: AtomicI64,
-}
-
-static SHARED: Shared = Shared { used: AtomicI64::new(0), peak: AtomicI64::new(0) };
 
 thread_local! {
     /// Value of [`PURGES_ASKED`] at this thread's last purge.
@@ -55,31 +46,6 @@ static AT_START: AtomicU64 = AtomicU64::new(0);
 
 /// How often all threads were asked to purge.
 static PURGES_ASKED: AtomicU64 = AtomicU64::new(0);
-
-/// A larger block has pages of its own, whose unused end is not resident.
-const ROUNDED_LEN_MAX: usize = 512 << 10;
-
-/// The size of the block that a request for `size` bytes gets: there are four from one power of two to the next.
-#[inline]
-#[must_use]
-pub const fn block_len(size: usize) -> usize {
-    let last = size.saturating_sub(1);
-    let mask = match last {
-        0..8 => 7,
-        8..ROUNDED_LEN_MAX => usize::MAX >> ((last | 64).leading_zeros() + 3),
-        _ => 0,
-    };
-    (last | mask) + 1
-}
-
-fn flush(bytes: i64) {
-    buffers::note_flush(bytes);
-    let used = SHARED.used.fetch_add(bytes, Relaxed) + bytes;
-    // Most flushes reach no new peak, and a needless write would slow down readers of the line.
-    if used > SHARED.peak.load(Relaxed) {
-        SHARED.peak.fetch_max(used, Relaxed);
-    }
-}
 
 /// Blocks of at least this many bytes begin at a multiple of it. Smaller ones begin at a multiple of
 /// their size.
@@ -275,7 +241,7 @@ mod tests {
 
     #[test]
     fn sizes_are_rounded_as_mimalloc_does() {
-        for size in 1..=ROUNDED_LEN_MAX {
+        for size in 1..=sizes::ROUNDED_LEN_MAX {
             // SAFETY: computes a number from a number.
             assert_eq!(block_len(size), unsafe { libmimalloc_sys::mi_good_size(size) }, "{size}");
         }

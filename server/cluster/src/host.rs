@@ -12,7 +12,6 @@ use holdfast_engine::effects::{Audience, Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Candidate, Lookups};
-use holdfast_engine::record::Garbage;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::NodeId;
 
@@ -137,9 +136,6 @@ pub trait Host: Send + Sync {
     /// Sends the effects of an entry to the clients of this node, and empties `effects`.
     fn deliver(&self, effects: &mut Effects);
 
-    /// Frees large values that were removed, on another thread if there is one.
-    fn free(&self, _garbage: Vec<Garbage>) {}
-
     /// Sends a message to the subscribers of this node. Returns their number.
     fn publish(&self, _message: &Publication) -> u64 {
         0
@@ -238,7 +234,10 @@ impl Environment {
     #[inline]
     pub(crate) fn free_garbage(&self, effects: &mut Effects) {
         if !effects.garbage.is_empty() {
-            self.free(std::mem::take(&mut effects.garbage));
+            // The other effects must wait for the commit.
+            let mut removed = Effects::new(EventClass::NONE);
+            removed.garbage = std::mem::take(&mut effects.garbage);
+            self.deliver(&mut removed);
         }
     }
 

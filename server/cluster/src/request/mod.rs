@@ -12,8 +12,7 @@
 //! `router` is the slow path, which runs one batch at a time across elections. It takes whatever the pipeline must send
 //! again, the server's own commands, and all batches under MONITOR, CLIENT PAUSE or several groups.
 //! Both paths share the `result` of a command and the rules in `retry`. If a reply is lost, `recover` looks for it in
-//! the log. If a pop's reply can reach no client, `give_back` returns the job.
-//! Under `redeliver-keys` the leader keeps it instead, until `deliveries` reports its fate.
+//! the log. If a pop's reply can reach no client, `give_back` returns the job, or `deliveries` has the leader return it.
 
 pub(crate) mod blocked;
 pub(crate) mod client;

@@ -22,7 +22,6 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Handler;
 use holdfast_engine::host::Host;
 use holdfast_engine::keyspace::{Candidate, Lookups};
-use holdfast_engine::record::Garbage;
 use holdfast_engine::script::Sha;
 use holdfast_engine::time::UnixMillis;
 use parking_lot::Mutex;
@@ -32,7 +31,6 @@ use crate::acl::{User, Users};
 use crate::context;
 use crate::node::{CHANGES, Node, steady_us};
 use crate::pubsub::Carrier;
-use crate::route::lazyfree::free_elsewhere;
 use crate::route::live::Live;
 use crate::route::table::table;
 use crate::route::track::{each_use, track_reads};
@@ -276,10 +274,6 @@ impl holdfast_cluster::host::Host for Member {
 
     fn deliver(&self, effects: &mut Effects) {
         self.deliver_by(effects, None, Changes::default);
-    }
-
-    fn free(&self, garbage: Vec<Garbage>) {
-        free_elsewhere(&self.node, garbage);
     }
 
     fn tracked_client(&self, sender: Sender) -> Option<Arc<dyn TrackedClient + '_>> {

@@ -26,6 +26,8 @@ const RECOGNISE: &[&str] = &[
     "src/migration/remote.rs",
     // Commands whose reply depends only on the session.
     "src/route/cluster.rs",
+    // PING, whose reply to a subscriber has another form.
+    "src/route/exec.rs",
     // A source's commands about its own cluster, which have no row here.
     "src/route/replay.rs",
     // The families of commands that Holdfast lacks.

@@ -89,6 +89,10 @@ struct Around {
 impl Host for Around {
     /// Called after each entry: compares the replicas.
     fn deliver(&self, effects: &mut Effects) {
+        // Removed values come alone in the middle of an entry, where replicas cannot be compared.
+        if effects.notices.is_empty() && !effects.garbage.is_empty() {
+            return effects.garbage.clear();
+        }
         let messages = effects.notices.iter().filter(|of| matches!(of, Notice::Message(_)));
         MESSAGES.set(MESSAGES.get() + messages.count());
         let raft = self.raft.get().and_then(Weak::upgrade);
