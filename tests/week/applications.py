@@ -1,6 +1,7 @@
 """What an aged cluster must still do: run jobs and locks, and restore from its backup."""
 
 import tempfile
+import time
 from pathlib import Path
 
 from harness.deployments import Node
@@ -21,21 +22,21 @@ def run_jobs_and_locks(subject):
         output([*environment, "node", str(Path(__file__).with_name("jobs_and_locks.js")), *address.split(":")])
 
 
+def digest_and_flush(node):
+    """Returns a digest of the keys alone. DEBUG DIGEST adds that of the token counter, which a restore raises."""
+    whole = int(node.ask("DEBUG", "DIGEST"), 16)
+    node.ask("FLUSHALL")
+    return (whole - int(node.ask("DEBUG", "DIGEST"), 16)) % 2**64
+
+
 def check_backup(subject):
     leader = subject.leader()
-    digest = leader.ask("DEBUG", "DIGEST")
-
-    def restores():
-        directory = tempfile.mkdtemp(dir=subject.site.directory)
-        output([subject.server, "--restore", subject.store.url, "--dir", directory,
-                "--backup-key-file", str(subject.files.directory / "backup.key")], timeout_s=RESTORE_TIMEOUT_S)
-        Path(directory, "restored.acl").unlink(missing_ok=True)
-        node = Node(subject.site, Host(), [subject.server, "--enable-debug-command", "yes"], directory=directory)
-        found = node.ask("DEBUG", "DIGEST")
-        node.kill()
-        if found != digest:
-            raise Failure("the data differs")
-        return True
-
-    # The last writes reach the store within `backup-lag`.
-    wait_until("the backup restores", restores)
+    last_write = time.monotonic()
+    wait_until("the backup has the last write", lambda: time.monotonic() - last_write > subject.backup_age_s())
+    directory = tempfile.mkdtemp(dir=subject.site.directory)
+    output([subject.server, "--restore", subject.store.url, "--dir", directory,
+            "--backup-key-file", str(subject.files.directory / "backup.key")], timeout_s=RESTORE_TIMEOUT_S)
+    Path(directory, "restored.acl").unlink(missing_ok=True)
+    restored = Node(subject.site, Host(), [subject.server, "--enable-debug-command", "yes"], directory=directory)
+    if digest_and_flush(restored) != digest_and_flush(leader):
+        raise Failure("the restored data differs")

@@ -74,6 +74,10 @@ class Subject:
         node.start()
         wait_until("the node has its data", lambda: node.ask("DBSIZE") and node.info("raft").get("raft_caught_up") != "no")
 
-    def is_backed_up(self):
+    def backup_age_s(self):
         info = self.leader().info("persistence")
-        return not info["backup_error"] and 0 <= float(info["backup_age_seconds"]) <= 5
+        age_s = float(info["backup_age_seconds"])
+        return float("inf") if info["backup_error"] or age_s < 0 else age_s
+
+    def is_backed_up(self):
+        return self.backup_age_s() <= 5
