@@ -29,6 +29,13 @@ def lone_writes(nth):
     ]
 
 
+def snapshot(node):
+    """A single server's rewrite may still be under way afterwards."""
+    last = int(node.info("raft").get("raft_applied_index", 0))
+    wait_until("a snapshot begins", lambda: node.ask("BGREWRITEAOF"))
+    wait_until("it is written", lambda: int(node.info("raft").get("raft_snapshot_index", 0)) >= last)
+
+
 def fill(subject, goal_bytes):
     """Fills the nodes in bulk, and has them make a snapshot, which only lone writes follow."""
     leader = subject.leader()
@@ -41,7 +48,7 @@ def fill(subject, goal_bytes):
             count += step
     subject.deployment.settle()
     for node in subject.nodes:
-        wait_until("a snapshot begins", lambda node=node: node.ask("BGREWRITEAOF"))
+        snapshot(node)
     subject.deployment.rest()
     wait_until("the backup has the data", subject.is_backed_up)
 
