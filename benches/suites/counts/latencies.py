@@ -125,13 +125,22 @@ async def set_and_ping(clients: Clients) -> None:
     await clients.repeat(step)
 
 
-async def set_and_publish(clients: Clients) -> None:
+async def among_messages(other: str, expected: str | None, pairs: int, clients: Clients) -> None:
     own, subscriber = await clients.connect(), await clients.subscribe()
-    commands = [command for n in range(REPEATS) for command in (f"SET key {n}", f"PUBLISH changes {n}")]
+    commands = [command for n in range(pairs) for command in (other, f"PUBLISH changes {n}")]
 
     async def step() -> None:
-        expect((await clients.exchange(own, commands))[::2], ["OK"] * REPEATS)
-        await expect_messages(subscriber, REPEATS)
+        expect(await clients.exchange(own, commands), [expected, 1] * pairs)
+        await expect_messages(subscriber, pairs)
+
+    await clients.repeat(step)
+
+
+async def repeated(command: str, expected: object, count: int, clients: Clients) -> None:
+    own = await clients.connect()
+
+    async def step() -> None:
+        expect(await clients.exchange(own, [command] * count), [expected] * count)
 
     await clients.repeat(step)
 
@@ -149,10 +158,10 @@ async def steady_sets(clients: Clients) -> None:
     expect(set(await steadily(clients, lambda n: f"SET key {n}")), {"OK"})
 
 
-async def steady_publishes(clients: Clients) -> None:
+async def steady_publishes(other: str, expected: str | None, clients: Clients) -> None:
     subscriber = await clients.subscribe()
-    replies = await steadily(clients, lambda n: f"PUBLISH changes {n // 2}" if n % 2 else f"SET key {n}")
-    expect(set(replies[::2]), {"OK"})
+    replies = await steadily(clients, lambda n: f"PUBLISH changes {n // 2}" if n % 2 else other)
+    expect(set(replies[::2]), {expected})
     await expect_messages(subscriber, len(replies) // 2)
 
 
@@ -206,9 +215,15 @@ CASES = (
          needs_lease=True),
     Case("PIPELINE_MULTI", "a pipeline of ten transactions", transactions),
     Case("PIPELINE_PING", "a pipeline of ten times SET and PING", set_and_ping),
-    Case("PIPELINE_PUBLISH", "a pipeline of ten times SET and PUBLISH", set_and_publish),
+    Case("PIPELINE_PUBLISH", "a pipeline of ten times SET and PUBLISH", partial(among_messages, "SET key value", "OK", REPEATS)),
+    Case("PIPELINE_GET_PUBLISH", "a pipeline of 100 times GET and PUBLISH", partial(among_messages, "GET key", None, 100)),
+    Case("PUBLISH", "PUBLISH", partial(repeated, "PUBLISH changes 1", 0, 1), (1, 1)),
+    Case("NUMSUB", "PUBSUB NUMSUB", partial(repeated, "PUBSUB NUMSUB changes", ["changes", 0], 1), (1, 1)),
+    Case("PIPELINE_NUMSUB", "a pipeline of ten PUBSUB NUMSUB",
+         partial(repeated, "PUBSUB NUMSUB changes", ["changes", 0], REPEATS), (REPEATS, REPEATS)),
     Case("STEADY_SET", f"{STEADY_PER_S} SETs a second on a connection that does not wait for replies", steady_sets),
-    Case("STEADY_PUBLISH", "the same, and every second command is PUBLISH", steady_publishes),
+    Case("STEADY_PUBLISH", "the same, and every second command is PUBLISH", partial(steady_publishes, "SET key value", "OK")),
+    Case("STEADY_GET_PUBLISH", "the same with GET and PUBLISH", partial(steady_publishes, "GET key", None)),
     Case("WAKE_LOCK", "from a release to the next holder", lock_hand_over),
     Case("WAKE_BRPOP", "from LPUSH to BRPOP", partial(push_and_pop, 1)),
     Case("WAKE_TEN", "one LPUSH of ten jobs, until the last of ten workers has one", partial(push_and_pop, REPEATS)),
