@@ -30,22 +30,6 @@ def bars(title: str, panels: dict[str, dict[str, float]], sides: list[str]) -> F
     return figure
 
 
-def lines(title: str, panels: dict[str, dict[str, list[float]]]) -> Figure:
-    """One panel for each set-up, with a figure for each second and a line for each side."""
-    figure = Figure(figsize=(10, 0.5 + 2.4 * len(panels)), layout="constrained")
-    figure.suptitle(title, x=0.01, horizontalalignment="left", fontweight="bold")
-    for nth, (name, sides) in enumerate(panels.items(), 1):
-        axes = figure.add_subplot(len(panels), 1, nth)
-        for colour, (side, values) in zip(COLOURS[1:], sides.items(), strict=False):
-            axes.plot(values, color=colour, label=side)
-        axes.set(yscale="log", xlabel="seconds", xmargin=0, ylim=(1, None))
-        axes.yaxis.set_major_formatter("{x:,g}")
-        axes.set_title(name, loc="left", fontsize=11)
-        axes.legend(loc="lower right", bbox_to_anchor=(1, 1), ncols=2, frameon=False, borderaxespad=0)
-        axes.spines[["top", "right"]].set_visible(False)
-    return figure
-
-
 def shares(title: str, panels: dict[str, dict[str, list[float]]], multiples: list[float], label: str) -> Figure:
     """One panel for each load, with a share between 0 and 1 at each multiple and a line for each side."""
     figure = Figure(figsize=(10, 3.4), layout="constrained")
@@ -63,7 +47,7 @@ def shares(title: str, panels: dict[str, dict[str, list[float]]], multiples: lis
     return figure
 
 
-KINDS: dict[str, Callable[..., Figure]] = {"bars": bars, "lines": lines, "shares": shares}
+KINDS: dict[str, Callable[..., Figure]] = {"bars": bars, "shares": shares}
 
 if __name__ == "__main__":
     arguments = json.load(sys.stdin)

@@ -151,10 +151,13 @@ def side_by_side(bench: Bench, sides: Mapping[str, Side]) -> dict[str, list[Cost
     return bench.rounds({name: partial(side.turn, requests) for name, side in sides.items()})
 
 
+def columns(baseline: str, ours: str) -> tuple[str, ...]:
+    return "", baseline, ours, "ratio", "p99 ratio", "processor ratio"
+
+
 def report(bench: Bench, sides: tuple[str, str], what: str, baseline: Sequence[Costs], ours: Sequence[Costs]) -> None:
     """Reports both rates, and the ratios of the second side to the first."""
     their_rates, their_p99s, their_times = zip(*baseline)
     rates, p99s, times = zip(*ours)
-    bench.report(("", *sides, "ratio", "p99 ratio", "processor ratio"),
-                 what, middle(their_rates, "/s"), middle(rates, "/s"), ratio(rates, their_rates),
-                 middle(ratios(p99s, their_p99s)), middle(ratios(times, their_times)))
+    bench.report(columns(*sides), what, middle(their_rates, "/s"), middle(rates, "/s"), ratio(rates, their_rates),
+                 middle(ratios(p99s, their_p99s)), ratio(times, their_times))

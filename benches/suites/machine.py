@@ -25,7 +25,8 @@ def disturbance(before: tuple[int, int]) -> str:
     """Returns a remark if the host has withheld too much since `before`, a result of `ticks`."""
     stolen, passed = (now - then for now, then in zip(ticks(), before))
     share = stolen / max(passed, 1)
-    return f"; disturbed: the host took {share:.0%} of the time" if share > STOLEN_MAX else ""
+    # Stolen time is counted in ticks, so even a quiet turn can end with one.
+    return f"; disturbed: the host took {share:.0%} of the time" if share > STOLEN_MAX and stolen > 1 else ""
 
 
 def file_system(directory: str) -> str:

@@ -57,13 +57,16 @@ def measure(run: Run, results: Results, began: float) -> None:
             continue
         print(f"{row.name}: row {nth} of {len(run.rows)}, after {time.monotonic() - began:.0f} s", flush=True)
         try:
-            with Bench(run.options, results, row, Site(ExitStack(), Path(run.options.data), Network())).apart() as bench:
+            site = Site(ExitStack(), Path(run.options.data), Network())
+            with Bench(row.adapt(run.options), results, row, site).apart() as bench:
                 row.measure(bench)
         except Exception as error:
             # A mistake in one suite must not cost the minutes that the others take.
             print(f"  FAILED: {error if isinstance(error, Failure) else traceback.format_exc()}", flush=True)
             results.failed.append(row.name)
-    results.disturbance = machine.disturbance(ticks)
+    if results.turns.repeated:
+        print(f"the host disturbed {results.turns.repeated} of {results.turns.taken} turns, which were repeated", flush=True)
+    results.disturbance = results.turns.disturbance() if results.turns.taken else machine.disturbance(ticks)
 
 
 def describe(run: Run, results: Results, build: Build) -> str:
@@ -112,6 +115,8 @@ def execute(given: Namespace, runs: Sequence[Run], page: Page) -> list[str]:
         if results.failed:
             faults.append(f"no result for {', '.join(results.failed)}; "
                           f"repeat with scripts/bench {run.command}{' --write' * given.write}{' --mix' * given.mix}")
+        elif given.write and results.disturbance:
+            faults.append(f"`{run.command}` is not written{results.disturbance}. Repeat it when the machine is quiet")
         elif given.write:
             if not given.mix:
                 page.clear_other_commits(build.commit)

@@ -15,10 +15,16 @@ from typing import Any, TypeVar
 from harness import network
 from harness.deployments import Cluster, Deployment, Site, one_server, slow_syncs
 
-from . import machine, peers
+from . import peers
 from .table import Tables, middle, number, ratio
+from .turns import Turns
 
-WARM_UP_S = 1.0
+WARM_UP_S = 0.5
+# Two equally fast builds agree within a tenth in so many turns of this length.
+SHORT_ROUNDS = 31
+SHORT_TURN_S = 0.2
+# A load with longer turns gets fewer of them, down to this.
+ROUNDS_MIN = 9
 
 Figure = TypeVar("Figure")
 
@@ -34,6 +40,12 @@ class Row:
     needs: Sequence[Callable[[], object]] = ()
     # Further names by which --only chooses it.
     aliases: Sequence[str] = ()
+    # Its turns must be so many times as long as those of its suite, because one operation takes long.
+    stretch: int = 1
+
+    def adapt(self, options: Namespace) -> Namespace:
+        rounds = max(options.rounds // self.stretch, min(options.rounds, ROUNDS_MIN))
+        return Namespace(**{**vars(options), "rounds": rounds, "seconds": options.seconds * self.stretch})
 
     def matches(self, only: str) -> bool:
         return any(fnmatchcase(name, glob) for name in (self.name, *self.aliases) for glob in only.split(","))
@@ -44,7 +56,7 @@ class Suite:
     name: str
     summary: str
     rows: Sequence[Row]
-    # The median of five rounds withstands two disturbed ones.
+    # For loads that allow no short turns.
     rounds: int = 5
     seconds: float = 2
     # Otherwise a round lasts until its requests are done.
@@ -71,6 +83,7 @@ class Results:
     series: dict[str, dict[str, list[float]]] = field(default_factory=dict)
     releases: set[str] = field(default_factory=set)
     failed: list[str] = field(default_factory=list)
+    turns: Turns = field(default_factory=Turns)
     disturbance: str = ""
     # What one row has found out for the next.
     remembered: dict[object, Any] = field(default_factory=dict)
@@ -124,24 +137,21 @@ class Bench:
         return max(1, round(size * self.options.scale))
 
     def rounds(self, turns: Mapping[str, Callable[[], Figure]]) -> dict[str, list[Figure]]:
-        """Takes each turn once in each round, in rotating order, because the machine's speed drifts."""
+        """Takes each turn once in each round."""
         figures: dict[str, list[Figure]] = {name: [] for name in turns}
-        order = list(turns)
         for nth in range(1, self.options.rounds + 1):
-            began = machine.ticks()
-            for name in order:
-                figures[name].append(turns[name]())
-            order.append(order.pop(0))
+            for name, figure in self.results.turns.take_round(turns).items():
+                figures[name].append(figure)
             latest = {name: named(taken[-1]) for name, taken in figures.items()}
             self.results.rounds.append({"row": self.row.name, "round": nth, "turns": latest})
             shown = (f"{name} {number(next(iter(values.values())))}" for name, values in latest.items())
-            print(f"  {nth}/{self.options.rounds}: {'; '.join(shown)}{machine.disturbance(began)}", flush=True)
+            print(f"  {nth}/{self.options.rounds}: {'; '.join(shown)}", flush=True)
         return figures
 
     def alternate(self, turns: Mapping[str, Callable[[float], Figure]]) -> dict[str, list[Figure]]:
         """The same after a warm-up, for turns that take their length in seconds."""
         def timed(turn: Callable[[float], Figure]) -> Callable[[], Figure]:
-            turn(min(WARM_UP_S, self.options.seconds))
+            turn(WARM_UP_S)
             return lambda: turn(self.options.seconds)
 
         return self.rounds({name: timed(turn) for name, turn in turns.items()})

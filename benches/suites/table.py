@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from statistics import median
+from statistics import median, quantiles
 
 from harness.processes import Failure
 
 # The lines of each table, by its columns.
 Tables = dict[tuple[str, ...], list[list[str]]]
-
-# A ratio is marked if its highest round exceeds its lowest by this factor. Quiet runs differ by about a tenth.
-NOISY_FACTOR = 1.25
 
 
 def number(value: float) -> str:
@@ -40,16 +37,13 @@ def ratios(ours: Iterable[float], baseline: Iterable[float]) -> list[float]:
     return list(map(divide, ours, baseline))
 
 
-def spread(values: Sequence[float]) -> str:
-    lowest, highest = number(min(values)), number(max(values))
-    return f"{lowest}–{highest}{', noisy' if value_of(highest) > NOISY_FACTOR * value_of(lowest) else ''}"
-
-
 def ratio(ours: Sequence[float], baseline: Sequence[float]) -> str:
-    """Returns the quotient of the medians as they are printed, so that a reader can check it, and the range by round."""
-    quotient = number(divide(value_of(middle(ours)), value_of(middle(baseline))))
-    # A quotient of medians lies within that range. It is included because rounding can put it just outside.
-    return f"{quotient} ({spread([*ratios(ours, baseline), value_of(quotient)])})" if len(ours) > 1 else quotient
+    """Returns the median of the rounds' ratios, with their quartiles. The turns of a round meet the same machine."""
+    paired = ratios(ours, baseline)
+    if len(paired) == 1:
+        return number(paired[0])
+    lower, median_ratio, upper = map(number, quantiles(paired, method="inclusive"))
+    return f"{median_ratio} ({lower}–{upper})"
 
 
 def grid(columns: Sequence[str], lines: Sequence[Sequence[str]]) -> str:

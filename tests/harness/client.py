@@ -1,4 +1,4 @@
-"""A blocking RESP2 connection to a server on loopback. It fills data and asks questions; loads come from elsewhere."""
+"""A blocking RESP2 connection to a server. It fills data and asks questions; loads come from elsewhere."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ import secrets
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,8 +20,9 @@ from .processes import ROOT, TIMEOUT_S, Failure, output, processor_s, started, w
 SYNCED = ["--appendonly", "yes", "--appendfsync", "always"]
 # Replicas start at once, and one that lags is not dropped and sent everything again.
 REPLICATION = ["--repl-diskless-sync-delay", "0", "--client-output-buffer-limit", "replica 0 0 0"]
-# Servers are at rest when they use at most one tick of processor time within this time.
-REST_S = 0.1
+# Servers are at rest when they use at most this share of a core together, for this time.
+REST_SHARE = 0.15
+REST_S = 0.05
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 LEASE_READS = ["--raft-lease-reads", "yes"]
 
@@ -88,19 +89,18 @@ class Node:
 
     @contextmanager
     def connected(self) -> Iterator[Client]:
-        """Only for a node on loopback."""
-        with Client(self.host.address, self.port, self.credentials.authority if self.credentials else None) as client:
+        with self.clients.entered():
+            client = Client(self.host.address, self.port, self.credentials.authority if self.credentials else None)
+        with client:
             if self.credentials:
                 client.call("AUTH", self.credentials.password)
             yield client
 
     def connect(self) -> Client:
-        """Returns a connection that lasts as long as the site. Only for a node on loopback."""
+        """Returns a connection that lasts as long as the site."""
         return self.stack.enter_context(self.connected())
 
     def ask(self, *command: str) -> str:
-        if self.clients.prefix:
-            return output([*self.clients.prefix, "redis-cli", *self.target, "-e", *command])
         with self.connected() as client:
             return as_text(client.call(*command)).strip()
 
@@ -116,10 +116,10 @@ class Node:
         """Returns its requests per second."""
         return float(self.benchmark_row(arguments, source, timeout_s)["rps"])
 
-    def ticks(self) -> int:
-        """Returns its processor time, with that of children that have ended: Redis forks to rewrite its journal."""
+    def children_s(self) -> float:
+        """Returns the processor time of its children that have ended: Redis forks to rewrite its journal."""
         fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return sum(map(int, fields[11:15]))
+        return sum(map(int, fields[13:15])) / TICKS_PER_S
 
     def processor_s(self) -> float:
         return processor_s(self.process)
@@ -166,7 +166,7 @@ class Deployment:
     def processor_s_with_children(self) -> float:
         for node in self.nodes:
             node.require_running()
-        return sum(node.ticks() for node in self.nodes) / TICKS_PER_S
+        return self.processor_s() + sum(node.children_s() for node in self.nodes)
 
     def processor_s(self) -> float:
         return sum(node.processor_s() for node in self.nodes)
@@ -197,9 +197,9 @@ class Deployment:
         wait_until("the servers come to rest", self.is_at_rest)
 
     def is_at_rest(self) -> bool:
-        before = sum(node.ticks() for node in self.nodes)
+        before = self.processor_s_with_children()
         time.sleep(REST_S)
-        return (sum(node.ticks() for node in self.nodes) - before <= 1
+        return (self.processor_s_with_children() - before <= REST_SHARE * REST_S
                 and all(node.info("persistence").get("aof_rewrite_in_progress") != "1" for node in self.nodes))
 
     def round_trip_ms(self) -> float:
@@ -266,11 +266,12 @@ class Cluster(RaftDeployment):
         wait_until("the cluster is balanced", lambda: not self.nodes[0].ask("RAFT.CLUSTER", "REBALANCE"))
 
 
-def primary_with_replicas(site: Site, command: Sequence[str]) -> Deployment:
+def primary_with_replicas(site: Site, command: Sequence[str],
+                          directives: Callable[[Host], Sequence[str]] = lambda _: ()) -> Deployment:
     first, *others = site.network.nodes
     synced = [*command, *SYNCED, *REPLICATION]
-    primary = Node(site, first, synced)
-    replicas = [Node(site, host, [*synced, "--replicaof", first.address, primary.port]) for host in others]
+    primary = Node(site, first, [*synced, *directives(first)])
+    replicas = [Node(site, host, [*synced, *directives(host), "--replicaof", first.address, primary.port]) for host in others]
     wait_until("the replicas are in sync",
                lambda: all(node.info("replication")["master_link_status"] == "up" for node in replicas))
     return Deployment([primary, *replicas])

@@ -5,6 +5,7 @@ The clients have a namespace too, so the machine's own addresses and routes neve
 
 from __future__ import annotations
 
+import ctypes
 import itertools
 import os
 import random
@@ -25,11 +26,30 @@ port_numbers = itertools.count(random.randrange(len(PORTS)))
 NOWHERE = "02:00:00:00:00:01"
 
 
+def enter_namespace(descriptor: int) -> None:
+    """Python has `os.setns` only since 3.12."""
+    if ctypes.CDLL(None, use_errno=True).setns(descriptor, 0):
+        raise Failure(f"cannot enter a network namespace: {os.strerror(ctypes.get_errno())}")
+
+
 @dataclass(frozen=True)
 class Host:
     address: str = "127.0.0.1"
     # The words that start a command line on this host.
     prefix: tuple[str, ...] = ()
+
+    @contextmanager
+    def entered(self) -> Iterator[None]:
+        """The sockets that this thread opens within the block belong to this host."""
+        if not self.prefix:
+            yield
+            return
+        with open("/proc/thread-self/ns/net") as own, open(f"/run/netns/{self.prefix[-1]}") as other:
+            enter_namespace(other.fileno())
+            try:
+                yield
+            finally:
+                enter_namespace(own.fileno())
 
 
 @dataclass(frozen=True)

@@ -18,7 +18,7 @@ JOBS_PER_S = 20
 
 
 def connect(host: str, port: str, variant: str = "") -> Redis:
-    if variant == "native":
+    if variant in ("tls", "native"):
         return Redis(host, int(port), password=os.environ["BENCH_PASSWORD"], ssl=True, ssl_ca_certs=os.environ["BENCH_CA"])
     return Redis(host, int(port))
 

@@ -5,8 +5,9 @@ const fs = require('node:fs');
 const readline = require('node:readline');
 
 /**
- * What a turn does differently: `waitaof` confirms each write with WAITAOF, and `native` uses Holdfast's own commands.
- * @typedef {'waitaof' | 'native' | undefined} Variant
+ * What a turn does differently: `waitaof` confirms each write with WAITAOF, `tls` needs credentials, and `native` also
+ * uses Holdfast's own commands.
+ * @typedef {'waitaof' | 'tls' | 'native' | undefined} Variant
  */
 
 /**
@@ -16,13 +17,13 @@ const readline = require('node:readline');
  */
 
 /**
- * The options of ioredis for a Holdfast that needs TLS and a password, if the harness has named them.
+ * The options of ioredis for a server that needs TLS and a password, if the harness has named them.
  * @param {Variant} variant
  * @returns {{ tls?: { ca: Buffer }, password?: string }}
  */
 function credentials(variant) {
   const { BENCH_CA: authority, BENCH_PASSWORD: password } = process.env;
-  return authority && variant === 'native' ? { tls: { ca: fs.readFileSync(authority) }, password } : {};
+  return authority && (variant === 'tls' || variant === 'native') ? { tls: { ca: fs.readFileSync(authority) }, password } : {};
 }
 
 /**

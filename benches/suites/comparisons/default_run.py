@@ -3,45 +3,64 @@
 from __future__ import annotations
 
 import csv
+import math
 from functools import partial
 from statistics import geometric_mean, median
 
 from harness.deployments import LEASE_READS, Deployment, primary_with_replicas
-from harness.processes import TIMEOUT_S, output
+from harness.processes import output
 
+from ..loads import CLIENTS
 from ..suite import Bench, Row, Suite
-from ..table import number, ratio
+from ..table import number, ratio, ratios
 
-# Those of each test, by redis-benchmark's default.
-REQUESTS = 100_000
-COLUMNS = ("relative to Redis", "geometric mean", "lowest", "highest")
+LIST_TESTS = ("LPOP", "RPOP", "LRANGE_100", "LRANGE_300", "LRANGE_500", "LRANGE_600")
+TESTS = ("PING_INLINE", "PING_MBULK", "SET", "GET", "INCR", "LPUSH", "RPUSH", "SADD", "HSET", "SPOP", "ZADD", "ZPOPMIN", "MSET",
+         *LIST_TESTS)
+# That of the longest LRANGE.
+LIST_LEN_MIN = 600
+# The warm-up assumes this rate for each request in flight.
+FIRST_RATE = 20
+COLUMNS = ("relative to Redis", "geometric mean", "SET", "lowest", "highest")
+DETAIL_COLUMNS = ("", "test", "relative to Redis")
 
 
 class Side:
-    def __init__(self, deployment: Deployment, arguments: list[str]) -> None:
-        self.deployment, self.arguments = deployment, arguments
-        # The rates of each test, by round.
-        self.rates: dict[str, list[float]] = {}
+    """One test on one system. It finds the data that the tests before it leave in a default run."""
 
-    def turn(self) -> float:
-        """Returns the geometric mean of the rates. redis-benchmark fails at the first error reply."""
-        node = self.deployment.leader()
-        with self.deployment.without_elections():
-            said = output(["redis-benchmark", *node.target, "--csv", *self.arguments], timeout_s=10 * TIMEOUT_S)
-        for line in csv.DictReader(said.splitlines()):
-            self.rates.setdefault(line["test"], []).append(float(line["rps"]))
-        node.ask("FLUSHALL", "SYNC")
-        self.deployment.settle()
-        return geometric_mean(rates[-1] for rates in self.rates.values())
+    def __init__(self, deployment: Deployment, test: str, pipeline: int) -> None:
+        self.node, self.test, self.pipeline = deployment.leader(), test, pipeline
+        self.rate: float = FIRST_RATE * CLIENTS * pipeline
+
+    def run(self, test: str, requests: int, pipeline: int) -> float:
+        """redis-benchmark fails at the first error reply. Before LRANGE it prints a line for LPUSH."""
+        said = output(["redis-benchmark", *self.node.target, "--csv", "-t", test, "-n", str(requests), "-P", str(pipeline)])
+        return float(list(csv.DictReader(said.splitlines()))[-1]["rps"])
+
+    def turn(self, seconds: float) -> float:
+        in_flight = CLIENTS * self.pipeline
+        requests = math.ceil(self.rate * seconds / in_flight) * in_flight
+        self.node.ask("DEL", "mylist")
+        self.node.ask("SET", "key:__rand_int__", "xxx")
+        if self.test in LIST_TESTS:
+            self.run("RPUSH", max(requests, LIST_LEN_MIN), pipeline=100)
+        self.rate = self.run(self.test, requests, self.pipeline)
+        return self.rate
 
 
 def compare(bench: Bench, redis: Deployment, holdfast: Deployment, pipeline: int) -> None:
-    arguments = ["-n", str(bench.scaled(REQUESTS)), "-P", str(pipeline)]
-    peer, ours = Side(redis, arguments), Side(holdfast, arguments)
-    means = bench.rounds({"Redis": peer.turn, "Holdfast": ours.turn})
-    tests = sorted((median(ours.rates[test]) / median(rates), test.split()[0]) for test, rates in peer.rates.items())
-    bench.report(COLUMNS, bench.row.title, ratio(means["Holdfast"], means["Redis"]),
-                 *(f"{number(share)}, {test}" for share, test in (tests[0], tests[-1])))
+    shares: dict[str, list[float]] = {}
+    cells: dict[str, str] = {}
+    with holdfast.without_elections():
+        for test in TESTS:
+            rates = bench.alternate({f"{name} {test}": Side(deployment, test, pipeline).turn
+                                     for name, deployment in (("Redis", redis), ("Holdfast", holdfast))})
+            theirs, ours = rates.values()
+            shares[test], cells[test] = ratios(ours, theirs), ratio(ours, theirs)
+            bench.detail(DETAIL_COLUMNS, bench.row.title, test, cells[test])
+    medians = sorted((median(rounds), test) for test, rounds in shares.items())
+    bench.report(COLUMNS, bench.row.title, number(geometric_mean(share for share, _ in medians)), cells["SET"],
+                 *(f"{number(share)}, {test}" for share, test in (medians[0], medians[-1])))
 
 
 def measure_server(pipeline: int, bench: Bench) -> None:
@@ -52,8 +71,9 @@ def measure_cluster(bench: Bench) -> None:
     compare(bench, primary_with_replicas(bench.site, bench.peer()), bench.cluster(*LEASE_READS), pipeline=1)
 
 
+# The mean of so many tests needs fewer rounds than a single load.
 SUITE = Suite("default-run", "all default tests of redis-benchmark, on one server and on three nodes, beside Redis", [
     Row("SERVER", "one server", partial(measure_server, 1)),
     Row("SERVER_P16", "one server, pipeline 16", partial(measure_server, 16)),
     Row("CLUSTER", "three nodes with the lease", measure_cluster),
-], is_timed=False, has_peer=True, needs_disk=True)
+], rounds=15, seconds=0.2, has_peer=True, needs_disk=True)

@@ -15,7 +15,7 @@ from harness.processes import TIMEOUT_S, next_line, output, processor_s, started
 
 from .. import libraries, peers
 from ..probes import longest_waits_ms
-from ..suite import Bench, Row, Suite
+from ..suite import SHORT_ROUNDS, SHORT_TURN_S, Bench, Row, Suite
 from ..table import middle, number
 
 SIDES = ("etcd", "Holdfast")
@@ -130,10 +130,11 @@ SUITE = Suite("etcd", "writes, reads and locks on three nodes beside etcd and Zo
     *(row("get", "reads", clients) for clients in (1, 64, 512)),
     *(row("lock", "locks", clients) for clients in (1, 16, 64)),
     *(Row(f"lock_zookeeper_{clients}", f"locks per second, {clients} client{'s' * (clients > 1)}",
-          partial(measure_zookeeper, clients), [peers.install_zookeeper, install_kazoo, build_load]) for clients in (1, 16)),
+          partial(measure_zookeeper, clients), [peers.install_zookeeper, install_kazoo, build_load], stretch=10)
+      for clients in (1, 16)),
     Row(f"lock_turn_{WAITERS}", f"ms from a release until the next of {WAITERS} waiters has the lock", measure_turns,
         [build_load, build_hand_over]),
     Row("failover_ms", "`kill -9` of the leader", partial(measure_pause, Node.kill)),
     Row("handover_ms", "a planned transfer of leadership",
         partial(measure_pause, lambda leader: leader.ask("RAFT.TRANSFER_LEADER"))),
-], needs_disk=True)
+], rounds=SHORT_ROUNDS, seconds=SHORT_TURN_S, needs_disk=True)

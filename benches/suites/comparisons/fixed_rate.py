@@ -11,8 +11,8 @@ from pathlib import Path
 from harness.deployments import Cluster, Deployment, Node, primary_with_replicas, set_sync_delay, slow_syncs
 from harness.processes import TIMEOUT_S, output
 
-from .. import charts, libraries
-from ..suite import Bench, Results, Row, Suite
+from .. import libraries
+from ..suite import Bench, Row, Suite
 from ..table import number
 from ..witness import Pause, longest, witnessed
 from .zones import in_zones
@@ -22,7 +22,6 @@ KEYS = 200_000
 VALUE_BYTES = 2000
 REST_S = 3
 SLOW_SYNC_MS = 200
-CHART = "fixed-rate.png"
 PERCENTILES = {"p50, ms": 0.5, "p99": 0.99, "p99.9": 0.999}
 COLUMNS = ("", "server", *PERCENTILES, "% of a core, three nodes")
 DETAIL_COLUMNS = ("", "server", "snapshots", "MB written by a node", "% of a core at rest, three nodes")
@@ -84,8 +83,7 @@ def snapshot_marks(deployment: Deployment) -> list[str]:
     return [node.info(section)[name] for node in deployment.nodes]
 
 
-def observe(bench: Bench, side: str, deployment: Deployment, load: Load) -> list[float]:
-    """Reports one side, and returns its p99 in each second."""
+def observe(bench: Bench, side: str, deployment: Deployment, load: Load) -> None:
     nodes = deployment.nodes
     time.sleep(REST_S)
     at_rest = deployment.idle_share(REST_S) * len(nodes)
@@ -102,16 +100,14 @@ def observe(bench: Bench, side: str, deployment: Deployment, load: Load) -> list
     bench.report(COLUMNS, bench.row.title, side, *percentiles(latencies), number(100 * processor_s / load.seconds))
     bench.detail(DETAIL_COLUMNS, bench.row.title, side, f"on {saved} of {len(nodes)}",
                  number(written / len(nodes) / 1e6) if written else "", number(100 * at_rest))
-    return [percentile(latencies[first:first + RATE], 0.99) for first in range(0, len(latencies), RATE)]
 
 
 def compare(bench: Bench, load: Load) -> None:
     """Runs one side after the other, because the upkeep of one would stall the disk of both."""
-    lines = bench.results.series.setdefault(bench.row.title, {})
     with bench.apart() as own:
-        lines[bench.peer_name] = observe(own, bench.peer_name, primary_with_replicas(own.site, own.peer()), load)
+        observe(own, bench.peer_name, primary_with_replicas(own.site, own.peer()), load)
     with bench.apart() as own:
-        lines["Holdfast"] = observe(own, "Holdfast", own.cluster(), load)
+        observe(own, "Holdfast", own.cluster(), load)
 
 
 def measure_in_memory(bench: Bench) -> None:
@@ -148,15 +144,9 @@ def measure_slow_disk(bench: Bench) -> None:
             bench.detail(WITNESS_COLUMNS, title, *witness_cells(outcome, witness.timer, witness.syncs))
 
 
-def illustrate(results: Results, directory: Path) -> str:
-    charts.draw(directory / CHART, kind="lines", panels=results.series,
-                title=f"{RATE:,} requests a second: p99 of each second, in ms")
-    return f"![The p99 latency of each second]({CHART})"
-
-
 SUITE = Suite("fixed-rate", "latency, writes and processor time at a fixed rate, beside Redis with two replicas", [
     Row("LOOPBACK", "loopback", lambda bench: compare(bench, part(bench, 1)), [generator]),
     Row("ZONES", "three zones", lambda bench: compare(in_zones(bench), part(bench, 4)), [generator]),
     Row("TMPFS", "loopback, tmpfs", measure_in_memory, [generator]),
     Row("SLOW_DISK", "one slow disk of three", measure_slow_disk, [generator]),
-], seconds=210, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
+], seconds=210, has_peer=True, needs_disk=True)

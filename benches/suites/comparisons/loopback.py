@@ -8,7 +8,7 @@ from functools import partial
 from harness.deployments import primary_with_replicas
 
 from ..loads import Get, Load, Set, noting_elections, turn
-from ..suite import Bench, Row, Suite
+from ..suite import SHORT_ROUNDS, SHORT_TURN_S, Bench, Row, Suite
 from ..table import middle, ratio
 
 COLUMNS = ("", "through", "Redis", "Holdfast", "ratio")
@@ -42,4 +42,4 @@ SUITE = Suite("loopback", "SET and GET on three nodes without delays, beside Red
     row("SET_P16", "SET, pipeline 16", partial(Set, 16, 100_000, pipeline=16)),
     row("GET_50", "GET", partial(Get, 16, 10_000), "GET"),
     row("SET_16K", "SET, 16 kB", partial(Set, 16 << 10, 1_000)),
-], has_peer=True, needs_disk=True)
+], rounds=SHORT_ROUNDS, seconds=SHORT_TURN_S, has_peer=True, needs_disk=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -16,11 +16,11 @@ from harness.production import ProductionCluster
 
 from .. import charts, libraries
 from ..loads import Program, turn
-from ..suite import Bench, Results, Row, Suite
+from ..suite import SHORT_TURN_S, Bench, Results, Row, Suite
 from ..table import middle, ratio, value_of
 from ..writers import BesideWriters, Writers, raw_client
 from .fixed_rate import percentile
-from .zones import LINK_DELAY_MS, Client, in_zones, shared
+from .zones import JOB_STRETCH, LINK_DELAY_MS, ROUNDS, Client, in_zones, shared
 
 EVERYSEC = "Redis, `everysec`"
 ALWAYS = "Redis, `always`"
@@ -28,14 +28,16 @@ WAITAOF = "… and WAITAOF"
 OURS = "Holdfast"
 FOLLOWER = "at a follower"
 SIDES = (EVERYSEC, ALWAYS, OURS, FOLLOWER)
-COLUMNS = ("p50 / p99, ms", "other writes a second", *SIDES)
-DETAIL_COLUMNS = (*COLUMNS, "p50 ÷ `everysec`", "waited for a commit")
-APPLICATION_COLUMNS = ("beside 2,000 writes a second", EVERYSEC, ALWAYS, WAITAOF, OURS)
+COLUMNS = ("p50 / p99, ms", "other writes a second", *SIDES, "p50 ÷ `everysec`")
+DETAIL_COLUMNS = ("", "other writes a second", "waited for a commit")
+APPLICATION_COLUMNS = ("beside 2,000 writes a second", EVERYSEC, ALWAYS, WAITAOF, OURS, "÷ `everysec`")
 CHART = "mixed.png"
 
 # The operations of `clients/latency.py`, with their titles.
 UNCHANGING = {"get": "GET", "mget": "MGET of 100", "multi": "MULTI with two reads", "lock": "SET NX of a held lock",
               "watch": "WATCH, UNWATCH"}
+# Expiry and eviction affect all those operations alike.
+GET = {"get": "GET"}
 # This looks at no key, so it shows the cost of TLS and of waiting for a core.
 WITNESS = {"ping": "PING"}
 WRITING = {"behind": "GET behind a SET", "writes": "10 SETs, one by one", "pipeline": "10 SETs in a pipeline"}
@@ -77,11 +79,18 @@ def start_ours(bench: Bench) -> ProductionCluster:
     return ours
 
 
-def start_redis(bench: Bench, appendfsync: str) -> Deployment:
-    redis = primary_with_replicas(bench.site, bench.peer())
-    for node in redis.nodes:
-        node.ask("CONFIG", "SET", "appendfsync", appendfsync)
-    return redis
+def start_everysec(bench: Bench, ours: ProductionCluster) -> Deployment:
+    """It has the certificates and the password of our cluster, and also replicates over TLS."""
+    def secured(host: Host) -> list[str]:
+        return [*ours.files.redis_directives(host.address), "--tls-replication", "yes", "--masterauth", ours.credentials.password,
+                "--tls-ca-cert-file", str(ours.credentials.authority), "--appendfsync", "everysec"]
+
+    return primary_with_replicas(replace(bench.site, credentials=ours.credentials), bench.peer(), secured)
+
+
+def start_always(bench: Bench) -> Deployment:
+    """It has no TLS, because it would sync after each TLS record that it reads."""
+    return primary_with_replicas(bench.site, bench.peer())
 
 
 def limit_memory(deployment: Deployment) -> None:
@@ -107,29 +116,27 @@ def report_operation(bench: Bench, scenario: Scenario, operation: str, taken: Ma
     pooled = {side: [ms for each in turns for ms in each.all_ms] for side, turns in taken.items()}
     cells = {side: f"{middle(p50s[side])} / {middle([percentile(pooled[side], 0.99)])}" for side in taken}
     waited = f"{sum(each.waited for each in taken[OURS]):,} of {len(pooled[OURS]):,}"
-    line = (scenario.operations[operation], bench.row.title, *(cells.get(side, "") for side in SIDES))
-    # Expiry and eviction affect all operations alike, so the page shows them with GET alone.
-    if operation == "get" or not scenario.removals:
-        bench.report(COLUMNS, *line)
+    line = (scenario.operations[operation], bench.row.title, *(cells.get(side, "") for side in SIDES),
+            ratio(p50s[OURS], p50s[EVERYSEC]))
+    bench.report(COLUMNS, *line)
     if operation not in WRITING:
-        bench.detail(DETAIL_COLUMNS, *line, ratio(p50s[OURS], p50s[EVERYSEC]), waited)
+        bench.detail(DETAIL_COLUMNS, *line[:2], waited)
 
 
 def measure_commands(scenario: Scenario, bench: Bench) -> None:
     bench = in_zones(bench)
     ours = start_ours(bench)
-    deployments = {EVERYSEC: start_redis(bench, "everysec"), OURS: ours, FOLLOWER: ours}
+    deployments = {EVERYSEC: start_everysec(bench, ours), OURS: ours, FOLLOWER: ours}
     if ALWAYS in scenario.sides:
-        deployments[ALWAYS] = start_redis(bench, "always")
+        deployments[ALWAYS] = start_always(bench)
     leaders = {side: deployment.leader() for side, deployment in deployments.items()}
     follower = ours.follower()
 
     def take_turn(side: str, seconds: float) -> Turn:
         leader = leaders[side]
         node, host = (follower, follower.host) if side == FOLLOWER else (leader, leader.clients)
-        share_s = seconds / len(scenario.operations)
         with scenario.writers.writing(leader):
-            latencies = {name: time_operation(leader, node, host, name, share_s) for name in scenario.operations}
+            latencies = {name: time_operation(leader, node, host, name, seconds) for name in scenario.operations}
         return Turn(max(each.p50_ms for each in latencies.values()), latencies)
 
     if scenario.removals == "evicted_keys":
@@ -138,7 +145,7 @@ def measure_commands(scenario: Scenario, bench: Bench) -> None:
             for node in deployments[side].nodes:
                 node.ask("CONFIG", "SET", "maxmemory-policy", POLICY)
             # The limit must leave room for the keys of the operations, and for the writers' connections.
-            take_turn(side, bench.options.seconds)
+            take_turn(side, SHORT_TURN_S)
             with scenario.writers.writing(leaders[side]):
                 limit_memory(deployments[side])
     with ours.without_elections():
@@ -152,17 +159,18 @@ def measure_commands(scenario: Scenario, bench: Bench) -> None:
 def measure_application(client: Client, sides: Sequence[str], bench: Bench) -> None:
     bench = in_zones(bench)
     ours = start_ours(bench)
-    always = start_redis(bench, "always")
+    always = start_always(bench)
     # Each side has its variant of `clients/turns.js`.
-    set_ups = {EVERYSEC: (start_redis(bench, "everysec"), ""), ALWAYS: (always, ""), WAITAOF: (always, "waitaof"),
+    set_ups = {EVERYSEC: (start_everysec(bench, ours), "tls"), ALWAYS: (always, ""), WAITAOF: (always, "waitaof"),
                OURS: (ours, "native")}
     program = Program(bench.site.stack, bench.site.network.clients, [*ours.credentials.environment(), *client()])
     turns = {side: partial(turn, BesideWriters(program.in_variant(variant), MODERATE), deployment, deployment.leader)
              for side, (deployment, variant) in set_ups.items() if side in sides}
     with ours.without_elections():
         samples = bench.alternate(turns)
-    cells = {side: middle((sample.rate for sample in taken), "/s") for side, taken in samples.items()}
-    bench.report(APPLICATION_COLUMNS, bench.row.title, *(cells.get(side, "") for side in APPLICATION_COLUMNS[1:]))
+    rates = {side: [sample.rate for sample in taken] for side, taken in samples.items()}
+    bench.report(APPLICATION_COLUMNS, bench.row.title, *(middle(rates[side], "/s") if side in rates else "" for side in set_ups),
+                 ratio(rates[OURS], rates[EVERYSEC]))
 
 
 def illustrate(results: Results, directory: Path) -> str:
@@ -178,8 +186,8 @@ def commands(name: str, title: str, scenario: Scenario) -> Row:
     return Row(name, title, partial(measure_commands, scenario))
 
 
-def application(name: str, title: str, client: Client, *more_sides: str) -> Row:
-    return Row(name, title, partial(measure_application, client, (EVERYSEC, ALWAYS, OURS, *more_sides)), [client])
+def application(name: str, title: str, client: Client, *more_sides: str, stretch: int = 1) -> Row:
+    return Row(name, title, partial(measure_application, client, (EVERYSEC, ALWAYS, OURS, *more_sides)), [client], stretch=stretch)
 
 
 def rq(workers: int) -> Client:
@@ -189,13 +197,13 @@ def rq(workers: int) -> Client:
 SUITE = Suite("mixed", "commands and applications beside other writers, and beside Redis with everysec; needs root", [
     commands("BUSY", BUSY_TITLE, Scenario(BUSY, WITNESS | UNCHANGING, SIDES)),
     commands("EXPIRING", "10,000 that expire",
-             Scenario(Writers(BUSY.rate, NEW_KEYS, ["PX", "200"]), UNCHANGING, removals="expired_keys")),
+             Scenario(Writers(BUSY.rate, NEW_KEYS, ["PX", "200"]), GET, removals="expired_keys")),
     commands("EVICTED", "10,000 that are evicted",
-             Scenario(Writers(BUSY.rate, NEW_KEYS, ["EX", "3600"]), UNCHANGING, removals="evicted_keys")),
+             Scenario(Writers(BUSY.rate, NEW_KEYS, ["EX", "3600"]), GET, removals="evicted_keys")),
     commands("WRITES", "2,000", Scenario(MODERATE, WRITING)),
     application("LOCK_1", "lock, one task", shared("lock", tasks=1), WAITAOF),
     application("LOCK", "lock", shared("lock"), WAITAOF),
-    application("BULLMQ", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), WAITAOF),
-    application("RQ_1", "RQ, one worker", rq(1)),
-    application("RQ_8", "RQ, eight workers", rq(8)),
-], seconds=2, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
+    application("BULLMQ", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), WAITAOF, stretch=JOB_STRETCH),
+    application("RQ_1", "RQ, one worker", rq(1), stretch=JOB_STRETCH),
+    application("RQ_8", "RQ, eight workers", rq(8), stretch=JOB_STRETCH),
+], rounds=ROUNDS, seconds=SHORT_TURN_S, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])

@@ -23,6 +23,8 @@ from ..suite import Bench, Results, Row
 from ..table import middle, value_of
 
 SERVERS = 5
+# Some libraries then need seconds for a grant.
+FAULT_STRETCH = 10
 LIBRARIES = ["rslock", "redsync", "redlock-client"]
 SOURCE = ROOT / "benches/lock-load"
 CHART = "redlock.png"
@@ -113,7 +115,7 @@ def illustrate(results: Results, directory: Path) -> str:
     return f"![Grants per second of three RedLock libraries]({CHART})"
 
 
-ROWS = [Row(name, title, partial(measure, load), [drivers], ["redlock"]) for name, title, load in (
+ROWS = [Row(name, title, partial(measure, load), [drivers], ["redlock"], FAULT_STRETCH if load.fault else 1) for name, title, load in (
     ("uncontended", "one client", Load()),
     ("contended", "eight clients", Load(clients=8, hold_ms=1)),
     ("pausing", "eight clients that pause", Load(clients=8, hold_ms=1, pause_ms=5)),

@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from statistics import median
 from typing import NamedTuple
 
 from harness.deployments import Deployment, Node
@@ -19,7 +20,7 @@ from harness.processes import started, wait_until
 from .. import commands, machine
 from ..commands import KEY, RANDOM, SET, VALUE, Case, Side, repeated, side_by_side, strings, to_pop
 from ..probes import longest_waits_ms
-from ..suite import Bench, Row, Suite
+from ..suite import SHORT_ROUNDS, SHORT_TURN_S, Bench, Row, Suite
 from ..table import middle
 from ..tls import TlsPort
 
@@ -48,14 +49,14 @@ everysec, always = partial(with_journal, "everysec"), partial(with_journal, "alw
 
 
 def best_io_threads(bench: Bench, start: Start, pipeline: int) -> str:
-    """Returns the setting with which the peer is fastest at SET. Its best round counts."""
+    """Returns the setting with which the peer is fastest at SET."""
     if (start, pipeline) not in (known := bench.results.remembered):
         print(f"  choosing the io-threads of {bench.peer_name}", flush=True)
         with bench.apart() as trial:
             found = side_by_side(trial, {
                 str(count): Side(start(trial, trial.peer("--io-threads", str(count))), Case(SET, pipeline, threads=2))
                 for count in range(1, min(IO_THREADS_MAX, machine.CORES) + 1)})
-        known[start, pipeline] = max(found, key=lambda count: max(costs.rate for costs in found[count]))
+        known[start, pipeline] = max(found, key=lambda count: median(costs.rate for costs in found[count]))
     return known[start, pipeline]
 
 
@@ -216,5 +217,5 @@ def measure_save(bench: Bench) -> None:
 SUITE = Suite("server", "one server beside Redis: commands, the journal, TLS, memory and BGSAVE", [
     *speed_rows(), *MEMORY_ROWS,
     Row("BGSAVE_1M", "BGSAVE of 1M keys under full write load", measure_save,
-        aliases=["BGSAVE_1M_added_ms", "BGSAVE_1M_memory_grows_%"]),
-], has_peer=True)
+        aliases=["BGSAVE_1M_added_ms", "BGSAVE_1M_memory_grows_%"], stretch=10),
+], rounds=SHORT_ROUNDS, seconds=SHORT_TURN_S, has_peer=True)

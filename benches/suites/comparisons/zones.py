@@ -12,12 +12,16 @@ from harness.production import ProductionCluster
 
 from .. import charts, libraries
 from ..loads import Program, Sample, turn
-from ..suite import Bench, Results, Row, Suite
+from ..suite import SHORT_TURN_S, Bench, Results, Row, Suite
 from ..table import middle, ratio, value_of
 
 TASKS = 64
 LINK_DELAY_MS = 1
 SYNC_DELAY_MS = 1
+# A round has up to seven sides here.
+ROUNDS = 15
+# A queue's backlog must fill and drain within a turn.
+JOB_STRETCH = 5
 # The set-ups of Redis, each with its variant of `clients/turns.js`.
 PEERS = {"Redis": "", "WAITAOF": "waitaof"}
 # Where the application runs. It talks to the primary or leader, as it does behind HAProxy, or to its zone's follower.
@@ -77,8 +81,8 @@ def shared(work: str, tasks: int = TASKS) -> Client:
     return partial(libraries.node, "shared.js", work, str(tasks))
 
 
-def writes(name: str, title: str, client: Client, *aliases: str) -> Row:
-    return Row(name, title, partial(measure, client, list(PEERS)), [client], aliases)
+def writes(name: str, title: str, client: Client, *aliases: str, stretch: int = 1) -> Row:
+    return Row(name, title, partial(measure, client, list(PEERS)), [client], aliases, stretch)
 
 
 def reads(name: str, title: str, client: Client, *aliases: str) -> Row:
@@ -91,7 +95,7 @@ SUITE = Suite("zones", "the recommended cluster in three zones, beside Redis wit
     writes("SET_PUBLISH", "SET, PUBLISH", shared("setAndPublish")),
     writes("LOCK", "lock", shared("lock"), "LOCK_SCRIPT"),
     writes("LOCK_1", "lock, one task", shared("lock", tasks=1)),
-    writes("BULLMQ_C50", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), "BULLMQ"),
+    writes("BULLMQ_C50", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), "BULLMQ", stretch=JOB_STRETCH),
     reads("GET", "GET", shared("get")),
     reads("GET_1", "GET, one task", shared("get", tasks=1), "GET_LEASE"),
-], seconds=3, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
+], rounds=ROUNDS, seconds=SHORT_TURN_S, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])

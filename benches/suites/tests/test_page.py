@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest import mock
 
 from harness.processes import Failure
-from suites import runner
+from suites import machine, runner
 from suites.build import Build, find_build
 from suites.catalog import SUITES
 from suites.options import parse
@@ -46,6 +46,7 @@ class Writing(unittest.TestCase):
         stack.enter_context(mock.patch.dict(SUITES, suites))
         stack.enter_context(mock.patch.multiple(runner, find_build=lambda *_: Build("", self.profile, self.commit),
                                                 prepare=lambda _: [], check_data=lambda _: None))
+        stack.enter_context(mock.patch.object(machine, "disturbance", return_value=""))
         self.printed = stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
 
     def measure(self, bench):
@@ -104,6 +105,11 @@ class Writing(unittest.TestCase):
         self.assertEqual(self.bench("first --write"), [])
         self.assertEqual((self.commits(), self.page.blocks()[1]), (["bbbbbbbb"] * 2, second))
 
+    def test_a_run_that_stays_disturbed_is_not_written(self):
+        with mock.patch.object(machine, "disturbance", return_value="; disturbed"):
+            self.assertIn("`first` is not written; disturbed", self.bench("all --write")[0])
+        self.assertEqual(self.page.path.read_text(), PAGE)
+
     def test_a_failure_keeps_earlier_figures_of_the_same_commit(self):
         self.bench("all --write")
         first, self.broken = self.page.blocks()[0], {"first B"}
@@ -158,7 +164,7 @@ class ThePage(unittest.TestCase):
         for block in Page().blocks():
             if block.text.strip().startswith("Not measured yet"):
                 continue
-            self.assertRegex(block.text, r"; profile `(release|dist)`[^;]*; commit [0-9a-f]{8}(-dirty)?; .*\d+ cores of ")
+            self.assertRegex(block.text, r"; profile `(release|dist|tuned)`[^;]*; commit [0-9a-f]{8}(-dirty)?; .*\d+ cores of ")
 
     def test_no_table_has_more_than_seven_columns(self):
         lines = Page().path.read_text().splitlines()
@@ -169,7 +175,7 @@ class ThePage(unittest.TestCase):
 
     def test_each_block_asks_for_enough_rounds_of_enough_length(self):
         for run in plan(parse(["all"]), ["all"], Page()):
-            self.assertTrue(run.options.rounds >= 5 and run.options.seconds >= 2, run.command)
+            self.assertTrue(run.options.rounds >= 15 or run.options.rounds * run.options.seconds >= 9, run.command)
 
     def test_each_block_names_rows_that_exist(self):
         runs = plan(parse(["all"]), ["all"], Page())
