@@ -43,7 +43,7 @@ fn publish_for(time: Duration, count: &mut usize, mut publish: impl FnMut(&str) 
 #[test]
 fn messages_among_reads_share_entries_and_keep_their_order() {
     const PAIRS: usize = 100;
-    let cluster = Cluster::new(3, &[]);
+    let mut cluster = Cluster::new(3, &[]);
     let mut subscribers: Vec<_> = cluster.nodes.iter().map(subscribe).collect();
     let mut observer = cluster.client();
     observer.line("SET key value");
