@@ -37,7 +37,7 @@ def recommended_cluster(site: Site, server: str) -> Deployment:
 
 def plain_cluster(site: Site, server: str) -> Deployment:
     cluster = servers.plain_cluster(site, server)
-    loads.default_tests(cluster.leader(), requests=8_000)
+    loads.default_tests(cluster.leader(), requests=5_000)
     for node in cluster.leader(), cluster.follower():
         loads.writes_and_reads(node)
         loads.lone_writes(node)
@@ -49,7 +49,7 @@ def server_in_memory(site: Site, server: str) -> Deployment:
     node = single.leader()
     loads.default_tests(node, requests=10_000)
     loads.default_tests(node, requests=50_000, pipeline=16)
-    loads.every_type(node, repeats=200)
+    loads.every_type(node, repeats=100)
     conversations.hold_all(node)
     loads.full_cache(node)
     return single

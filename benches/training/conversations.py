@@ -7,7 +7,7 @@ from harness.deployments import Node
 
 from .loads import VALUE
 
-REPEATS = 150
+REPEATS = 100
 TTL_MS = 30_000
 RELEASE = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end"
 # Scripts of queues build tables and strings, and encode them.

@@ -38,14 +38,14 @@ def default_tests(node: Node, requests: int, pipeline: int = 1) -> None:
 
 def writes_and_reads(node: Node) -> None:
     for command in ("SET", KEY, VALUE), ("GET", KEY):
-        benchmark(node, "-n", 20_000, *command)
-        benchmark(node, "-n", 60_000, "-P", 16, *command)
+        benchmark(node, "-n", 10_000, *command)
+        benchmark(node, "-n", 40_000, "-P", 16, *command)
     benchmark(node, "-n", 500, "-c", 10, "-r", 100, "SET", KEY, VALUE * 160)
 
 
 def lone_writes(node: Node) -> None:
-    benchmark(node, "-n", 3_000, "-c", 1, "SET", KEY, VALUE, "PX", 1000)
-    benchmark(node, "-n", 3_000, "-c", 1, "GET", KEY)
+    benchmark(node, "-n", 2_000, "-c", 1, "SET", KEY, VALUE, "PX", 1000)
+    benchmark(node, "-n", 2_000, "-c", 1, "GET", KEY)
 
 
 def every_type(node: Node, repeats: int) -> None:
