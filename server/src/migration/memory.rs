@@ -70,11 +70,9 @@ impl MemoryCheck {
             // The leader of a single group enforces the lowest limit of any member.
             false => target.open_leader(&info).into_iter().collect(),
         };
-        let info = source.info()?;
-        // A Redis would also evict the keys that these patterns protect.
-        let protects_keys = info.is_holdfast()
-            && source.setting("evictable-keys")?.is_some_and(|patterns| !patterns.is_empty());
-        let at_source = if protects_keys { None } else { Eviction::of(&info) };
+        // A Redis would evict the keys that the source protects, and a target may have no key that it may evict.
+        let has_patterns = protects_keys(source)? || protects_keys(target)?;
+        let at_source = if has_patterns { None } else { Eviction::of(&source.info()?) };
         Ok(Self { members, at_source, has_warned: false })
     }
 
@@ -104,6 +102,12 @@ impl MemoryCheck {
         }
         Ok(())
     }
+}
+
+/// Whether `evictable-keys` limits what the server evicts.
+fn protects_keys(server: &mut Remote) -> Result<bool, MigrationError> {
+    Ok(server.info()?.is_holdfast()
+        && server.setting("evictable-keys")?.is_some_and(|patterns| !patterns.is_empty()))
 }
 
 /// When a cache evicts, and which keys.

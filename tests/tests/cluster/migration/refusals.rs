@@ -65,7 +65,7 @@ fn data_beyond_maxmemory_is_not_promoted_in_either_direction() {
 }
 
 #[test]
-fn a_full_cache_is_promoted_with_a_warning() {
+fn a_full_cache_is_promoted_with_a_warning_if_the_target_may_evict_its_keys() {
     let cache = ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"];
     let Some(old) = redis_with(&[&cache[..], &["--list-compress-depth", "1"]].concat()) else {
         return;
@@ -74,6 +74,9 @@ fn a_full_cache_is_promoted_with_a_warning() {
     // Only Redis compresses these lists, so they are sure to take more memory at the target.
     let script = "for i = 1, 5000 do redis.call('RPUSH', i % 50, string.rep('x', 4000)) end";
     assert!(!old.client().cmd(&["EVAL", script, "0"]).is_any_error());
+    assert!(cluster.client().line("CONFIG SET evictable-keys cache:*").is_ok());
+    run(&cut_over(old.addr(), cluster.nodes[0].addr()), 1, "It stays a replica");
+    assert!(cluster.client().cmd(&["CONFIG", "SET", "evictable-keys", ""]).is_ok());
     run(
         &cut_over(old.addr(), cluster.nodes[0].addr()),
         0,
