@@ -65,8 +65,6 @@ pub(super) struct ReplicatedExecutor {
     has_late_message: bool,
     /// Whether the `$` of the next command must be looked up before the batch is sent.
     needs_last_ids: bool,
-    /// Whether the batch ends with a message that only reads have brought into the log.
-    has_message_behind_reads: bool,
     /// Whether the last command waits outside the batches, and may be submitted again.
     is_waiting: bool,
 }
@@ -91,7 +89,6 @@ impl ReplicatedExecutor {
             old_messages: OldMessages::default(),
             has_late_message: false,
             needs_last_ids: false,
-            has_message_behind_reads: false,
             is_waiting: false,
         }
     }
@@ -104,7 +101,6 @@ impl ReplicatedExecutor {
             batch_has_items: queue.batch_has_items(),
             has_in_flight: queue.has_in_flight(),
             has_writes: queue.has_writes(),
-            has_reads: queue.has_reads(),
             // MONITOR must show commands when they run.
             overlaps: self.may_overlap
                 && !node.monitors.any()
@@ -244,10 +240,6 @@ impl ReplicatedExecutor {
             queue.run_batch_alone();
         }
         let next = queue.add(node, session, (kind, entry), args, scripts);
-        if kind == Kind::Publish && !state.has_writes && queue.has_writes() {
-            self.has_message_behind_reads = true;
-            return Submitted::Last;
-        }
         self.after(next)
     }
 
@@ -325,10 +317,6 @@ impl Lane for ReplicatedExecutor {
         };
         if std::mem::take(&mut self.needs_last_ids) {
             Box::pin(last_ids::look_up_now(connection, &self.cluster)).await?;
-        }
-        if std::mem::take(&mut self.has_message_behind_reads) {
-            // A node that cannot reach the others refuses the batch anyway.
-            Box::pin(connection.prepare_to_publish(&self.cluster)).await?;
         }
         if self.in_flight.queue.batch_way() == Some(Way::Publish) {
             let (messages, slots) = self.in_flight.queue.take_publications();

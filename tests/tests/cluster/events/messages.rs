@@ -41,32 +41,6 @@ fn publish_for(time: Duration, count: &mut usize, mut publish: impl FnMut(&str) 
 }
 
 #[test]
-fn messages_among_reads_share_entries_and_keep_their_order() {
-    const PAIRS: usize = 100;
-    let mut cluster = Cluster::new(3, &[]);
-    let mut subscribers: Vec<_> = cluster.nodes.iter().map(subscribe).collect();
-    let mut observer = cluster.client();
-    observer.line("SET key value");
-    let mut entries = || observer.info("raft", "raft_last_index").parse::<usize>().unwrap();
-    for node in &cluster.nodes {
-        let (mut publisher, before) = (node.client(), entries());
-        let pairs: String =
-            (0..PAIRS).map(|n| format!("GET key\r\nPUBLISH news {n}\r\n")).collect();
-        publisher.send_raw(pairs.as_bytes()).unwrap();
-        for _ in 0..PAIRS {
-            assert_eq!((publisher.read().text(), publisher.read().int()), ("value".into(), 3));
-        }
-        // Outside the log, each message would wait for its read, and take a round trip of its own.
-        let taken = entries() - before;
-        assert!((1..PAIRS / 2).contains(&taken), "{taken} entries");
-        assert_eq!(publisher.line(&format!("PUBLISH news {PAIRS}")).int(), 3);
-        for subscriber in &mut subscribers {
-            assert!(!gets_all_or_is_closed(subscriber, PAIRS + 1));
-        }
-    }
-}
-
-#[test]
 fn messages_keep_their_order_while_the_subscribers_node_is_slow() {
     let cluster = Cluster::new(3, &[]);
     let (mut publisher, mut subscriber) = (cluster.nodes[0].client(), subscribe(&cluster.nodes[2]));

@@ -54,8 +54,6 @@ pub(super) struct State {
     pub(super) has_in_flight: bool,
     /// Whether an unanswered command may write.
     pub(super) has_writes: bool,
-    /// Whether an unanswered command is a read that must not be stale.
-    pub(super) has_reads: bool,
     /// Whether batches may be in flight together. They may not under MONITOR, CLIENT PAUSE or several groups.
     pub(super) overlaps: bool,
     /// Whether any CLIENT PAUSE is in force on this node.
@@ -192,8 +190,8 @@ fn way_of(state: &State, kind: Kind, facts: &Facts) -> Option<Way> {
         Kind::Local | Kind::OnLeader | Kind::Watch | Kind::AfterBarrier => return None,
         // In the log, this message could overtake the one that is late.
         Kind::Publish if state.has_late_message => return Some(Way::Publish),
-        // The log keeps the message behind these commands, so it need not wait for their replies.
-        Kind::Publish if follows_writes || state.overlaps && state.has_reads => Access::Write,
+        // The message is delivered at the commit of these writes, so it need not wait for their replies.
+        Kind::Publish if follows_writes => Access::Write,
         Kind::Publish => return Some(Way::Publish),
         Kind::Read if !facts.may_be_stale => Access::Read,
         // Even a stale read must see the writes of its own client.

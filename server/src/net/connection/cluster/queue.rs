@@ -80,10 +80,8 @@ struct BatchBuilder {
 pub(super) struct CommandQueue {
     slots: VecDeque<Slot>,
     batch: BatchBuilder,
-    /// How many slots there are up to the last command that may write, or that a message in the log follows as a read.
+    /// How many slots there are up to the last command that may write.
     writes_until: usize,
-    /// How many slots there are up to the last read that must not be stale.
-    reads_until: usize,
     /// The buffer of an answered command, which the next one reuses.
     spare: PackedCommand,
 }
@@ -104,10 +102,6 @@ impl CommandQueue {
 
     pub(super) fn has_writes(&self) -> bool {
         self.writes_until > 0
-    }
-
-    pub(super) fn has_reads(&self) -> bool {
-        self.reads_until > 0
     }
 
     /// How the batch runs, unless it is empty.
@@ -173,7 +167,6 @@ impl CommandQueue {
     pub(super) fn pop(&mut self) -> Option<Slot> {
         debug_assert_eq!(self.batch.len, 0, "Invariant: the batch is sent before any reply");
         self.writes_until = self.writes_until.saturating_sub(1);
-        self.reads_until = self.reads_until.saturating_sub(1);
         self.slots.pop_front()
     }
 
@@ -330,17 +323,8 @@ impl CommandQueue {
         {
             self.batch.waiter = Some(session.client.user());
         }
-        match kind {
-            Kind::Write | Kind::Once | Kind::Script | Kind::Exec => {
-                self.writes_until = self.slots.len();
-            }
-            Kind::Read if self.batch.way != Some(Way::Run(Access::StaleRead)) => {
-                self.reads_until = self.slots.len();
-            }
-            // The reads in its batch now run as those among writes do. The message itself does not count, or a
-            // connection that only publishes from now on would never leave the log.
-            Kind::Publish => self.writes_until = self.writes_until.max(self.reads_until),
-            _ => {}
+        if matches!(kind, Kind::Write | Kind::Once | Kind::Script | Kind::Exec) {
+            self.writes_until = self.slots.len();
         }
         next
     }

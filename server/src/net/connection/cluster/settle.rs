@@ -30,9 +30,12 @@ impl Connection {
         messages: Vec<Publication>,
         slots: VecDeque<Slot>,
     ) -> Result<bool, End> {
-        if !self.prepare_to_publish(cluster).await? {
+        if liveness::is_cut_off(&cluster.groups) || !self.knows_all_nodes(cluster).await? {
             self.refuse_messages(slots, Refusal::NoQuorum);
             return Ok(false);
+        }
+        if !std::mem::replace(&mut self.has_published, true) {
+            self.finishing(cluster.publisher.report_gaps()).await?;
         }
         let began_ns = self.scratch.tally.now_ns(&self.node);
         let behind = self.session.position.take_news();
@@ -69,18 +72,6 @@ impl Connection {
             }
         }
         Ok(elsewhere.is_complete)
-    }
-
-    /// Keeps the connection's first message behind those of its client's earlier connections. Returns whether this node
-    /// can reach the others.
-    pub(super) async fn prepare_to_publish(&mut self, cluster: &Cluster) -> Result<bool, End> {
-        if liveness::is_cut_off(&cluster.groups) || !self.knows_all_nodes(cluster).await? {
-            return Ok(false);
-        }
-        if !std::mem::replace(&mut self.has_published, true) {
-            self.finishing(cluster.publisher.report_gaps()).await?;
-        }
-        Ok(true)
     }
 
     /// A node that is joining knows the others only once its log names itself. Until then a message would reach nobody.

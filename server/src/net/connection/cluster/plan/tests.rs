@@ -16,14 +16,13 @@ fn each_command_gets_its_place() {
     let caught_up = State { has_caught_up: true, ..idle };
     let delivered = State { has_delivered_old_messages: true, ..idle };
     let publishing = State { batch: PUBLISH, ..idle };
-    let reading = State { batch: READ, batch_has_items: true, has_reads: true, ..idle };
+    let reading = State { batch: READ, batch_has_items: true, ..idle };
     let writing = State { batch: WRITE, has_writes: true, ..reading };
     let late = State { has_late_message: true, ..writing };
     let serial = State { overlaps: false, ..writing };
     let pausing = State { has_pause: true, ..serial };
-    let sent_message = State { has_in_flight: true, ..idle };
-    let sent_read = State { has_reads: true, ..sent_message };
-    let sent_write = State { has_writes: true, ..sent_message };
+    let sent_read = State { has_in_flight: true, ..idle };
+    let sent_write = State { has_writes: true, ..sent_read };
 
     let plain = Facts::default();
     let stale = Facts { may_be_stale: true, ..plain };
@@ -58,9 +57,7 @@ fn each_command_gets_its_place() {
         ("PUBLISH after SET", writing, Publish, plain, Join(Publish), WRITE),
         ("PUBLISH, no overlap", serial, Publish, plain, Drain, None),
         ("PUBLISH after a late one", late, Publish, plain, Drain, None),
-        ("PUBLISH after GET", reading, Publish, plain, Join(Publish), WRITE),
-        ("PUBLISH behind GET", sent_read, Publish, plain, Join(Publish), WRITE),
-        ("PUBLISH behind one in the log", sent_message, Publish, plain, Drain, None),
+        ("PUBLISH behind GET", sent_read, Publish, plain, Drain, None),
         ("SET after PUBLISH", publishing, Write, plain, Drain, None),
         ("MULTI", idle, Local, multi, RunHere, None),
         ("MULTI behind SET", sent_write, Local, multi, RunAndQueueReply, None),
