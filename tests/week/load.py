@@ -31,9 +31,19 @@ def lone_writes(nth):
 
 def snapshot(node):
     """A single server's rewrite may still be under way afterwards."""
+    def saved():
+        return int(node.info("raft").get("raft_snapshot_index", 0))
+
+    def ask_and_wait():
+        enough = min(last, saved() + 1)
+        wait_until("a snapshot begins", lambda: node.ask("BGREWRITEAOF"))
+        wait_until("it is written", lambda: saved() >= enough)
+
     last = int(node.info("raft").get("raft_applied_index", 0))
-    wait_until("a snapshot begins", lambda: node.ask("BGREWRITEAOF"))
-    wait_until("it is written", lambda: int(node.info("raft").get("raft_snapshot_index", 0)) >= last)
+    ask_and_wait()
+    # A member begins none while it writes one by itself, and that one may lack the last writes.
+    while saved() < last:
+        ask_and_wait()
 
 
 def fill(subject, goal_bytes):
