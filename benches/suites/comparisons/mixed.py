@@ -50,6 +50,7 @@ NEW_KEYS = 10**12
 CACHE_BYTES = 1 << 20
 # Only the writers' keys have an expiry, so only those are evicted.
 POLICY = "volatile-lru"
+POLICY_LEAD_S = 2
 
 
 @dataclass(frozen=True)
@@ -145,7 +146,7 @@ def measure_commands(scenario: Scenario, bench: Bench) -> None:
             for node in deployments[side].nodes:
                 node.ask("CONFIG", "SET", "maxmemory-policy", POLICY)
             # The limit must leave room for the keys of the operations, and for the writers' connections.
-            take_turn(side, SHORT_TURN_S)
+            take_turn(side, POLICY_LEAD_S)
             with scenario.writers.writing(leaders[side]):
                 limit_memory(deployments[side])
     with ours.without_elections():
