@@ -71,6 +71,17 @@ void *luaM_toobig (lua_State *L) {
 
 
 /*
+** Holdfast: the bytes by which the allocator rounds a block up. It must agree with `block_len' in server/alloc.
+*/
+static size_t slack (size_t size) {
+  size_t last = size - 1;
+  if (last < 8) return ~last & 7;
+  if (last >= 512 << 10) return 0;  /* also for no block at all */
+  return ~last & (~(size_t)0 >> (__builtin_clzl(last | 64) + 3));
+}
+
+
+/*
 ** generic allocation routine.
 */
 void *luaM_realloc_ (lua_State *L, void *block, size_t osize, size_t nsize) {
@@ -81,6 +92,7 @@ void *luaM_realloc_ (lua_State *L, void *block, size_t osize, size_t nsize) {
     luaD_throw(L, LUA_ERRMEM);
   lua_assert((nsize == 0) == (block == NULL));
   g->totalbytes = (g->totalbytes - osize) + nsize;
+  g->slack = (g->slack - slack(osize)) + slack(nsize);  /* Holdfast */
   return block;
 }
 

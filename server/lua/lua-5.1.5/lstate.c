@@ -174,7 +174,7 @@ LUA_API lua_State *lua_newstate (lua_Alloc f, void *ud) {
   g->panic = NULL;
   g->interrupt = NULL;  /* Holdfast */
   g->interruptud = NULL;
-  g->allowance = g->allocated = 0;
+  g->allowance = g->allocated = g->slack = 0;
   g->ending = 0;
   g->lastid = 0;
   g->gcstate = GCSpause;

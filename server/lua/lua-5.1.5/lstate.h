@@ -94,6 +94,7 @@ typedef struct global_State {
   lua_Interrupt interrupt;  /* Holdfast: see lua_setinterrupt */
   void *interruptud;
   size_t allowance, allocated;  /* Holdfast: see lua_setallowance */
+  size_t slack;  /* Holdfast: see lua_slack */
   int ending;  /* Holdfast: the interrupt has ended the script */
   unsigned int lastid;  /* Holdfast: see luaO_identify */
 } global_State;

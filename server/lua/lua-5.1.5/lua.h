@@ -129,6 +129,9 @@ LUA_API void (lua_setinterrupt) (lua_State *L, lua_Interrupt f, void *ud, int ev
 LUA_API void (lua_setallowance) (lua_State *L, size_t bytes);
 LUA_API size_t (lua_allocated) (lua_State *L);
 
+/* Holdfast: the bytes that the blocks of the heap take beyond their sizes. */
+LUA_API size_t (lua_slack) (lua_State *L);
+
 /*
 ** Holdfast: numbers all objects there are, which stay, so that the scripts to come, which number
 ** theirs anew, see the same numbers whatever ran before.

@@ -47,6 +47,11 @@ LUA_API size_t lua_allocated (lua_State *L) {
 }
 
 
+LUA_API size_t lua_slack (lua_State *L) {
+  return G(L)->slack;
+}
+
+
 LUA_API void lua_identifyall (lua_State *L) {
   GCObject *o;
   lua_gc(L, LUA_GCCOLLECT, 0);

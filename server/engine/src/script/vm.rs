@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use holdfast_alloc::block_len;
 use holdfast_alloc::buffers::{Buffer, Charge};
 use mlua::Lua;
 
@@ -72,7 +73,9 @@ pub struct Vm {
     running: Cell<bool>,
     /// The size of the heap after the last collection between scripts.
     live_bytes: Cell<usize>,
-    charge: RefCell<Charge>,
+    heap_charge: RefCell<Charge>,
+    /// For the table of `compiled`.
+    table_charge: RefCell<Charge>,
 }
 
 impl Vm {
@@ -96,10 +99,18 @@ impl Vm {
         shared.allowance.set(allowance);
         // Cannot fail, because mlua created this interpreter.
         let _ = lua.set_memory_limit(heap_max);
-        let (compiled, libraries) = (RefCell::default(), RefCell::default());
-        let (running, live_bytes) = (Cell::new(false), Cell::new(lua.used_memory()));
-        let charge = RefCell::new(Buffer::Lua.charge(lua.used_memory()));
-        Self { lua, bridge, shared, limits, compiled, libraries, running, live_bytes, charge }
+        Self {
+            compiled: RefCell::default(),
+            libraries: RefCell::default(),
+            running: Cell::new(false),
+            live_bytes: Cell::new(lua.used_memory()),
+            heap_charge: RefCell::new(Buffer::Lua.charge(lua.used_memory() + bridge.slack())),
+            table_charge: RefCell::default(),
+            lua,
+            bridge,
+            shared,
+            limits,
+        }
     }
 
     /// The limits that it was created with.
@@ -238,7 +249,7 @@ impl Vm {
             used = self.collect_all();
             self.live_bytes.set(used);
         }
-        self.charge.borrow_mut().set_roughly(Buffer::Lua, used);
+        self.heap_charge.borrow_mut().set_roughly(Buffer::Lua, used + self.bridge.slack());
     }
 
     /// Returns the size of the heap. One collection only halves Lua's table of strings and its buffer.
@@ -266,7 +277,10 @@ impl Vm {
         if self.compiled.borrow().len() >= self.limits.compiled_scripts_max {
             self.forget_compiled();
         }
-        self.compiled.borrow_mut().insert(*sha, chunk);
+        let mut compiled = self.compiled.borrow_mut();
+        compiled.insert(*sha, chunk);
+        let (_, table) = compiled.raw_table().allocation_info();
+        self.table_charge.borrow_mut().set(Buffer::Lua, block_len(table.size()));
         Ok(chunk)
     }
 

@@ -20,7 +20,7 @@ use super::base;
 use super::command::{push_bytes, redis_call, redis_pcall};
 use super::result::{Reader, error_text, is_counted, raw_field, string_at};
 use super::shared::{COUNTED, FIELDS, Refs, Shared, is_kill, shared_upvalue};
-use super::work::{bounded, identify_all, lua_allocated};
+use super::work::{bounded, identify_all, lua_allocated, lua_slack};
 use crate::{CommandError, Reply};
 
 /// The names of chunks in error messages.
@@ -231,6 +231,12 @@ impl Bridge {
     pub(crate) fn allocated(&self) -> usize {
         // SAFETY: reads a counter of the interpreter, which `self` keeps alive.
         unsafe { lua_allocated(self.state) }
+    }
+
+    /// Bytes by which the allocator has rounded the blocks of the heap up.
+    pub(crate) fn slack(&self) -> usize {
+        // SAFETY: as `allocated`.
+        unsafe { lua_slack(self.state) }
     }
 
     /// Converts a script's return value at `index` into a reply.

@@ -35,6 +35,7 @@ unsafe extern "C-unwind" {
     pub(super) fn lua_charge(state: *mut lua_State, work: usize);
     fn lua_setallowance(state: *mut lua_State, bytes: usize);
     pub(super) fn lua_allocated(state: *mut lua_State) -> usize;
+    pub(super) fn lua_slack(state: *mut lua_State) -> usize;
     fn lua_swapcount(state: *mut lua_State, count: c_int) -> c_int;
     fn lua_identifyall(state: *mut lua_State);
 }
