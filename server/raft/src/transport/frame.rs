@@ -25,6 +25,9 @@ pub const FRAME_LEN_MAX: usize = crate::ENTRY_LEN_MAX + (8 << 20);
 /// A longer part of a frame goes to the socket from where it is, which costs less than a copy.
 pub(super) const COPIED_LEN_MAX: usize = 8 << 10;
 
+/// The room for a read whose frames have no known length yet.
+const READ_LEN: usize = 16 << 10;
+
 /// With TLS both halves share a state behind a lock. Without it they need none.
 #[derive(Debug)]
 enum Reading {
@@ -46,7 +49,7 @@ enum Writing {
 pub struct FrameReader {
     half: Reading,
     buffer: BytesMut,
-    /// For a long frame, while it arrives.
+    /// For the whole allocation of `buffer`, which stays as large as the latest frames needed.
     charge: Charge,
     breaker: Arc<Breaker>,
 }
@@ -197,12 +200,23 @@ impl FrameReader {
         /// Few copies, and the last one is from a much smaller buffer.
         const FACTOR: usize = 8;
         if frame_len <= SHORT_COPY_MAX {
-            return self.buffer.reserve(step);
+            return self.reserve(step);
         }
         let mut capacity = frame_len + SHORT_COPY_MAX;
         while capacity / FACTOR >= self.buffer.len() + step {
             capacity /= FACTOR;
         }
+        self.reallocate(capacity);
+    }
+
+    /// As [`BytesMut::reserve`], which would not tell how large the allocation is.
+    fn reserve(&mut self, more: usize) {
+        if !self.buffer.try_reclaim(more) {
+            self.reallocate((self.buffer.len() + more).max(READ_LEN).next_power_of_two());
+        }
+    }
+
+    fn reallocate(&mut self, capacity: usize) {
         self.charge.set(Buffer::RaftInFlight, capacity);
         let old = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(capacity));
         self.buffer.extend_from_slice(&old);
@@ -231,8 +245,7 @@ impl FrameReader {
                     let mut body = self.buffer.split_to(len);
                     if len > SHORT_COPY_MAX {
                         // The rest would keep the whole allocation.
-                        (self.buffer, self.charge) =
-                            (BytesMut::from(&self.buffer[..]), Charge::default());
+                        self.reallocate(self.buffer.len());
                     }
                     let kind = body.get_u8();
                     return Ok(Some((kind, body)));
@@ -248,7 +261,7 @@ impl FrameReader {
                     run_copy(self.buffer.len(), || self.grow(step, len));
                 }
             } else if !matches!(self.half, Reading::Channel(_)) {
-                self.buffer.reserve(16 << 10);
+                self.reserve(READ_LEN);
             }
             let mut room = (&mut self.buffer).limit(SHORT_COPY_MAX);
             let received = match &mut self.half {

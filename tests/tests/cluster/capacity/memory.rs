@@ -113,6 +113,39 @@ fn the_memory_of_a_script_costs_no_key_while_it_runs_or_afterwards() {
 }
 
 #[test]
+fn the_garbage_of_scripts_is_no_data_although_the_allocator_rounds_it_up() {
+    // Each string is a little longer than a size of blocks, and together they are too few to be collected at once.
+    const LITTERS: &str = "local t = {} for i = 1000, 3999 do t[i] = i .. ARGV[1] end";
+    in_both_modes(|connect| {
+        let client = &mut connect();
+        assert!(client.cmd(&["EVAL", LITTERS, "0", ""]).is_nil());
+        let before = counted(client);
+        assert!(client.cmd(&["EVAL", LITTERS, "0", &"x".repeat(1000)]).is_nil());
+        assert!(number(client, "used_memory_lua") > 3 * MIB);
+        let drift = counted(client).abs_diff(before);
+        assert!(drift < MIB / 3, "{drift} bytes");
+    });
+}
+
+#[test]
+fn the_buffer_for_the_leaders_entries_is_no_data() {
+    let mut cluster = Cluster::new(2, &[]);
+    let follower = followers(&mut cluster)[0];
+    let (client, reader) = (&mut cluster.client(), &mut cluster.nodes[follower].client());
+    let mut counted_after = |value_len| {
+        assert_eq!(refused(client, 1, "SET key $", value_len), 0);
+        assert_eq!(client.line("DEL key").int(), 1);
+        assert!(reader.line("GET key").is_nil());
+        counted(reader)
+    };
+    let before = counted_after(1);
+    counted_after(900_000);
+    wait_until("the follower counts as much as before", || {
+        counted_after(1).abs_diff(before) < MIB / 3
+    });
+}
+
+#[test]
 fn a_cache_is_found_among_many_locks() {
     in_both_modes(|connect| {
         let client = &mut connect();
