@@ -45,6 +45,8 @@ impl Process {
         let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
         let dir = format!("holdfast-tests-{}-{serial}", std::process::id());
         let dir = std::env::temp_dir().join(dir);
+        // A test that was killed has left its directory, and process ids are used again.
+        let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir).expect("a directory for the server");
         Self {
             name: name.to_owned(),
