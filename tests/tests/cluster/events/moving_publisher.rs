@@ -9,8 +9,8 @@ use holdfast_tests::followers::followers;
 use holdfast_tests::rig::Rig;
 use holdfast_tests::wait::TIME_LIMIT;
 
-#[test]
-fn a_subscriber_at_its_new_node_is_disconnected_before_it_sees_a_gap() {
+/// The publisher sends these commands at the subscriber's node, which lacks its last message.
+fn assert_disconnects(commands: &str) {
     let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
     let late = followers(&mut rig.cluster)[0];
     let mut publisher = rig.cluster.client();
@@ -27,6 +27,17 @@ fn a_subscriber_at_its_new_node_is_disconnected_before_it_sees_a_gap() {
         assert!(Command::new("ip").args(rule).status().unwrap().success());
     }
     assert_eq!(publisher.line("PUBLISH news 2").int(), 0);
-    rig.cluster.nodes[late].client().line("PUBLISH news 3");
+    let mut moved = rig.cluster.nodes[late].client();
+    moved.send_raw(commands.as_bytes()).unwrap();
     assert_eq!(subscriber.receive(TIME_LIMIT), Received::Closed);
+}
+
+#[test]
+fn a_subscriber_at_its_new_node_is_disconnected_before_it_sees_a_gap() {
+    assert_disconnects("PUBLISH news 3\r\n");
+}
+
+#[test]
+fn a_message_behind_a_read_leaves_no_gap_either() {
+    assert_disconnects("GET key\r\nPUBLISH news 3\r\n");
 }
