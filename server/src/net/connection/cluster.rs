@@ -12,7 +12,6 @@ mod elsewhere;
 mod facts;
 mod in_flight;
 mod last_ids;
-mod messages;
 mod old_messages;
 mod packed;
 mod plan;
@@ -62,6 +61,8 @@ pub(super) struct ReplicatedExecutor {
     /// Whether this node has caught up as far as the next command requires.
     caught_up: bool,
     old_messages: OldMessages,
+    /// Whether some node lacks the client's last message, which one in the log would then overtake.
+    has_late_message: bool,
     /// Whether the `$` of the next command must be looked up before the batch is sent.
     needs_last_ids: bool,
     /// Whether the last command waits outside the batches, and may be submitted again.
@@ -86,6 +87,7 @@ impl ReplicatedExecutor {
             may_overlap: false,
             caught_up: false,
             old_messages: OldMessages::default(),
+            has_late_message: false,
             needs_last_ids: false,
             is_waiting: false,
         }
@@ -99,14 +101,13 @@ impl ReplicatedExecutor {
             batch_has_items: queue.batch_has_items(),
             has_in_flight: queue.has_in_flight(),
             has_writes: queue.has_writes(),
-            has_messages: queue.has_messages(),
             // MONITOR must show commands when they run.
             overlaps: self.may_overlap
                 && !node.monitors.any()
                 && !has_pause
                 && !queue.is_batch_alone(),
             has_pause,
-            has_late_message: self.in_flight.messages.is_late,
+            has_late_message: self.has_late_message,
             has_caught_up: self.caught_up,
             has_delivered_old_messages: self.old_messages.are_delivered(),
         }
@@ -277,7 +278,7 @@ impl Lane for ReplicatedExecutor {
     }
 
     fn may_move(&self) -> bool {
-        !self.in_flight.messages.is_late
+        !self.has_late_message
     }
 
     fn abandon(&mut self) {
@@ -311,18 +312,22 @@ impl Lane for ReplicatedExecutor {
         let has_commands = !self.in_flight.queue.is_empty();
         let until = match std::mem::take(&mut self.until) {
             _ if self.in_flight.queue.is_batch_alone() => Until::Answered,
-            // Each further batch would add a round trip for its messages, so later commands gather meanwhile.
-            _ if self.in_flight.queue.has_messages() => Until::Answered,
             Until::Input if !connection.aside.is_empty() => Until::Room,
             until => until,
         };
         if std::mem::take(&mut self.needs_last_ids) {
             Box::pin(last_ids::look_up_now(connection, &self.cluster)).await?;
         }
-        self.in_flight.send_batch();
-        let answered = self.in_flight.answer(connection, until).await;
-        connection.session.client.hold_pushes(false);
-        answered.inspect_err(|_| self.in_flight.abandon())?;
+        if self.in_flight.queue.batch_way() == Some(Way::Publish) {
+            let (messages, slots) = self.in_flight.queue.take_publications();
+            let published = connection.publish(&self.cluster, messages, slots);
+            self.has_late_message = !Box::pin(published).await?;
+        } else {
+            self.in_flight.send_batch();
+            let answered = self.in_flight.answer(connection, until).await;
+            connection.session.client.hold_pushes(false);
+            answered.inspect_err(|_| self.in_flight.abandon())?;
+        }
         connection.session.client.shown.in_flight.store(!self.is_idle(), Relaxed);
         let has_more = std::mem::take(&mut self.is_waiting)
             || !connection.aside.is_empty()

@@ -11,17 +11,13 @@ use holdfast_engine::{Reply, error};
 use super::state::{Connection, OwnedCommand};
 use crate::route::table;
 
-/// Whether the command of this result is known to have run.
-pub(super) fn has_run(result: &CommandResult) -> bool {
-    match result.reply() {
+/// How many of these commands are answered even in an outage: all up to the last one that has run.
+pub(super) fn owed_replies(results: &[CommandResult]) -> usize {
+    let has_run = |result: &CommandResult| match result.reply() {
         // An error that stands for a reply which was lost with the leader counts as a reply.
         Some(Reply::Error(error)) => error.outage() != Some(error::Outage::NotRun),
         _ => matches!(result, CommandResult::Done(_)),
-    }
-}
-
-/// How many of these commands are answered even in an outage: all up to the last one that has run.
-pub(super) fn owed_replies(results: &[CommandResult]) -> usize {
+    };
     results.iter().rposition(has_run).map_or(0, |last| last + 1)
 }
 

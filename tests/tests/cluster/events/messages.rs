@@ -42,31 +42,6 @@ fn publish_for(time: Duration, count: &mut usize, mut publish: impl FnMut(&str) 
 }
 
 #[test]
-fn messages_among_reads_are_counted_and_keep_their_order_outside_the_log() {
-    const PAIRS: usize = 1500;
-    let mut cluster = Cluster::new(3, &[]);
-    let mut subscribers: Vec<_> = cluster.nodes.iter().map(subscribe).collect();
-    let mut observer = cluster.client();
-    observer.line("SET key value");
-    let mut entries = || observer.info("raft", "raft_last_index").parse::<usize>().unwrap();
-    for node in &cluster.nodes {
-        let (mut publisher, before) = (node.client(), entries());
-        let pairs: String =
-            (0..PAIRS).map(|n| format!("GET key\r\nPUBLISH news {n}\r\nECHO {n}\r\n")).collect();
-        publisher.send_raw(pairs.as_bytes()).unwrap();
-        for number in 0..PAIRS {
-            assert_eq!((publisher.read().text(), publisher.read().int()), ("value".into(), 3));
-            assert_eq!(publisher.read().text(), number.to_string());
-        }
-        assert_eq!(node.client().line(&format!("PUBLISH news {PAIRS}")).int(), 3);
-        for subscriber in &mut subscribers {
-            assert!(!gets_all_or_is_closed(subscriber, PAIRS + 1));
-        }
-        assert_eq!(entries(), before);
-    }
-}
-
-#[test]
 fn the_answer_to_a_message_behind_a_read_reaches_a_read_from_the_end_of_a_stream() {
     let mut cluster = Cluster::new(3, &[]);
     let followers = followers(&mut cluster);

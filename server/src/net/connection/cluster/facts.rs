@@ -64,12 +64,12 @@ impl Examiner<'_> {
             last_ids: Vec::new(),
         };
         let facts = &mut command.facts;
-        let hears_messages = || session.tracking.is_some() || session.is_subscriber();
         if kind == Kind::Local {
             facts.only_queues = cluster::only_queues(session, entry);
             facts.needs_only_session = cluster::needs_only_session(session, entry);
             // Otherwise UNWATCH or SELECT would wait for the writes of this node's other clients.
-            if hears_messages() || !facts.needs_only_session {
+            let hears_messages = session.tracking.is_some() || session.is_subscriber();
+            if hears_messages || !facts.needs_only_session {
                 facts.catch_up = self.catch_up_before_local(entry);
             }
             return command;
@@ -85,7 +85,6 @@ impl Examiner<'_> {
         facts.blocks_behind_confirmations =
             session.confirmations.are_held() && may_block(entry.row, args);
         facts.may_be_stale = session.readonly && node.settings.raft_stale_reads();
-        facts.may_be_heard = kind == Kind::Publish && hears_messages();
         facts.needs_last_ids =
             !command.last_ids.is_empty() && last_ids::come_before(self.queue, &command.last_ids);
         facts.is_refused = command.refusal.is_some();

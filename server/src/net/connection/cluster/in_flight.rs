@@ -16,9 +16,8 @@ use holdfast_raft::runtime::tasks;
 
 use super::client_watch::ClientWatch;
 use super::last_ids;
-use super::messages::Messages;
 use super::queue::{CommandQueue, Sent, Slot};
-use crate::net::connection::outage::{has_run, owed_replies};
+use crate::net::connection::outage::owed_replies;
 use crate::net::connection::presence::{Delay, HELD_MAX, Stage, Verdict, decide};
 use crate::net::connection::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
 use crate::route::{CommandEntry, rights};
@@ -38,7 +37,6 @@ pub(super) enum Until {
 /// Pairs the results of a connection's pipeline with the commands in its queue.
 pub(super) struct InFlight {
     pub(super) queue: CommandQueue,
-    pub(super) messages: Messages,
     cluster: Arc<Cluster>,
     pipeline: Pipeline,
     watch: Option<ClientWatch>,
@@ -50,7 +48,6 @@ impl InFlight {
     pub(super) fn new(cluster: &Arc<Cluster>) -> Self {
         Self {
             queue: CommandQueue::default(),
-            messages: Messages::default(),
             cluster: Arc::clone(cluster),
             pipeline: Pipeline::new(&cluster.router),
             watch: None,
@@ -125,9 +122,6 @@ impl InFlight {
     ) -> Result<(), End> {
         loop {
             self.answer_known(connection);
-            if self.queue.is_next_message() {
-                Box::pin(self.answer_messages(connection, &[])).await?;
-            }
             if connection.has_dropped_reply {
                 self.abandon();
             }
@@ -202,21 +196,6 @@ impl InFlight {
         }
     }
 
-    /// Answers the messages at the front. `results` are those of the next commands.
-    async fn answer_messages(
-        &mut self,
-        connection: &mut Connection,
-        results: &[CommandResult],
-    ) -> Result<(), End> {
-        // A read that has failed may end the connection, and then no later command may have run.
-        let answered = || results.iter().take_while(|result| has_run(result)).count();
-        while self.queue.is_next_message() {
-            self.messages.answer_next(connection, &self.cluster, &mut self.queue, answered).await?;
-            self.answer_known(connection);
-        }
-        Ok(())
-    }
-
     async fn answer_results(
         &mut self,
         connection: &mut Connection,
@@ -226,13 +205,9 @@ impl InFlight {
         let owed = if self.may_overlap() { owed_replies(&results) } else { 0 };
         let unowed = results.len() - owed;
         let mut results = results.into_iter();
-        while results.len() > 0 {
+        while let Some(mut result) = results.next() {
             self.answer_known(connection);
-            if self.queue.is_next_message() {
-                Box::pin(self.answer_messages(connection, results.as_slice())).await?;
-            }
-            let (Some(mut result), Some(Slot::Sent(mut sent))) = (results.next(), self.queue.pop())
-            else {
+            let Some(Slot::Sent(mut sent)) = self.queue.pop() else {
                 unreachable!("Invariant: each result belongs to a command")
             };
             if let Some(place) = sent.last_id_for {
@@ -317,9 +292,6 @@ impl InFlight {
         };
         let has_refused = |slot: &Slot| match slot {
             Slot::Known(_) | Slot::Sent(Sent { last_id_for: Some(_), .. }) => false,
-            Slot::Message(entry, command) => {
-                rights::recheck(node, session, entry, &command.args()).is_some()
-            }
             Slot::Sent(Sent { exec: Some(exec), .. }) => exec.transaction.steps().any(is_refused),
             Slot::Sent(sent) => {
                 rights::recheck(node, session, sent.entry, &sent.command.args()).is_some()

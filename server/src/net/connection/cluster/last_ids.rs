@@ -5,6 +5,7 @@ use holdfast_blocking::may_block;
 use holdfast_cluster::{Cluster, CommandResult};
 use holdfast_engine::{CommandError, Reply};
 
+use super::plan::Way;
 use super::queue::{CommandQueue, Slot};
 use crate::net::connection::state::{Connection, End};
 use crate::route::CommandEntry;
@@ -30,7 +31,9 @@ pub(super) fn of<'a>(entry: &CommandEntry, args: &[&'a [u8]]) -> Vec<LastId<'a>>
 pub(super) fn come_before(queue: &CommandQueue, ids: &[LastId<'_>]) -> bool {
     let is_stream = |arg: &[u8]| ids.iter().any(|id| id.stream == arg);
     let may_add = |slot: &Slot| matches!(slot, Slot::Sent(sent) if sent.exec.is_some() || sent.command.args().into_iter().any(is_stream));
-    queue.has_messages() || queue.is_batch_alone() && !queue.batch_slots().any(may_add)
+    queue.batch_way().is_some_and(|way| {
+        way == Way::Publish || queue.is_batch_alone() && !queue.batch_slots().any(may_add)
+    })
 }
 
 /// Looks up the `$` arguments of the next command. If that fails, they get their meaning when the command waits.

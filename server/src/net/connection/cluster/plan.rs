@@ -3,7 +3,6 @@
 //! These functions are pure. `facts` gathers their input, and `ReplicatedExecutor` carries out their decision.
 //!
 //! Invariant: commands take effect, and are answered, in the order in which the client has sent them.
-//! A message takes time to reach its subscribers, and in the midst of a pipeline a later read does not wait for that.
 
 use holdfast_cluster::Access;
 
@@ -12,9 +11,9 @@ use crate::route::cluster::Kind;
 /// How the commands of a batch run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Way {
-    /// They work on keys, and go through the connection's pipeline. So do messages among writes, but not those among reads.
+    /// They work on keys, and go through the connection's pipeline.
     Run(Access),
-    /// They are only messages, which go to the other nodes without the log.
+    /// They are messages, which go to the other nodes without the log.
     Publish,
 }
 
@@ -55,8 +54,6 @@ pub(super) struct State {
     pub(super) has_in_flight: bool,
     /// Whether an unanswered command may write.
     pub(super) has_writes: bool,
-    /// Whether messages wait to be sent without the log.
-    pub(super) has_messages: bool,
     /// Whether batches may be in flight together. They may not under MONITOR, CLIENT PAUSE or several groups.
     pub(super) overlaps: bool,
     /// Whether any CLIENT PAUSE is in force on this node.
@@ -92,8 +89,6 @@ pub(super) struct Facts {
     pub(super) blocks_as_read: bool,
     /// Its client has accepted stale reads with READONLY.
     pub(super) may_be_stale: bool,
-    /// It is a message, and its client subscribes or tracks, so that messages could come between its replies.
-    pub(super) may_be_heard: bool,
     /// It has a `$` that must be looked up before the batch in front of it is sent.
     pub(super) needs_last_ids: bool,
     /// This node refuses it, for example because the node belongs to no cluster.
@@ -172,10 +167,6 @@ pub(super) fn plan(state: &State, kind: Kind, facts: &Facts) -> Plan {
     {
         return outside_batch(Action::RunAndQueueReply);
     }
-    // Anything else could be seen before those messages, or keep them waiting.
-    if state.has_messages && !matches!(kind, Kind::Read | Kind::Publish) && !facts.needs_last_ids {
-        return outside_batch(Action::Drain);
-    }
     let kind = match kind {
         Kind::Write if state.overlaps && facts.blocks_as_read => Kind::Read,
         kind => kind,
@@ -197,10 +188,6 @@ fn way_of(state: &State, kind: Kind, facts: &Facts) -> Option<Way> {
     let follows_writes = state.overlaps && state.has_writes;
     let access = match kind {
         Kind::Local | Kind::OnLeader | Kind::Watch | Kind::AfterBarrier => return None,
-        // It is sent when those reads are answered, together with the other messages among them.
-        Kind::Publish if follows_only_reads(state) && !facts.may_be_heard => {
-            return state.batch.or(Some(Way::Run(Access::Read)));
-        }
         // In the log, this message could overtake the one that is late.
         Kind::Publish if state.has_late_message => return Some(Way::Publish),
         // The message is delivered at the commit of these writes, so it need not wait for their replies.
@@ -214,15 +201,6 @@ fn way_of(state: &State, kind: Kind, facts: &Facts) -> Option<Way> {
         Kind::Write | Kind::Exec | Kind::Once | Kind::Script => Access::Write,
     };
     Some(Way::Run(access))
-}
-
-fn follows_only_reads(state: &State) -> bool {
-    let is_reading = match state.batch {
-        Some(Way::Run(access)) => access != Access::Write,
-        Some(Way::Publish) => false,
-        None => state.has_in_flight,
-    };
-    is_reading && state.overlaps && !state.has_writes
 }
 
 /// How the batch runs once this command has joined it, or `None` if the command must wait for all earlier ones.

@@ -48,8 +48,6 @@ pub(super) enum Slot {
     /// The reply is known, and waits only for those before it.
     Known(Reply),
     Sent(Sent),
-    /// A message that goes to the other nodes without the log.
-    Message(&'static CommandEntry, PackedCommand),
 }
 
 /// What may follow a command.
@@ -70,6 +68,7 @@ struct BatchBuilder {
     len: usize,
     way: Option<Way>,
     items: Items,
+    publications: Vec<Publication>,
     /// Whether no other batch may be in flight beside it.
     is_alone: bool,
     /// The user of its last command, if the leader may queue that at once.
@@ -83,8 +82,6 @@ pub(super) struct CommandQueue {
     batch: BatchBuilder,
     /// How many slots there are up to the last command that may write.
     writes_until: usize,
-    /// The messages of the last [`Slot::Message`]s, which have not been sent yet.
-    publications: Vec<Publication>,
     /// The buffer of an answered command, which the next one reuses.
     spare: PackedCommand,
 }
@@ -105,10 +102,6 @@ impl CommandQueue {
 
     pub(super) fn has_writes(&self) -> bool {
         self.writes_until > 0
-    }
-
-    pub(super) fn has_messages(&self) -> bool {
-        !self.publications.is_empty()
     }
 
     /// How the batch runs, unless it is empty.
@@ -148,11 +141,7 @@ impl CommandQueue {
 
     /// Hands the batch to the pipeline, and begins an empty one.
     pub(super) fn send_batch(&mut self, pipeline: &mut Pipeline) {
-        let access = match self.batch_way() {
-            Some(Way::Run(access)) => access,
-            Some(Way::Publish) => return self.batch = BatchBuilder::default(),
-            None => return,
-        };
+        let Some(Way::Run(access)) = self.batch_way() else { return };
         let next = BatchBuilder { items: pipeline.spare_items(), ..BatchBuilder::default() };
         let BatchBuilder { items, is_alone, waiter, .. } = std::mem::replace(&mut self.batch, next);
         let overlap = match self.slots.back() {
@@ -167,19 +156,11 @@ impl CommandQueue {
         }
     }
 
-    /// Removes the messages that follow no command but the oldest `answered` ones. No earlier message may be unanswered.
-    pub(super) fn take_publications(&mut self, mut answered: usize) -> Vec<Publication> {
-        let mut count = 0;
-        for slot in &self.slots {
-            match slot {
-                Slot::Sent(_) if answered == 0 => break,
-                Slot::Sent(_) => answered -= 1,
-                Slot::Message(..) => count += 1,
-                Slot::Known(_) => {}
-            }
-        }
-        let later = self.publications.split_off(count);
-        std::mem::replace(&mut self.publications, later)
+    /// Removes a batch of messages, with its slots.
+    pub(super) fn take_publications(&mut self) -> (Vec<Publication>, VecDeque<Slot>) {
+        assert!(!self.has_in_flight(), "Invariant: messages outside the log overtake no command");
+        let Self { batch, slots, .. } = std::mem::take(self);
+        (batch.publications, slots)
     }
 
     /// Removes the oldest slot.
@@ -199,10 +180,6 @@ impl CommandQueue {
     /// Whether the oldest slot has its reply already.
     pub(super) fn is_next_known(&self) -> bool {
         matches!(self.slots.front(), Some(Slot::Known(_)))
-    }
-
-    pub(super) fn is_next_message(&self) -> bool {
-        matches!(self.slots.front(), Some(Slot::Message(..)))
     }
 
     /// Keeps the buffer of an answered command, unless it is too large for an idle connection.
@@ -285,11 +262,9 @@ impl CommandQueue {
         let mut next = Next::Commands;
         let mut exec = None;
         let added = match kind {
-            Kind::Publish if self.batch.way != Some(Way::Run(Access::Write)) => {
-                self.publications.push(cluster::publication(entry, args));
-                let command = std::mem::take(&mut self.spare).refilled(args);
-                self.push(Slot::Message(entry, command));
-                return Next::Commands;
+            Kind::Publish if self.batch.way == Some(Way::Publish) => {
+                self.batch.publications.push(cluster::publication(entry, args));
+                Ok(())
             }
             Kind::Read | Kind::ReadAtLeader | Kind::Write | Kind::Publish => {
                 if may_block(entry.row, args) {

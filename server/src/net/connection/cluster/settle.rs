@@ -1,14 +1,19 @@
-//! Turns the result of a command into its reply.
+//! Turns the result of a command into its reply, and sends the messages that need no log.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_cluster::{Cluster, CommandResult, Completion, Delivery, Queued, Reason, Refusal};
+use holdfast_cluster::protocol::message::Publication;
+use holdfast_cluster::{
+    Cluster, CommandResult, Completion, Delivery, Queued, Reason, Refusal, liveness,
+};
 use holdfast_engine::command::{Args, Group};
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::threads::park_while;
 
-use super::queue::Sent;
+use super::queue::{Sent, Slot};
 use crate::net::connection::state::{Connection, End, owned};
 use crate::route::exec::{self, Transaction};
 use crate::route::{self, At, CommandEntry, admit, deliver};
@@ -17,6 +22,76 @@ use crate::route::{self, At, CommandEntry, admit, deliver};
 const OWN_WRITES_PATIENCE: Duration = Duration::from_secs(1);
 
 impl Connection {
+    /// Sends messages to the subscribers on all nodes. Replies with the number of receivers of
+    /// each. Returns whether all nodes have them.
+    pub(super) async fn publish(
+        &mut self,
+        cluster: &Arc<Cluster>,
+        messages: Vec<Publication>,
+        slots: VecDeque<Slot>,
+    ) -> Result<bool, End> {
+        if liveness::is_cut_off(&cluster.groups) || !self.knows_all_nodes(cluster).await? {
+            self.refuse_messages(slots, Refusal::NoQuorum);
+            return Ok(false);
+        }
+        if !std::mem::replace(&mut self.has_published, true) {
+            self.finishing(cluster.publisher.report_gaps()).await?;
+        }
+        let began_ns = self.scratch.tally.now_ns(&self.node);
+        let behind = self.session.position.take_news();
+        let elsewhere =
+            self.finishing(cluster.publisher.publish_elsewhere(&behind, &messages)).await;
+        // This node comes last, so that a client that receives its own message gets the reply
+        // first. Its subscribers get the messages even if the publisher has gone.
+        let mut counts = cluster.subscribers.publish_here(&behind, messages).await;
+        let elsewhere = match elsewhere? {
+            Ok(receipts) => receipts,
+            Err(refusal) => {
+                self.refuse_messages(slots, refusal);
+                return Ok(false);
+            }
+        };
+        counts.iter_mut().zip(elsewhere.counts).for_each(|(count, more)| *count += more);
+        let took_ns = self.scratch.tally.elapsed_ns(&self.node, began_ns);
+        let share_ns = took_ns / counts.len().max(1) as u64;
+        let mut counts = counts.into_iter();
+        for slot in slots {
+            match slot {
+                Slot::Known(reply) => self.reply_in_order(&reply),
+                Slot::Sent(Sent { entry, command, .. }) => {
+                    let count = counts.next().expect("Invariant: each message has a count");
+                    let args = command.args();
+                    let (node, client) = (&self.node, &self.session.client);
+                    self.scratch.tally.note(node, client, (entry, &args), share_ns, false);
+                    self.answer_in_order(
+                        entry,
+                        &args,
+                        &Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)),
+                    );
+                }
+            }
+        }
+        Ok(elsewhere.is_complete)
+    }
+
+    /// A node that is joining knows the others only once its log names itself. Until then a message would reach nobody.
+    async fn knows_all_nodes(&mut self, cluster: &Cluster) -> Result<bool, End> {
+        let own = cluster.home().running().map(|running| running.id);
+        let is_joining = || own.is_none_or(|own| !cluster.groups.nodes().contains_key(&own));
+        if self.has_published || !is_joining() {
+            return Ok(true);
+        }
+        let limit = Duration::from_millis(self.node.settings.raft_wait_timeout_ms());
+        Ok(self.finishing(tokio::time::timeout(limit, park_while(is_joining))).await?.is_ok())
+    }
+
+    fn refuse_messages(&mut self, slots: VecDeque<Slot>, refusal: Refusal) {
+        let error = Reply::error(refusal.into());
+        for slot in &slots {
+            self.reply_in_order(if let Slot::Known(reply) = slot { reply } else { &error });
+        }
+    }
+
     /// Waits until this node has the events of what a tracking client has just written, and with them has
     /// entered the keys that the client read in a transaction or script. If that takes too long,
     /// the client must drop all that it has cached.

@@ -15,9 +15,8 @@ fn each_command_gets_its_place() {
     let idle = State { overlaps: true, ..State::default() };
     let caught_up = State { has_caught_up: true, ..idle };
     let delivered = State { has_delivered_old_messages: true, ..idle };
-    let publishing = State { batch: PUBLISH, has_messages: true, ..idle };
+    let publishing = State { batch: PUBLISH, ..idle };
     let reading = State { batch: READ, batch_has_items: true, ..idle };
-    let mixed = State { has_messages: true, ..reading };
     let writing = State { batch: WRITE, has_writes: true, ..reading };
     let late = State { has_late_message: true, ..writing };
     let serial = State { overlaps: false, ..writing };
@@ -29,7 +28,6 @@ fn each_command_gets_its_place() {
     let stale = Facts { may_be_stale: true, ..plain };
     let xread = Facts { blocks_as_read: true, ..plain };
     let dollar = Facts { needs_last_ids: true, ..plain };
-    let heard = Facts { may_be_heard: true, ..plain };
     let multi = Facts { only_queues: true, ..plain };
     let ping = Facts { needs_only_session: true, ..plain };
     let no_script = Facts { lacks_script: true, ..plain };
@@ -59,13 +57,7 @@ fn each_command_gets_its_place() {
         ("PUBLISH after SET", writing, Publish, plain, Join(Publish), WRITE),
         ("PUBLISH, no overlap", serial, Publish, plain, Drain, None),
         ("PUBLISH after a late one", late, Publish, plain, Drain, None),
-        ("PUBLISH after GET", reading, Publish, plain, Join(Publish), READ),
-        ("PUBLISH behind GET", sent_read, Publish, plain, Join(Publish), READ),
-        ("a subscriber's PUBLISH after GET", reading, Publish, heard, Drain, None),
-        ("GET after PUBLISH", publishing, Read, plain, Drain, None),
-        ("GET after GET and PUBLISH", mixed, Read, plain, Join(Read), READ),
-        ("SET after GET and PUBLISH", mixed, Write, plain, Drain, None),
-        ("XREAD BLOCK after GET and PUBLISH", mixed, Write, xread, Drain, None),
+        ("PUBLISH behind GET", sent_read, Publish, plain, Drain, None),
         ("SET after PUBLISH", publishing, Write, plain, Drain, None),
         ("MULTI", idle, Local, multi, RunHere, None),
         ("MULTI behind SET", sent_write, Local, multi, RunAndQueueReply, None),
