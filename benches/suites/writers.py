@@ -15,7 +15,7 @@ from harness.processes import Failure, next_line, started
 from .libraries import PROGRAMS
 from .loads import Load
 
-# Random moments and the writes in flight explain a rate that is this much lower.
+# The writes in flight explain a rate that is this much lower.
 RATE_SHARE_MIN = 0.75
 
 
@@ -43,9 +43,9 @@ class Writers:
             if process.poll() is not None:
                 raise Failure("the other clients have stopped writing")
             print(file=process.stdin, flush=True)
-            rate = float(next_line(process, "the last writes"))
-        if rate < RATE_SHARE_MIN * self.rate:
-            raise Failure(f"the other clients wrote only {rate:,.0f} keys a second: measure again on a quiet machine")
+            share = float(next_line(process, "the last writes"))
+        if share < RATE_SHARE_MIN:
+            raise Failure(f"the other clients made only {share:.0%} of their writes: measure again on a quiet machine")
 
 
 class BesideWriters:

@@ -1,6 +1,6 @@
 """Sets keys at random moments, whatever the replies do: `writers.py HOST PORT RATE KEYS [OPTION…]`.
 
-It prints a line once it is at work. When it reads a line, it prints the acknowledged writes a second, and ends.
+It prints a line once it is at work. When it reads a line, it prints which share of the planned writes is acknowledged, and ends.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def main(host: str, port: str, rate: str, keys: str, *options: str) -> None:
         connection.setblocking(False)
     began = due = time.monotonic()
     is_warm = False
-    received = 0
+    received = sent = 0
     for connection in itertools.cycle(connections):
         due += random.expovariate(int(rate) / BURST)
         if select.select([sys.stdin], [], [], max(0, due - time.monotonic()))[0]:
@@ -41,10 +41,14 @@ def main(host: str, port: str, rate: str, keys: str, *options: str) -> None:
                     sys.exit(f"a writer got {replies[:200]!r}")
                 received += len(replies)
         connection.sendall(b"".join(template % random.randrange(int(keys)) for _ in range(BURST)))
+        sent += BURST
         if not is_warm and due > began + WARM_UP_S:
             is_warm = True
             print("ready", flush=True)
-    print(received / len(OK) / (time.monotonic() - began), flush=True)
+    # In a short turn, chance alone moves the rate by a fifth. Nobody has read the replies to each connection's last burst.
+    acknowledged_share = received / len(OK) / max(1, sent - CONNECTIONS * BURST)
+    sent_share = (due - began) / (time.monotonic() - began)
+    print(acknowledged_share * sent_share, flush=True)
 
 
 if __name__ == "__main__":
