@@ -8,7 +8,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 
-from .build import PROFILES
+from .build import PROFILES, TUNED
 from .catalog import SUCCESSORS, SUITES
 from .comparisons import locks
 from .costs import groups
@@ -47,8 +47,8 @@ def make_parser() -> argparse.ArgumentParser:
     add("--json", metavar="FILE", help="also write the tables and the figures of each round to this file")
     add("--data", metavar="DIRECTORY", default=tempfile.gettempdir(), help="where the servers keep their files")
     add("--ours", metavar="SERVER", default=os.environ.get("HOLDFAST_SERVER_BIN") or PROFILES[0],
-        help="a program, or a profile to build; default: HOLDFAST_SERVER_BIN, or else release")
-    add("--profile", choices=PROFILES, help="the profile of a server that was copied out of cargo's directory")
+        help="a program, a profile to build, or `tuned`; default: HOLDFAST_SERVER_BIN, or else release")
+    add("--profile", choices=(*PROFILES, TUNED), help="the profile of a server that was copied out of cargo's directory")
     add("--ours-args", metavar="DIRECTIVES", default="", help="directives for Holdfast")
     add("--against", metavar="PEER", default=REDIS, help="a program, or NAME=VERSION of conda-forge (%(default)s)")
     add("--source", metavar="SERVER", default="redis-server", help="migration: a Redis or Valkey of version 7 or later")

@@ -164,7 +164,7 @@ class ThePage(unittest.TestCase):
         for block in Page().blocks():
             if block.text.strip().startswith("Not measured yet"):
                 continue
-            self.assertRegex(block.text, r"; profile `(release|dist)`[^;]*; commit [0-9a-f]{8}(-dirty)?; .*\d+ cores of ")
+            self.assertRegex(block.text, r"; profile `(release|dist|tuned)`[^;]*; commit [0-9a-f]{8}(-dirty)?; .*\d+ cores of ")
 
     def test_no_table_has_more_than_seven_columns(self):
         lines = Page().path.read_text().splitlines()
