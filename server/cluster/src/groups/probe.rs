@@ -16,7 +16,7 @@ use holdfast_raft::transport::{message as msg, relay};
 use holdfast_raft::types::NodeId;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::table::Groups;
 use crate::entry::codec::Wire;
@@ -183,14 +183,32 @@ impl Prober {
                 },
                 new = replaced => Some(new),
             };
-            if new.is_some() && began.elapsed() > RENEW_AFTER {
-                self.peers.reach().renew_connections(self.id);
-            }
             connection = match new {
-                Some(new) => new,
+                Some(new) if began.elapsed() > RENEW_AFTER => {
+                    self.peers.reach().renew_connections(self.id);
+                    new
+                }
+                Some(new) => {
+                    self.renew_unless_answered(connection, began + RENEW_AFTER);
+                    new
+                }
                 None => self.open_direct().await,
             };
         }
+    }
+
+    /// Waits for the probe on a connection that a new one has overtaken. If no answer comes, a firewall has probably
+    /// forgotten all older connections, so those end that have received nothing meanwhile. An idle one ends too, because
+    /// it would hold up its next request until that times out.
+    fn renew_unless_answered(&self, mut overtaken: Connection, deadline: Instant) {
+        let breakers = self.peers.reach().direct_breakers(self.id);
+        breakers.iter().for_each(|breaker| breaker.suspect());
+        tasks::spawn_urgent(async move {
+            match timeout_at(deadline, overtaken.reader.next()).await {
+                Ok(Ok(Some(_))) => breakers.iter().for_each(|breaker| breaker.trust()),
+                _ => breakers.iter().for_each(|breaker| breaker.trip_if_suspect()),
+            }
+        });
     }
 
     /// Ends the connections that stay silent after a gap. A node that was paused answers on all at once.
@@ -200,7 +218,7 @@ impl Prober {
         tasks::spawn(async move {
             // More than once, because an answer from before the gap says nothing of the other direction.
             for _ in 0..RENEW_ROUNDS {
-                breakers.iter().for_each(|breaker| breaker.suspect());
+                breakers.iter().for_each(|breaker| breaker.suspect_if_unanswered());
                 sleep(time_limit).await;
                 breakers.iter().for_each(|breaker| breaker.trip_if_suspect());
             }

@@ -74,7 +74,6 @@ pub(crate) async fn greet(cluster: &Cluster, mut socket: Socket) -> io::Result<G
 
 async fn serve(cluster: &Arc<Cluster>, stream: TcpStream) -> io::Result<()> {
     let node = cluster.home();
-    let _ = stream.set_nodelay(true);
     let peer = stream.peer_addr();
     let shaken = shake(cluster, stream).await;
     HANDSHAKES.fetch_sub(1, Relaxed);

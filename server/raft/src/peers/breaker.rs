@@ -17,7 +17,7 @@ pub struct Breaker {
     is_tripped: AtomicBool,
     /// Whether it has been written to since it was last read.
     is_unanswered: AtomicBool,
-    /// Whether it was unanswered when its link came back, and has not been read since.
+    /// Whether it may be lost, and has not been read since.
     is_suspect: AtomicBool,
     reader: AtomicWaker,
     writer: AtomicWaker,
@@ -31,12 +31,24 @@ impl Breaker {
         self.writer.wake();
     }
 
-    /// Notes that the link is back after a gap.
+    /// Notes that the connection may be lost.
     pub fn suspect(&self) {
-        self.is_suspect.store(self.is_unanswered.load(Relaxed), Relaxed);
+        self.is_suspect.store(true, Relaxed);
     }
 
-    /// Trips if the answer that was due at [`Breaker::suspect`] has still not come.
+    /// As [`Breaker::suspect`], if an answer is due.
+    pub fn suspect_if_unanswered(&self) {
+        if self.is_unanswered.load(Relaxed) {
+            self.suspect();
+        }
+    }
+
+    /// Takes [`Breaker::suspect`] back.
+    pub fn trust(&self) {
+        self.is_suspect.store(false, Relaxed);
+    }
+
+    /// Trips if nothing has arrived since [`Breaker::suspect`].
     pub fn trip_if_suspect(&self) {
         if self.is_suspect.load(Relaxed) {
             self.trip();
@@ -47,7 +59,7 @@ impl Breaker {
     pub(crate) async fn read<T>(&self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let read = self.guard(&self.reader, work).await;
         self.is_unanswered.store(false, Relaxed);
-        self.is_suspect.store(false, Relaxed);
+        self.trust();
         read
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use holdfast_tls::tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use holdfast_tls::{Tls, any_name, begins_handshake};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -23,6 +24,12 @@ use crate::runtime::notices;
 
 /// Maximum time for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Firewalls forget a connection that is idle for a few minutes, as the one for large requests often is. Keep-alives
+/// also end the accepted connections of a member that has lost power, which would otherwise stay for ever.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(60))
+    .with_interval(Duration::from_secs(20))
+    .with_retries(3);
 
 /// Whether members use TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -61,12 +68,18 @@ fn refused(text: String) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, text)
 }
 
+/// A connection also works without these, so a system that lacks one is no failure.
+fn set_options(stream: &TcpStream) {
+    let _ = stream.set_nodelay(true);
+    let _ = SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE);
+}
+
 async fn connect(addr: &str) -> io::Result<TcpStream> {
     let found = names::resolve(addr).await?;
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&found[..])).await;
     let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let stream = connected.inspect_err(|_| names::distrust(addr))?;
-    stream.set_nodelay(true)?;
+    set_options(&stream);
     Ok(stream)
 }
 
@@ -116,6 +129,7 @@ impl Encryption {
     /// `PermissionDenied` with the reason if the peer must not connect in this way.
     /// `UnexpectedEof` if it disconnects without sending anything.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Socket> {
+        set_options(&stream);
         // The handshake between members begins with another byte.
         match (self.mode, in_time(begins_handshake(&stream)).await?) {
             (Mode::Off | Mode::Optional, false) => return Ok(Socket::Plain(stream)),

@@ -5,11 +5,12 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use holdfast_tests::cluster::Place;
+use holdfast_tests::firewall::{self, Filter};
 use holdfast_tests::netns::Link;
 use holdfast_tests::progress::traffic_during;
 use holdfast_tests::rig::Rig;
-use holdfast_tests::slow_names;
 use holdfast_tests::wait::wait_until;
+use holdfast_tests::{skip, slow_names};
 
 use super::{GROUPS, assert_no_error, fail_over};
 
@@ -91,6 +92,40 @@ fn a_majority_serves_while_nobody_can_call_the_leader() {
             rig.cluster.nodes[leader].info("raft_quorum").as_deref() == Some("no")
         });
         assert_hub_serves(&rig, leader, "nobody can call the leader");
+    }
+}
+
+#[test]
+fn writes_run_once_and_are_answered_after_a_firewall_has_forgotten_their_connections() {
+    let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
+    let follower = (rig.cluster.leader() + 1) % 3;
+    let mut client = rig.cluster.nodes[follower].client();
+    let mut total_len = 0;
+    for filter in [Filter::Open, Filter::DropsEstablished] {
+        if let Err(why) = firewall::set(rig.net().unwrap(), follower, &[filter; 3]) {
+            return skip::missing_tool(&format!("a firewall: {why}"));
+        }
+        // The large write takes another connection, which has been idle since before the fault.
+        for len in [1, 100_000] {
+            total_len += len;
+            let reply = client.cmd(&["APPEND", "k", &"x".repeat(len)]);
+            assert_eq!(reply.int(), total_len as i64);
+        }
+    }
+}
+
+#[test]
+fn both_ends_of_the_connections_between_members_have_keep_alives() {
+    let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
+    let leader = rig.cluster.leader();
+    let space = rig.net().unwrap().space(leader);
+    for (end, node) in [("sport", leader), ("dport", (leader + 1) % 3)] {
+        let filter = format!("{end} = :{}", rig.cluster.nodes[node].raft_port);
+        // A connection shows another timer while a packet is under way.
+        wait_until(&format!("a connection with {filter} has a keep-alive timer"), || {
+            let listed = Command::new("ss").args(["-N", &space, "-Htno", &filter]).output();
+            String::from_utf8(listed.unwrap().stdout).unwrap().contains("keepalive")
+        });
     }
 }
 
