@@ -98,11 +98,15 @@ fn a_majority_serves_while_nobody_can_call_the_leader() {
 #[test]
 fn writes_run_once_and_are_answered_after_a_firewall_has_forgotten_their_connections() {
     let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
-    let follower = (rig.cluster.leader() + 1) % 3;
+    let leader = rig.cluster.leader();
+    let follower = (leader + 1) % 3;
     let mut client = rig.cluster.nodes[follower].client();
     let mut total_len = 0;
     for filter in [Filter::Open, Filter::DropsEstablished] {
-        if let Err(why) = firewall::set(rig.net().unwrap(), follower, &[filter; 3]) {
+        // The requests themselves must be lost, or else the follower finds their replies in its log.
+        let mut filters = [Filter::Open; 3];
+        filters[follower] = filter;
+        if let Err(why) = firewall::set(rig.net().unwrap(), leader, &filters) {
             return skip::missing_tool(&format!("a firewall: {why}"));
         }
         // The large write takes another connection, which has been idle since before the fault.
