@@ -2,7 +2,7 @@
 # The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
 # scales the number of seeds.
 
-soak_parts=(slow week mutants torture arq porcupine locks seeds compat fuzz packages dist windows kubernetes reconnects engines large upgrades)
+soak_parts=(slow week mutants torture arq porcupine locks seeds compat fuzz packages dist tuned windows kubernetes reconnects engines large upgrades)
 minutes=${HOLDFAST_SOAK_MINUTES:-10}
 seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
 
@@ -97,13 +97,13 @@ soak_fuzz() {
 
 soak_packages() { cargo build "${workspace[@]}" --bins --tests && scripts/packages; }
 
-# test_archive PROCESSOR: tests the binaries that scripts/release has packed, under QEMU if they need it.
+# test_archive PROCESSOR ARCHIVE: tests the binaries that scripts/release has packed, under QEMU if they need it.
 test_archive() {
     local place=$target/unpacked/$1 emulator=
     [[ $1 = "$(uname -m)" ]] || emulator=qemu-$1
     [[ -z $emulator ]] || have_programs "running on $1" "$emulator:qemu-user" || return 0
     mkdir -p "$place" &&
-        tar --extract --strip-components 1 --directory "$place" --file "$target"/dist/holdfast-*-linux-"$1".tar.gz &&
+        tar --extract --strip-components 1 --directory "$place" --file "$2" &&
         printf '#!/bin/sh\nexec %s "%s" "$@"\n' "$emulator" "$place/bin/holdfast-server" >"$place/server" &&
         chmod +x "$place/server" || return
     local -x HOLDFAST_SERVER_BIN=$place/server
@@ -118,9 +118,17 @@ soak_dist() {
     build || return
     for processor in x86_64 aarch64; do
         have_musl_target "$processor" || continue
-        "${cross[@]}" scripts/release "$processor-unknown-linux-musl" && test_archive "$processor" || status=1
+        "${cross[@]}" scripts/release "$processor-unknown-linux-musl" &&
+            test_archive "$processor" "$target"/dist/holdfast-*-linux-"$processor".tar.gz || status=1
     done
     return $status
+}
+
+soak_tuned() {
+    scripts/tune --check || { skip "the tuned build" "one of its tools is missing"; return 0; }
+    build && HOLDFAST_REQUIRE_DEB=0 scripts/release --tuned &&
+        test_archive "$(uname -m)" "$target"/dist/tuned/holdfast-*.tar.gz &&
+        HOLDFAST_SERVER_BIN=$target/unpacked/$(uname -m)/bin/holdfast-server scripts/torture --minutes "$minutes" --seed "$seed" --libraries
 }
 
 soak_kubernetes() { tests/chart/run --controller && tests/chart/run --upgrades; }

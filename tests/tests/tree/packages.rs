@@ -423,7 +423,7 @@ fn programs_are_built_with_the_features_that_they_require() {
     let (_, features) = program.split_once("required-features = [\"").unwrap();
     let (feature, _) = features.split_once("\"]").unwrap();
     let wanted = format!("--features redlock-client/{feature}");
-    for file in ["scripts/release", "server/packaging/docker/Dockerfile"] {
+    for file in ["scripts/release", "scripts/tune", "server/packaging/docker/Dockerfile"] {
         let script = std::fs::read_to_string(root().join(file)).unwrap();
         assert!(script.contains(&wanted), "{file} builds holdfast-lock without '{wanted}'");
     }
