@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use holdfast_raft::peers::breaker::{Breaker, Suspect};
 use holdfast_raft::peers::vitals::{Mark, Vitals};
 use holdfast_raft::runtime::{notices, tasks};
 use holdfast_raft::transport::frame::{Connection, open_socket};
@@ -16,12 +17,12 @@ use holdfast_raft::transport::{message as msg, relay};
 use holdfast_raft::types::NodeId;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::table::Groups;
 use crate::entry::codec::Wire;
-use crate::peers::Peers;
 use crate::peers::timers::RENEW_AFTER;
+use crate::peers::{Peers, REPLY_TIMEOUT};
 
 /// For this many timeouts of a probe after that, each connection must answer in time.
 const RENEW_ROUNDS: usize = 3;
@@ -189,7 +190,7 @@ impl Prober {
                     new
                 }
                 Some(new) => {
-                    self.renew_unless_answered(connection, began + RENEW_AFTER);
+                    self.renew_unless_answered(connection);
                     new
                 }
                 None => self.open_direct().await,
@@ -200,13 +201,13 @@ impl Prober {
     /// Waits for the probe on a connection that a new one has overtaken. If no answer comes, a firewall has probably
     /// forgotten all older connections, so those end that have received nothing meanwhile. An idle one ends too, because
     /// it would hold up its next request until that times out.
-    fn renew_unless_answered(&self, mut overtaken: Connection, deadline: Instant) {
+    fn renew_unless_answered(&self, mut overtaken: Connection) {
         let breakers = self.peers.reach().direct_breakers(self.id);
-        breakers.iter().for_each(|breaker| breaker.suspect());
+        let suspects: Vec<_> = breakers.iter().map(Breaker::suspect).collect();
         tasks::spawn_urgent(async move {
-            match timeout_at(deadline, overtaken.reader.next()).await {
-                Ok(Ok(Some(_))) => breakers.iter().for_each(|breaker| breaker.trust()),
-                _ => breakers.iter().for_each(|breaker| breaker.trip_if_suspect()),
+            // After a short cut, TCP sends again within this time. Ending connections sooner would cost subscribers theirs.
+            if timeout(REPLY_TIMEOUT, overtaken.reader.next()).await.is_err() {
+                suspects.into_iter().for_each(Suspect::trip_if_silent);
             }
         });
     }
@@ -218,9 +219,10 @@ impl Prober {
         tasks::spawn(async move {
             // More than once, because an answer from before the gap says nothing of the other direction.
             for _ in 0..RENEW_ROUNDS {
-                breakers.iter().for_each(|breaker| breaker.suspect_if_unanswered());
+                let unanswered = breakers.iter().filter(|breaker| breaker.is_unanswered());
+                let suspects: Vec<_> = unanswered.map(Breaker::suspect).collect();
                 sleep(time_limit).await;
-                breakers.iter().for_each(|breaker| breaker.trip_if_suspect());
+                suspects.into_iter().for_each(Suspect::trip_if_silent);
             }
         });
     }

@@ -5,8 +5,9 @@
 
 use std::io;
 use std::pin::pin;
-use std::sync::atomic::AtomicBool;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::task::Poll;
 
 use futures_util::task::AtomicWaker;
@@ -17,8 +18,8 @@ pub struct Breaker {
     is_tripped: AtomicBool,
     /// Whether it has been written to since it was last read.
     is_unanswered: AtomicBool,
-    /// Whether it may be lost, and has not been read since.
-    is_suspect: AtomicBool,
+    /// How often it has been read.
+    reads: AtomicU64,
     reader: AtomicWaker,
     writer: AtomicWaker,
 }
@@ -31,35 +32,21 @@ impl Breaker {
         self.writer.wake();
     }
 
-    /// Notes that the connection may be lost.
-    pub fn suspect(&self) {
-        self.is_suspect.store(true, Relaxed);
+    /// Whether an answer is due.
+    pub fn is_unanswered(&self) -> bool {
+        self.is_unanswered.load(Relaxed)
     }
 
-    /// As [`Breaker::suspect`], if an answer is due.
-    pub fn suspect_if_unanswered(&self) {
-        if self.is_unanswered.load(Relaxed) {
-            self.suspect();
-        }
-    }
-
-    /// Takes [`Breaker::suspect`] back.
-    pub fn trust(&self) {
-        self.is_suspect.store(false, Relaxed);
-    }
-
-    /// Trips if nothing has arrived since [`Breaker::suspect`].
-    pub fn trip_if_suspect(&self) {
-        if self.is_suspect.load(Relaxed) {
-            self.trip();
-        }
+    /// Begins to watch a connection that may be lost.
+    pub fn suspect(self: &Arc<Self>) -> Suspect {
+        Suspect { breaker: Arc::clone(self), reads: self.reads.load(Relaxed) }
     }
 
     /// Reads from the connection, or opens it.
     pub(crate) async fn read<T>(&self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let read = self.guard(&self.reader, work).await;
         self.is_unanswered.store(false, Relaxed);
-        self.trust();
+        self.reads.fetch_add(1, Relaxed);
         read
     }
 
@@ -88,5 +75,22 @@ impl Breaker {
             }
         })
         .await
+    }
+}
+
+/// A connection that may be lost, unless something arrives on it.
+#[derive(Debug)]
+#[must_use]
+pub struct Suspect {
+    breaker: Arc<Breaker>,
+    reads: u64,
+}
+
+impl Suspect {
+    /// Ends the connection if nothing has arrived since [`Breaker::suspect`].
+    pub fn trip_if_silent(self) {
+        if self.breaker.reads.load(Relaxed) == self.reads {
+            self.breaker.trip();
+        }
     }
 }
