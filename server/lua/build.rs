@@ -3,6 +3,8 @@
 use std::{env, fs, io};
 
 const SOURCE: &str = "lua-5.1.5";
+/// Further flags, one on each line, which `scripts/tune` sets. `CFLAGS` would also reach the cryptography.
+const FLAGS_VARIABLE: &str = "HOLDFAST_LUA_CFLAGS";
 
 fn main() -> io::Result<()> {
     println!("cargo:rerun-if-changed={SOURCE}");
@@ -25,6 +27,11 @@ fn main() -> io::Result<()> {
     if env::var("OPT_LEVEL").is_ok_and(|level| level != "0") {
         build.define("_FORTIFY_SOURCE", "2");
     }
-    build.compile("lua5.1");
+    println!("cargo:rerun-if-env-changed={FLAGS_VARIABLE}");
+    let flags = env::var(FLAGS_VARIABLE).unwrap_or_default();
+    build.flags(flags.lines()).compile("lua5.1");
+    if flags.lines().any(|flag| flag == "-fprofile-generate") {
+        println!("cargo:rustc-link-lib=gcov");
+    }
     Ok(())
 }
