@@ -50,7 +50,7 @@ def measure_speed(place: str, case: Case, bench: Bench) -> None:
     found = side_by_side(bench, {name: start(command) for name, command in builds(bench).items()})
     first, *others = found
     for name in others:
-        commands.report(bench, (first, name), bench.row.name, found[first], found[name])
+        commands.report(bench, (first, name), bench.row.title, found[first], found[name])
 
 
 def measure_in_zones(clients: int, bench: Bench) -> None:
@@ -106,13 +106,13 @@ def measure_memory(bench: Bench) -> None:
 
 
 SUITE = Suite("builds", "the profiles quick and dist beside release; `builds OLD NEW…` compares given servers", [
-    Row("leader SET alone", "SET of one client", partial(measure_speed, "leader", Case(SET, clients=1))),
-    *(Row(f"{place} {name} P{depth}", f"{name} at pipeline {depth}",
+    Row("leader SET alone", "leader: SET, one client", partial(measure_speed, "leader", Case(SET, clients=1))),
+    *(Row(f"{place} {name} P{depth}", f"{place}: {name}, pipeline {depth}",
           partial(measure_speed, place, Case(command, depth, fill=strings if name == "GET" else None)))
       for place, depths in PLACES.items() for depth in depths for name, command in COMMANDS.items()),
-    Row("single EVAL P16", "a script at pipeline 16",
+    Row("single EVAL P16", "single: a script, pipeline 16",
         partial(measure_speed, "single", Case(f'EVAL "{COMPARE_AND_DELETE}" 1 {KEY} owner', 16))),
-    *(Row(f"leader {name}", f"leader {name}", partial(measure_jobs, client), [client], stretch=JOB_STRETCH)
+    *(Row(f"leader {name}", f"leader: {name}", partial(measure_jobs, client), [client], stretch=JOB_STRETCH)
       for name, client in QUEUES.items()),
     Row("restart", "ms for a restart with 500,000 keys", measure_restart, stretch=JOB_STRETCH),
     Row("zones SET alone", "SETs per second in three zones, one client", partial(measure_in_zones, 1)),
