@@ -104,9 +104,9 @@ test_archive() {
     [[ -z $emulator ]] || have_programs "running on $1" "$emulator:qemu-user" || return 0
     mkdir -p "$place" &&
         tar --extract --strip-components 1 --directory "$place" --file "$2" &&
-        printf '#!/bin/sh\nexec %s "%s" "$@"\n' "$emulator" "$place/bin/holdfast-server" >"$place/server" &&
-        chmod +x "$place/server" || return
-    local -x HOLDFAST_SERVER_BIN=$place/server
+        printf '#!/bin/sh\nexec %s "%s" "$@"\n' "$emulator" "$place/bin/holdfast-server" >"$place/run-server" &&
+        chmod +x "$place/run-server" || return
+    local -x HOLDFAST_SERVER_BIN=$place/run-server
     step "holdfast-lock on $1" ${emulator:+"$emulator"} "$place/bin/holdfast-lock" --version
     step "transcripts on $1" named_tests --test=transcripts our_server_follows
     step "a follower's transcripts on $1" named_tests --test=transcripts a_follower_follows
