@@ -382,4 +382,5 @@ impl Request {
 }
 
 #[cfg(test)]
+#[path = "command/tests.rs"]
 mod tests;

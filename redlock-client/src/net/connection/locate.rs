@@ -2,8 +2,11 @@
 //!
 //! Routes race through the whole handshake, because a server that hangs still accepts connections.
 
+#[path = "locate/cluster.rs"]
 pub(crate) mod cluster;
+#[path = "locate/failover.rs"]
 pub(crate) mod failover;
+#[path = "locate/replicated.rs"]
 mod replicated;
 
 use futures_util::future::BoxFuture;
