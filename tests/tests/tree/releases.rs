@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod data;
+mod jobs;
 mod memory;
 mod surface;
 
@@ -34,4 +35,5 @@ fn record() {
     fs::create_dir_all(folder.join("data")).unwrap();
     surface::record(&program, folder.file_name().unwrap().to_str().unwrap());
     data::record(&program, &folder.join("data"));
+    jobs::record(&program, &folder);
 }

@@ -12,7 +12,7 @@ use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Node, Place};
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server};
-use holdfast_tests::wait::{wait_until, wait_until_within};
+use holdfast_tests::wait::wait_until;
 use holdfast_tests::wall_clock;
 use holdfast_tests::wire::Reply;
 
@@ -115,7 +115,7 @@ fn tar(dir: &Path, args: &[&str], archive: &Path) {
     assert!(tar.status().unwrap().success(), "{tar:?}");
 }
 
-fn wait_until_serving(node: &Node) {
+pub(super) fn wait_until_serving(node: &Node) {
     wait_until("all groups serve", || !node.operate("DBSIZE").is_any_error());
 }
 
@@ -197,7 +197,7 @@ fn restore(program: &mut Command, store: &Process, server: &mut Server) {
     server.start_again(&[]).unwrap();
 }
 
-fn pack(process: &Process, archive: &Path) {
+pub(super) fn pack(process: &Process, archive: &Path) {
     // Segments of the Raft log are 64 MiB, nearly all zeros.
     let mut find = Command::new("find");
     find.arg(process.dir()).args(["-size", "+1M", "-exec", "fallocate", "--dig-holes", "{}", ";"]);
@@ -272,7 +272,7 @@ pub(super) fn record(program: &Path, folder: &Path) {
 }
 
 /// Replaces the data in the directory of a process that does not run.
-fn unpack(process: &Process, archive: &Path) {
+pub(super) fn unpack(process: &Process, archive: &Path) {
     fs::remove_dir_all(process.dir()).unwrap();
     fs::create_dir(process.dir()).unwrap();
     tar(process.dir(), &["--extract", "--no-same-owner"], archive);
@@ -366,25 +366,4 @@ fn released_directories_of_eight_groups_open() {
 #[test]
 fn released_continuous_backups_are_restored() {
     assert_opens(Fixture::Backup);
-}
-
-/// Its snapshot keeps `a` and `b`. Its log keeps `c` and the member `m`, confirms `f`, and puts `e` back.
-#[test]
-fn a_raft_directory_with_unconfirmed_jobs_opens() {
-    let mut node = Node::new(&[]);
-    node.kill();
-    unpack(
-        &node,
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/protocol-4/data/jobs.tar.gz"),
-    );
-    node.start();
-    wait_until_serving(&node);
-    let client = &mut node.client();
-    // They wait about 10 s for a confirmation.
-    wait_until_within(Duration::from_secs(30), "the jobs return", || {
-        client.info("stats", "returned_jobs") == "5"
-    });
-    assert_eq!(client.line("LRANGE queue:list 0 -1").texts(), ["a", "b", "c", "d", "e"]);
-    assert_eq!(client.line("ZSCORE queue:set m").text(), "1.5");
-    assert_eq!(client.info("stats", "unconfirmed_jobs"), "0");
 }
