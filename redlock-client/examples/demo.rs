@@ -68,12 +68,13 @@ async fn demo(args: &[String]) -> Result<(), Failure> {
 async fn contend(options: &Options) -> Result<(), Failure> {
     let mut servers = Servers::start(options).await?;
     println!(
-        "{} servers ({}) on ports {} to {}, {} workers, TTL {:?}, {:?}",
+        "{} servers ({}) on ports {} to {}, {} workers ({}), TTL {:?}, {:?}",
         options.nodes,
         options.server_bin.display(),
         options.port_base,
         servers.last_port(),
         options.workers,
+        options.mode,
         options.ttl,
         options.duration,
     );
@@ -152,7 +153,7 @@ async fn contend(options: &Options) -> Result<(), Failure> {
 fn start_worker(options: &Options, servers: &Servers, id: usize) -> Result<Child, Failure> {
     let child = Command::new(std::env::current_exe()?)
         .arg("worker")
-        .arg(if options.without_lock { "without-lock" } else { "with-lock" })
+        .arg(&options.mode)
         .arg(options.counter())
         .arg(options.log(id))
         .arg(options.ttl.as_millis().to_string())

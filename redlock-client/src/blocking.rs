@@ -21,10 +21,10 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 
-use crate::error::Error;
-use crate::guard::Lease;
-use crate::lock::Lock;
-use crate::run::Kept;
+use crate::base::Error;
+use crate::locks::guard::Lease;
+use crate::locks::lock::Lock;
+use crate::locks::run::Kept;
 
 /// Acquires locks and waits for them on the calling thread. One thread of its own renews and
 /// releases them, also while the program's threads work. Cheap to clone.

@@ -1,10 +1,16 @@
-//! The client: a handle that locks and elections are made from.
+//! The client: a handle that locks and elections are made from, its settings, and its state.
+//!
+//! Making a client must never connect, and nothing here may take a lock.
+
+pub(crate) mod builder;
+pub(crate) mod ready;
 
 use std::fmt;
 use std::sync::Arc;
 
-use crate::nodes::Nodes;
-use crate::stats::Stats;
+use crate::base::Stats;
+use crate::redlock::Nodes;
+use crate::waiting::waiters::Waiters;
 
 /// A client that acquires locks on a majority of N independent servers.
 ///
@@ -15,6 +21,7 @@ use crate::stats::Stats;
 #[derive(Clone)]
 pub struct RedLock {
     pub(crate) nodes: Arc<Nodes>,
+    pub(crate) waiters: Arc<Waiters>,
 }
 
 impl RedLock {
@@ -41,7 +48,7 @@ impl fmt::Debug for RedLock {
         f.debug_struct("RedLock")
             .field("nodes", &self.nodes.labels())
             .field("node_timeout", &self.nodes.node_timeout)
-            .field("retry", &self.nodes.retry)
+            .field("retry", &self.waiters.retry)
             .finish()
     }
 }

@@ -12,8 +12,9 @@ pub(crate) struct Options {
     pub(crate) ttl: Duration,
     pub(crate) port_base: u16,
     pub(crate) server_bin: PathBuf,
-    /// Workers do not lock. The check must then fail, which shows that it works.
-    pub(crate) without_lock: bool,
+    /// How the workers lock: `native`, `classic` or `without-lock`. With the last one the check must
+    /// fail, which shows that it works.
+    pub(crate) mode: String,
     /// Directory for all files that the demo writes.
     pub(crate) dir: PathBuf,
 }
@@ -27,13 +28,13 @@ impl Options {
             ttl: Duration::from_millis(2000),
             port_base: 21700,
             server_bin: PathBuf::from("redis-server"),
-            without_lock: false,
+            mode: "native".to_owned(),
             dir: std::env::temp_dir().join(format!("holdfast-demo-{}", std::process::id())),
         };
         let mut args = args.iter();
         while let Some(name) = args.next() {
-            if name == "--without-lock" {
-                options.without_lock = true;
+            if let Some(mode @ ("classic" | "without-lock")) = name.strip_prefix("--") {
+                mode.clone_into(&mut options.mode);
                 continue;
             }
             let value = args.next().ok_or_else(|| format!("{name} needs a value"))?;

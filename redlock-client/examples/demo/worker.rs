@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Time between reading the counter and writing it back. Without a lock, others write meanwhile.
 const THINKING: Duration = Duration::from_millis(1);
 
-/// Runs until standard input ends. Arguments: with-lock or without-lock, counter file, log file,
+/// Runs until standard input ends. Arguments: native, classic or without-lock, counter file, log file,
 /// TTL in ms, node URLs.
 pub(crate) async fn main(args: &[String]) -> Result<(), Failure> {
     let [mode, counter, log, ttl_ms, urls @ ..] = args else {
@@ -26,11 +26,9 @@ pub(crate) async fn main(args: &[String]) -> Result<(), Failure> {
     };
     let counter = Path::new(counter);
     let ttl = Duration::from_millis(ttl_ms.parse()?);
-    let redlock = RedLock::builder()
-        .nodes(urls)
-        .node_timeout(ttl / 10)
-        .retry(Retry::forever(RETRY_DELAY))
-        .build()?;
+    let builder = RedLock::builder().nodes(urls).node_timeout(ttl / 10);
+    let builder = if mode == "classic" { builder.classic() } else { builder };
+    let redlock = builder.retry(Retry::forever(RETRY_DELAY)).build()?;
     let lock = redlock.lock("demo:counter", ttl);
     let mut log = OpenOptions::new().create(true).append(true).open(log)?;
     let stopped = tokio::spawn(async { tokio::io::stdin().read_to_end(&mut Vec::new()).await });

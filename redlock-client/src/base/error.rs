@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::guarantee::Guarantee;
+use crate::base::guarantee::Guarantee;
 
 /// Why a lock was not acquired, extended or released.
 ///

@@ -6,16 +6,18 @@
 
 use std::time::Duration;
 
-use crate::error::Error;
+use crate::base::error::Error;
 
 /// Fixed part of the drift: twice the timer resolution of Redis, which is 1 ms.
 const DRIFT_FIXED: Duration = Duration::from_millis(2);
 /// Relative part of the drift, as a divisor. 1 % is far above the rate error of any working clock.
 const DRIFT_DIVISOR: u32 = 100;
+/// Renewing every third of the TTL leaves time for two more attempts before the lease ends.
+pub(crate) const RENEW_DIVISOR: u32 = 3;
 /// Shortest TTL. Drift and one network round trip would use up a shorter one.
 const TTL_MIN: Duration = Duration::from_millis(10);
 /// Longest TTL. More than a year is most likely a mistake in units.
-const TTL_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+pub(crate) const TTL_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// Smallest number of nodes such that any two sets of that size share a node.
 pub(crate) const fn quorum(nodes: usize) -> usize {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::error::Error;
+use crate::base::error::Error;
 
 /// Length of an owner token: 132 random bits, so that no two acquisitions ever share one. Holdfast
 /// stores locks with owners of up to 22 bytes in half the memory.

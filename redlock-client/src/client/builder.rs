@@ -4,25 +4,17 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::{Counters, Error};
 use crate::client::RedLock;
-use crate::error::Error;
-use crate::net::address::{Endpoint, shown};
-use crate::net::command::Dialect;
-use crate::net::kind::NodeKind;
-use crate::net::membership::Membership;
-use crate::net::memory::Memory;
-use crate::net::names::Names;
+use crate::net::address::{Endpoint, Membership, Names, NodeKind, Peers, Routes, Target, shown};
+use crate::net::connection::round_trip::RoundTrip;
+use crate::net::connection::settings::{LastDialect, NodeConfig, Reach, Reached};
 use crate::net::node::Node;
-use crate::net::peers::Peers;
-use crate::net::round_trip::RoundTrip;
-use crate::net::route::Routes;
-use crate::net::settings::{LastDialect, NodeConfig, Reach, Reached};
-use crate::net::target::Target;
-use crate::net::tls::Tls;
-use crate::nodes::Nodes;
-use crate::retry::Retry;
-use crate::stats::Counters;
-use crate::timeout::NodeTimeout;
+use crate::net::protocol::{Dialect, Memory};
+use crate::net::transport::Tls;
+use crate::redlock::{NodeTimeout, Nodes};
+use crate::waiting::retry::Retry;
+use crate::waiting::waiters::Waiters;
 
 /// Connecting takes several round trips.
 const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
@@ -42,6 +34,7 @@ impl RedLock {
 pub struct Builder {
     urls: Vec<String>,
     cluster: bool,
+    classic: bool,
     node_timeout: Option<Duration>,
     connect_timeout: Duration,
     silence_timeout: Option<Duration>,
@@ -57,6 +50,7 @@ impl Default for Builder {
         Self {
             urls: Vec::new(),
             cluster: false,
+            classic: false,
             node_timeout: None,
             connect_timeout: CONNECT_TIMEOUT_DEFAULT,
             silence_timeout: None,
@@ -75,6 +69,7 @@ impl fmt::Debug for Builder {
         f.debug_struct("Builder")
             .field("urls", &self.urls.iter().map(|url| shown(url)).collect::<Vec<_>>())
             .field("cluster", &self.cluster)
+            .field("classic", &self.classic)
             .field("node_timeout", &self.node_timeout)
             .field("connect_timeout", &self.connect_timeout)
             .field("silence_timeout", &self.silence_timeout)
@@ -119,6 +114,20 @@ impl Builder {
     /// [`Error::Config`].
     pub fn cluster(mut self) -> Self {
         self.cluster = true;
+        self
+    }
+
+    /// Takes classic keys on Holdfast, as on Redis: `SET NX PX`, and scripts that compare the owner.
+    ///
+    /// Choose this while other libraries lock the same names. Holdfast answers their GET on a
+    /// native lock with `WRONGTYPE`, so some of them would fail instead of waiting. Classic and
+    /// native holders exclude one another, but [`RedLock::holder`] sees only the client's own kind.
+    ///
+    /// Everything that needs Holdfast servers is then unavailable: there are no tokens or queues,
+    /// and the guarantee is [`Guarantee::Lease`](crate::Guarantee::Lease). Give independent servers
+    /// `lock-quarantine-scope all`, so that their quarantine covers these keys.
+    pub fn classic(mut self) -> Self {
+        self.classic = true;
         self
     }
 
@@ -238,6 +247,7 @@ impl Builder {
             names: Names::new(self.connect_timeout),
             routes: Routes::default(),
             membership: Membership::default(),
+            is_classic: self.classic,
             dialect: LastDialect::default(),
             reach: Reach::default(),
             round_trip: RoundTrip::default(),
@@ -252,14 +262,14 @@ impl Builder {
             for config in &mut configs {
                 config.label = "memory".to_owned();
                 config.memory = Some(Memory::default());
-                config.dialect.set(Dialect::Native);
+                config.dialect.set(if self.classic { Dialect::Plain } else { Dialect::Native });
                 config.reach.set(Reached::Open);
             }
         }
         let list = configs.into_iter().map(Node::new).collect();
-        let mut nodes = Nodes::new(list, peers, node_timeout, self.retry, counters);
-        (nodes.key_prefix, nodes.queueing) = (self.key_prefix, self.queueing && !self.in_memory);
-        Ok(RedLock { nodes: Arc::new(nodes) })
+        let nodes = Nodes::new(list, peers, node_timeout, self.key_prefix, counters);
+        let waiters = Waiters::new(self.retry, self.queueing && !self.in_memory);
+        Ok(RedLock { nodes: Arc::new(nodes), waiters: Arc::new(waiters) })
     }
 
     fn check_timeouts(&self) -> Result<(), Error> {

@@ -1,8 +1,8 @@
 //! The state of each node, for a program that wants to know it before it needs a lock.
 
+use crate::base::{Error, NodeCause};
 use crate::client::RedLock;
-use crate::error::{Error, NodeCause};
-use crate::net::command::{Dialect, Outcome};
+use crate::net::protocol::{Dialect, Outcome};
 
 /// Whether one node answers. Returned by [`RedLock::ready`].
 #[derive(Clone, Debug)]
@@ -11,7 +11,7 @@ pub struct NodeStatus {
     /// The node's address, without credentials.
     pub node: String,
     /// Whether it is a Holdfast server, which gives fencing tokens and has queues. `None` if it has
-    /// never answered.
+    /// never answered. With [classic keys](crate::Builder::classic) no node counts as one.
     pub native: Option<bool>,
     /// Why it cannot be used; `None` if it answers.
     pub failure: Option<NodeCause>,

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use crate::base::{Error, random_fraction};
 use crate::client::RedLock;
-use crate::error::Error;
-use crate::guard::Lease;
-use crate::holder::Holder;
-use crate::lock::Lock;
-use crate::owner::random_fraction;
-use crate::retry::Retry;
-use crate::run::Kept;
+use crate::locks::guard::Lease;
+use crate::locks::holder::Holder;
+use crate::locks::lock::Lock;
+use crate::locks::run::Kept;
+use crate::waiting::retry::Retry;
 
 /// How often an observer asks the nodes per TTL.
 const LOOKS_PER_TTL: u32 = 4;

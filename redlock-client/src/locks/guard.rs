@@ -15,19 +15,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-use crate::claim::Held;
-use crate::clock::BootInstant;
-use crate::error::Error;
-use crate::guarantee::Guarantee;
-use crate::lease::Ttl;
-use crate::local_queue::Holding;
-use crate::net::claim::{Claim, check_description};
-use crate::net::verb::{Across, Verb};
-use crate::nodes::Nodes;
-use crate::owner::Owner;
-use crate::round::{Round, Verdict};
-use crate::stats::Event;
-use crate::term::{Term, ending};
+use crate::base::{BootInstant, Error, Event, Guarantee, Owner, Ttl};
+use crate::locks::term::{Term, ending};
+use crate::net::protocol::{Across, Claim, Verb, check_description};
+use crate::redlock::{Grant, Held, Nodes, Round, Verdict};
+use crate::waiting::local_queue::Holding;
 
 /// A read-only view of an acquired lock. It can be cloned and sent to other tasks. The lock is
 /// released with its guard, whether or not views are left.
@@ -138,26 +130,23 @@ impl fmt::Debug for Lease {
 #[must_use = "a guard that is dropped releases its lock at once"]
 pub struct Guard {
     held: Held,
+    /// Shows the other tasks of this client that the lock is held.
+    holding: Option<Holding>,
+    /// The end of the shortest hold, if the lock has one.
+    kept_until: Option<BootInstant>,
     lease: Lease,
     term: watch::Sender<Term>,
 }
 
 impl Guard {
-    pub(crate) fn new(
-        held: Held,
-        deadline: BootInstant,
-        token: Option<u64>,
-        guarantee: Guarantee,
-    ) -> Self {
-        let (term, receiver) = watch::channel(Term::until(deadline));
+    pub(crate) fn new(grant: Grant, holding: Option<Holding>, at_least: Duration) -> Self {
+        let Grant { held, ends_at, token, guarantee } = grant;
+        held.nodes().counters.count(Event::acquired);
+        let (term, receiver) = watch::channel(Term::until(ends_at));
         let claim = Arc::clone(held.claim());
         let lease = Lease { owner: claim.owner.clone(), token, guarantee, term: receiver, claim };
-        Self { held, lease, term }
-    }
-
-    /// Keeps `holding` until the lock is released.
-    pub(crate) fn attach(&mut self, holding: Holding) {
-        self.held.keep(holding);
+        let kept_until = (!at_least.is_zero()).then(|| BootInstant::now().after(at_least));
+        Self { held, holding, kept_until, lease, term }
     }
 
     /// Returns a view that can be handed to other tasks.
@@ -167,6 +156,10 @@ impl Guard {
 
     pub(crate) fn claim(&self) -> &Arc<Claim> {
         self.held.claim()
+    }
+
+    pub(crate) fn has_shortest_hold(&self) -> bool {
+        self.kept_until.is_some()
     }
 
     pub(crate) fn nodes(&self) -> &Arc<Nodes> {
@@ -364,7 +357,14 @@ impl Guard {
             counters.count(Event::lost);
         }
         counters.count(Event::released);
-        self.held.release()
+        // What is left of a lost lock on a minority would only hinder the next holder.
+        if !expired && let Some(end) = self.kept_until {
+            self.held.claim().keep_until(end);
+        }
+        let round = self.held.release();
+        // The next task of this client asks now. On each node its request follows the release.
+        self.holding = None;
+        round
     }
 }
 

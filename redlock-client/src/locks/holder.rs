@@ -6,15 +6,10 @@ use std::time::SystemTime;
 
 use futures_util::future::join_all;
 
+use crate::base::{Error, Owner};
 use crate::client::RedLock;
-use crate::error::Error;
-use crate::net::cause::Cause;
-use crate::net::claim::Claim;
-use crate::net::command::Answer;
+use crate::net::protocol::{Answer, Cause, Claim, Sighting, Verb};
 use crate::net::removal::Removal;
-use crate::net::replies::Sighting;
-use crate::net::verb::Verb;
-use crate::owner::Owner;
 
 /// The holder of a lock, as a majority of the nodes reports it. Returned by [`RedLock::holder`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,14 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
+use crate::base::{Error, Owner, Ttl, quorum, random_fraction};
 use crate::client::RedLock;
-use crate::error::Error;
-use crate::lease::{Ttl, quorum};
-use crate::net::claim::Claim;
-use crate::net::command::Answer;
-use crate::net::verb::Verb;
-use crate::outage::Outage;
-use crate::owner::{Owner, random_fraction};
+use crate::net::protocol::{Answer, Claim, Verb};
+use crate::waiting::outage::Outage;
 
 /// Most parties of a latch. A node reports all of them in one reply.
 const PARTIES_MAX: usize = 1000;
@@ -112,7 +108,7 @@ impl Latch {
     /// # Cancel safety
     /// Safe to drop.
     pub async fn wait(&self) -> Result<(), Error> {
-        let nodes = &self.client.nodes;
+        let RedLock { nodes, waiters } = &self.client;
         let mut known = BTreeSet::new();
         // Kept between the waits, so that no ring is missed.
         let mut bell = None;
@@ -122,7 +118,7 @@ impl Latch {
                 // A majority knows all of them, so every later call finds the latch open too.
                 Ok(_) if self.missing(&known) == 0 => {
                     // A message wakes one task, which passes that on.
-                    nodes.bells.ring(&self.key);
+                    waiters.bells.ring(&self.key);
                     return Ok(());
                 }
                 Ok(arrived) => {
@@ -134,13 +130,13 @@ impl Latch {
                 }
                 Err(error) if error.is_transient() => {
                     tracing::debug!(%error, "no majority tells who has arrived");
-                    outage.note(&nodes.warnings, &self.key, &error);
+                    outage.note(&waiters.warnings, &self.key, &error);
                 }
                 Err(error) => return Err(error),
             }
             match nodes.messenger() {
                 Some(node) => {
-                    let bell = bell.insert(nodes.bells.of(&self.key, node));
+                    let bell = bell.insert(waiters.bells.of(&self.key, node));
                     let interval = ASK_INTERVAL.mul_f64(0.5 + random_fraction());
                     let _ = timeout(interval, bell.notified()).await;
                 }
@@ -175,7 +171,7 @@ impl Latch {
             )));
         }
         let ttl = Ttl::new(self.ttl)?;
-        let nodes = &self.client.nodes;
+        let RedLock { nodes, waiters } = &self.client;
         let mut retries = 0;
         loop {
             nodes.connect(quorum(nodes.count()), None).await?;
@@ -200,11 +196,11 @@ impl Latch {
             };
             match heard {
                 Some(arrived) => return Ok(arrived),
-                None if nodes.retry.allows(retries) => {}
+                None if waiters.retry.allows(retries) => {}
                 None => return Err(round.tally.unreachable(&nodes.labels())),
             }
             retries += 1;
-            sleep(nodes.retry.next_delay()).await;
+            sleep(waiters.retry.next_delay()).await;
         }
     }
 }

@@ -8,18 +8,15 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-use crate::acquire::{Acquisition, Wanted};
-use crate::attempt::Terms;
+use crate::base::{Error, Event, Guarantee, TTL_MAX, Ttl, report_wait};
 use crate::client::RedLock;
-use crate::error::Error;
-use crate::guarantee::Guarantee;
-use crate::guard::{Guard, Lease};
-use crate::lease::Ttl;
-use crate::net::claim::{Mode, check_description};
-use crate::outage::Warn;
-use crate::retry::Retry;
-use crate::run::{self, Kept, Renewal};
-use crate::stats::{Event, report_wait};
+use crate::locks::guard::{Guard, Lease};
+use crate::locks::run::{self, Kept, Renewal};
+use crate::net::protocol::{Mode, check_description};
+use crate::redlock::Terms;
+use crate::waiting::acquire::acquire;
+use crate::waiting::contender::{Call, Wanted};
+use crate::waiting::retry::Retry;
 
 /// Most permits that a semaphore can have. The servers have the same limit.
 const PERMITS_MAX: u32 = 1 << 30;
@@ -60,34 +57,29 @@ impl RedLock {
 #[must_use = "a lock does nothing until it is acquired"]
 pub struct Lock {
     client: RedLock,
-    keys: Vec<Bytes>,
+    wanted: Wanted,
     ttl: Duration,
     retry: Retry,
-    mode: Mode,
     /// Whether the caller asked for two modes at once.
     ambiguous: bool,
-    data: Option<Bytes>,
-    delay: Option<Duration>,
     require: Option<Guarantee>,
+    at_least: Duration,
     max_hold: Option<Duration>,
-    warn: Option<Warn>,
 }
 
 impl Lock {
     pub(crate) fn new(client: RedLock, keys: Vec<Bytes>, ttl: Duration) -> Self {
-        let retry = client.nodes.retry;
+        let retry = client.waiters.retry;
+        let wanted = Wanted { keys, ..Wanted::default() };
         Self {
             client,
-            keys,
+            wanted,
             ttl,
             retry,
-            mode: Mode::Exclusive,
             ambiguous: false,
-            data: None,
-            delay: None,
             require: None,
+            at_least: Duration::ZERO,
             max_hold: None,
-            warn: None,
         }
     }
 
@@ -97,8 +89,8 @@ impl Lock {
     /// In a queue, readers wait for writers that arrived before them. Needs Holdfast servers.
     /// Cannot be combined with [`permits`](Self::permits).
     pub fn shared(mut self) -> Self {
-        self.ambiguous |= matches!(self.mode, Mode::Permits { .. });
-        self.mode = Mode::Shared;
+        self.ambiguous |= matches!(self.wanted.mode, Mode::Permits { .. });
+        self.wanted.mode = Mode::Shared;
         self
     }
 
@@ -110,15 +102,15 @@ impl Lock {
     /// the limit is N or more. One server or a Raft cluster counts as one node. Needs Holdfast
     /// servers. Cannot be combined with [`shared`](Self::shared).
     pub fn permits(mut self, count: u32, limit: u32) -> Self {
-        self.ambiguous |= self.mode == Mode::Shared;
-        self.mode = Mode::Permits { count, limit };
+        self.ambiguous |= self.wanted.mode == Mode::Shared;
+        self.wanted.mode = Mode::Permits { count, limit };
         self
     }
 
     /// Describes the holder in at most 4096 bytes. LOCK.INFO, LOCK.LIST and observers of an
     /// election show the text. Redis and Valkey do not store it.
     pub fn describe(mut self, text: impl Into<Vec<u8>>) -> Self {
-        self.data = Some(Bytes::from(text.into()));
+        self.wanted.data = Some(Bytes::from(text.into()));
         self
     }
 
@@ -128,7 +120,7 @@ impl Lock {
     /// It gives work that does not know of the loss time to end. A release ends the lock at once,
     /// as always. Needs Holdfast servers.
     pub fn delay(mut self, delay: Duration) -> Self {
-        self.delay = Some(delay);
+        self.wanted.delay = Some(delay);
         self
     }
 
@@ -139,6 +131,19 @@ impl Lock {
     /// [`Guarantee::Lease`] otherwise.
     pub fn require(mut self, guarantee: Guarantee) -> Self {
         self.require = Some(guarantee);
+        self
+    }
+
+    /// Sets a shortest hold. A lock that is released or dropped early stays taken until `time` after
+    /// its grant, and then expires. The caller does not wait for that, and may exit.
+    ///
+    /// So a short job that several machines start at about the same time runs only once. The time
+    /// may exceed the TTL: the release sets it on the nodes. A holder that crashes, or whose release
+    /// reaches no majority, loses the lock after its TTL. A failed attempt is released at once.
+    ///
+    /// A [`delay`](Self::delay) follows this expiry too. A session cannot keep such a lock.
+    pub fn at_least(mut self, time: Duration) -> Self {
+        self.at_least = time;
         self
     }
 
@@ -163,7 +168,7 @@ impl Lock {
     /// bindings to languages whose programs do not see `tracing`.
     #[doc(hidden)]
     pub fn on_warning(mut self, warn: impl Fn(String) + Send + Sync + 'static) -> Self {
-        self.warn = Some(Arc::new(warn));
+        self.wanted.warn = Some(Arc::new(warn));
         self
     }
 
@@ -337,34 +342,30 @@ impl Lock {
     async fn acquire_until(&self, retry: Retry, deadline: Option<Instant>) -> Result<Guard, Error> {
         let ttl = Ttl::new(self.ttl)?;
         self.check()?;
-        let key = String::from_utf8_lossy(&self.keys[0]);
-        let span =
-            tracing::debug_span!("redlock.acquire", %key, keys = self.keys.len(), ttl = ?self.ttl);
-        let wanted = Wanted {
-            keys: self.keys.clone(),
-            mode: self.mode,
-            data: self.data.clone(),
-            delay: self.delay,
-            warn: self.warn.clone(),
+        let key = String::from_utf8_lossy(&self.wanted.keys[0]);
+        let span = tracing::debug_span!("redlock.acquire", %key, keys = self.wanted.keys.len(), ttl = ?self.ttl);
+        let call = Call {
+            nodes: &self.client.nodes,
+            waiters: &self.client.waiters,
+            wanted: &self.wanted,
             terms: Terms { ttl, ttl_asked: self.ttl, require: self.require },
+            began: Instant::now(),
+            deadline,
         };
         let mut undecided = CountCancelled(Some(&self.client));
-        let acquisition = Acquisition::new(&self.client.nodes, &wanted, retry, deadline);
-        let began = Instant::now();
-        let acquired = acquisition.run().instrument(span).await;
+        let acquired = acquire(&call, retry).instrument(span).await;
         undecided.0 = None;
-        if acquired.is_ok() {
-            report_wait(began.elapsed());
-        }
-        acquired
+        let guard = acquired.map(|(grant, holding)| Guard::new(grant, holding, self.at_least))?;
+        report_wait(call.began.elapsed());
+        Ok(guard)
     }
 
     /// Refuses settings that no node would accept.
     fn check(&self) -> Result<(), Error> {
-        if self.keys.is_empty() {
+        if self.wanted.keys.is_empty() {
             return Err(Error::Config("no resource to lock: name at least one".to_owned()));
         }
-        if let Mode::Permits { count, limit } = self.mode
+        if let Mode::Permits { count, limit } = self.wanted.mode
             && (count == 0 || count > limit || limit > PERMITS_MAX)
         {
             return Err(Error::Config(format!(
@@ -377,6 +378,12 @@ impl Lock {
                     .to_owned(),
             ));
         }
+        if self.at_least > TTL_MAX {
+            return Err(Error::Config(format!(
+                "a shortest hold of {:?}: use at most {TTL_MAX:?}",
+                self.at_least
+            )));
+        }
         if self.require == Some(Guarantee::Linearizable) && !self.client.nodes.is_cluster() {
             // Independent servers never can, whatever they are.
             return Err(Error::GuaranteeUnavailable {
@@ -385,14 +392,14 @@ impl Lock {
                 nodes: self.client.nodes.labels().into_iter().map(str::to_owned).collect(),
             });
         }
-        check_description(self.data.as_deref().unwrap_or_default())
+        check_description(self.wanted.data.as_deref().unwrap_or_default())
     }
 }
 
 impl fmt::Debug for Lock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Lock")
-            .field("keys", &self.keys)
+            .field("keys", &self.wanted.keys)
             .field("ttl", &self.ttl)
             .field("retry", &self.retry)
             .finish_non_exhaustive()

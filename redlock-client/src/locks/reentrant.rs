@@ -5,10 +5,10 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::Mutex;
 
-use crate::error::Error;
-use crate::guard::Lease;
-use crate::lock::Lock;
-use crate::run::Kept;
+use crate::base::Error;
+use crate::locks::guard::Lease;
+use crate::locks::lock::Lock;
+use crate::locks::run::Kept;
 
 impl Lock {
     /// Makes the lock re-entrant for all users of the returned handle.

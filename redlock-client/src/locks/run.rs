@@ -9,11 +9,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 use tracing::Instrument;
 
-use crate::error::Error;
-use crate::guard::{Guard, Lease};
+use crate::base::{Error, RENEW_DIVISOR};
+use crate::locks::guard::{Guard, Lease};
 
-/// Renewing every third of the TTL leaves time for two more attempts before the lease ends.
-pub(crate) const RENEW_DIVISOR: u32 = 3;
 /// After a failed renewal, wait this part of the remaining lease. So attempts become more frequent
 /// near its end.
 const RETRY_DIVISOR: u32 = 4;

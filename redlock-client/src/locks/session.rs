@@ -13,28 +13,20 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
-use crate::claim::Held;
+use crate::base::{BootInstant, Error, Event, Owner, RENEW_DIVISOR, Ttl, locked, quorum};
 use crate::client::RedLock;
-use crate::clock::BootInstant;
-use crate::error::Error;
-use crate::guard::{Guard, Lease};
-use crate::lease::{Ttl, quorum};
-use crate::net::claim::{Claim, Mode};
-use crate::net::command::Answer;
-use crate::net::verb::Verb;
-use crate::nodes::Nodes;
-use crate::owner::Owner;
-use crate::round::{Round, Verdict};
-use crate::run::{RENEW_DIVISOR, retry_delay};
-use crate::stats::Event;
-use crate::term::{Term, ending};
+use crate::locks::guard::{Guard, Lease};
+use crate::locks::run::retry_delay;
+use crate::locks::term::{Term, ending};
+use crate::net::protocol::{Answer, Claim, Mode, Verb};
+use crate::redlock::{Held, Nodes, Round, Verdict};
 
 /// Most locks to tie again on one node at each renewal. More would leave no room for other
 /// requests.
@@ -119,7 +111,7 @@ impl Session {
     /// # Errors
     /// If there is an error, the lock is released. [`Error::Lost`] if the lock or the session had
     /// been lost. [`Error::Unreachable`] if too few nodes answered. [`Error::Config`] if the lock
-    /// has several resources or is from another client.
+    /// has several resources or a shortest hold, or is from another client.
     ///
     /// # Cancel safety
     /// Dropping the future releases the lock.
@@ -129,6 +121,11 @@ impl Session {
         if !Arc::ptr_eq(guard.nodes(), &leases.nodes) || claim.keys.len() != 1 {
             return Err(Error::Config(
                 "a session keeps locks on one resource each, from its own client".to_owned(),
+            ));
+        }
+        if guard.has_shortest_hold() {
+            return Err(Error::Config(
+                "a session's locks end with it: acquire this one without at_least()".to_owned(),
             ));
         }
         // Invariant: a node gets the lock back only while a majority holds it without interruption.
@@ -260,8 +257,7 @@ impl fmt::Debug for Place {
 
 impl Leases {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // The data is consistent after each statement, so a panic elsewhere does no harm.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 
     /// Renews the lease of each node, or asks for a new one if a node has lost it.

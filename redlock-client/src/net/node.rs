@@ -3,21 +3,19 @@
 //! Sending never waits and never fails, so `Drop` can do it. The outcome of a request comes back
 //! through its channel.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::net::actor::{Actor, report_dead};
-use crate::net::cause::Cause;
-use crate::net::claim::Mode;
-use crate::net::command::Request;
-use crate::net::lane::Lanes;
-use crate::net::rescue;
-use crate::net::settings::NodeConfig;
-use crate::net::verb::Verb;
+use crate::base::locked;
+use crate::net::connection::actor::{Actor, report_dead};
+use crate::net::connection::lane::Lanes;
+use crate::net::connection::rescue;
+use crate::net::connection::settings::NodeConfig;
+use crate::net::protocol::{Answer, Cause, Mode, Request, Verb};
 
-/// Most acquisitions in progress per node. Twice the largest [`window`](crate::window), so a node
+/// Most acquisitions in progress per node. Twice the largest [`window`](crate::redlock::window), so a node
 /// reaches this only if it lags behind a quorum, which does not need it then.
 pub(crate) const ACQUISITIONS_MAX: usize = 1024;
 /// Most other requests, counted apart so that no renewal is refused because of acquisitions. This
@@ -63,7 +61,10 @@ impl Node {
             if !request.is_live() {
                 return report_dead(&mut request);
             }
-            let outcome = memory.answer(&request);
+            let outcome = match memory.answer(&request) {
+                Ok(Answer::Granted(_)) if self.config.is_classic => Ok(Answer::Done),
+                outcome => outcome,
+            };
             return request.report(outcome);
         }
         if !request.is_release() {
@@ -88,7 +89,7 @@ impl Node {
     /// Passes the request to the task, and starts one if there is none. Returns the request if
     /// there is no runtime.
     fn enqueue(&self, request: Request) -> Result<(), Request> {
-        let mut task = self.task.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut task = locked(&self.task);
         let request = match task.as_ref() {
             Some(queue) => match queue.send(request) {
                 Ok(()) => return Ok(()),

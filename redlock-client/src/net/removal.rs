@@ -8,16 +8,14 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::time::timeout;
 
-use crate::net::cause::Cause;
-use crate::net::codec::{Reply, encode};
-use crate::net::command::{Answer, Dialect, Outcome};
+use crate::net::connection::link::Link;
+use crate::net::connection::locate;
+use crate::net::connection::settings::NodeConfig;
 use crate::net::denial::LinkError;
-use crate::net::link::Link;
-use crate::net::locate;
-use crate::net::replies::sightings;
-use crate::net::script::{self, Form};
-use crate::net::settings::NodeConfig;
-use crate::net::stream::Closing;
+use crate::net::protocol::{
+    Answer, Cause, Dialect, Form, Outcome, Reply, encode, script, sightings,
+};
+use crate::net::transport::Closing;
 
 /// What a node has at the key.
 #[derive(Clone, PartialEq, Debug)]

@@ -6,11 +6,9 @@
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::claim::Held;
-use crate::lease::Ttl;
-use crate::net::cause::Cause;
-use crate::net::command::{Answer, Outcome};
-use crate::net::verb::{Across, Verb};
+use crate::base::Ttl;
+use crate::net::protocol::{Across, Answer, Cause, Outcome, Verb};
+use crate::redlock::held::Held;
 
 /// Most resources, so that one transaction does not hold up the groups for long.
 const KEYS_MAX: usize = 1000;

@@ -11,12 +11,9 @@
 //! Nodes without tokens (Redis, Valkey) count only for a plain RedLock, which is a lease without a
 //! token.
 
-use crate::error::Error;
-use crate::guarantee::Guarantee;
-use crate::lease::quorum;
-use crate::net::cause::Cause;
-use crate::net::command::{Answer, Dialect, Outcome};
-use crate::round::Tally;
+use crate::base::{Error, Guarantee, quorum};
+use crate::net::protocol::{Answer, Cause, Dialect, Outcome};
+use crate::redlock::round::Tally;
 
 /// What to do next.
 #[derive(Clone, PartialEq, Eq, Debug)]

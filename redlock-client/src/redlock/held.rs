@@ -5,13 +5,19 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::clock::BootInstant;
-use crate::lease::Ttl;
-use crate::local_queue::Holding;
-use crate::net::claim::Claim;
-use crate::net::verb::Verb;
-use crate::nodes::Nodes;
-use crate::round::{Round, Verdict};
+use crate::base::{BootInstant, Guarantee, Ttl};
+use crate::net::protocol::{Claim, Verb};
+use crate::redlock::nodes::Nodes;
+use crate::redlock::round::{Round, Verdict};
+
+/// A claim that a quorum has granted in time.
+pub(crate) struct Grant {
+    pub(crate) held: Held,
+    /// Until when the holder may rely on it.
+    pub(crate) ends_at: BootInstant,
+    pub(crate) token: Option<u64>,
+    pub(crate) guarantee: Guarantee,
+}
 
 /// An acquisition that some nodes may have granted. Dropping it releases on all nodes, whether or
 /// not the lock was acquired.
@@ -23,15 +29,12 @@ pub(crate) struct Held {
     claim: Arc<Claim>,
     /// The longest TTL that any node was asked for.
     ttl: Ttl,
-    /// Shows the other tasks of this client that the lock is held. They ask for it after the
-    /// release.
-    holding: Option<Holding>,
     released: bool,
 }
 
 impl Held {
     pub(crate) fn new(nodes: Arc<Nodes>, claim: Arc<Claim>, ttl: Ttl) -> Self {
-        Self { nodes, claim, ttl, holding: None, released: false }
+        Self { nodes, claim, ttl, released: false }
     }
 
     pub(crate) fn claim(&self) -> &Arc<Claim> {
@@ -45,11 +48,6 @@ impl Held {
 
     pub(crate) fn nodes(&self) -> &Arc<Nodes> {
         &self.nodes
-    }
-
-    /// Keeps `holding` until the claim is released.
-    pub(crate) fn keep(&mut self, holding: Holding) {
-        self.holding = Some(holding);
     }
 
     pub(crate) fn is_released(&self) -> bool {
@@ -73,10 +71,7 @@ impl Held {
         // Twice the TTL, because a node may start the TTL of a delayed request late.
         let not_after = BootInstant::now().after(self.ttl.as_duration() * 2);
         let timeout = self.nodes.release_timeout(self.ttl);
-        let round = self.nodes.ask(Verb::Release { not_after }, &self.claim, timeout);
-        // The next task of this client asks now. On each node its request follows the release.
-        self.holding = None;
-        round
+        self.nodes.ask(Verb::Release { not_after }, &self.claim, timeout)
     }
 
     /// Decides the round of a release. It gets more time while the client reconnects, but only what

@@ -6,31 +6,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, Semaphore, mpsc};
+use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout_at};
 
-use crate::error::Error;
-use crate::lease::{Ttl, quorum};
-use crate::local_queue::LocalQueues;
-use crate::net::bell::Bells;
-use crate::net::claim::Claim;
-use crate::net::command::{Dialect, Outcomes, Request};
-use crate::net::kind::NodeKind;
-use crate::net::lane::LANES_MAX;
+use crate::base::{Counters, Error, Owner, Ttl, quorum};
+use crate::net::address::{NodeKind, Peers};
+use crate::net::connection::round_trip::RoundTrip;
+use crate::net::connection::settings::Reached;
 use crate::net::node::Node;
-use crate::net::peers::Peers;
-use crate::net::round_trip::RoundTrip;
-use crate::net::settings::Reached;
-use crate::net::verb::Verb;
-use crate::outage::Warnings;
-use crate::owner::Owner;
-use crate::retry::Retry;
-use crate::rivals::Rivals;
-use crate::round::{Round, Tally};
-use crate::silence::Checks;
-use crate::stats::Counters;
-use crate::timeout::NodeTimeout;
-use crate::window::Window;
+use crate::net::protocol::{Claim, Dialect, Outcomes, Request, Verb};
+use crate::redlock::round::{Round, Tally};
+use crate::redlock::timeout::NodeTimeout;
+use crate::redlock::window::Window;
 
 /// How long the first acquisition of a client waits for the remaining nodes after a majority is
 /// connected. Only connected nodes can be compared with one another.
@@ -44,26 +31,15 @@ pub(crate) struct Nodes {
     list: Vec<Arc<Node>>,
     peers: Arc<Peers>,
     pub(crate) node_timeout: NodeTimeout,
-    pub(crate) retry: Retry,
     pub(crate) counters: Arc<Counters>,
     /// Comes before each key on the servers.
-    pub(crate) key_prefix: Vec<u8>,
-    /// Whether to wait in queues, of this client and of the nodes.
-    pub(crate) queueing: bool,
-    pub(crate) queues: LocalQueues,
-    pub(crate) bells: Bells,
-    pub(crate) rivals: Rivals,
-    pub(crate) warnings: Warnings,
+    key_prefix: Vec<u8>,
     /// How long attempts take until they are decided.
     pub(crate) round_trip: RoundTrip,
     majority_window: Arc<Window>,
     /// For semaphores that need more than a majority. One silent node stalls them, and that must
     /// not hold up other locks.
     supermajority_window: Arc<Window>,
-    /// Places for tasks that [`gather`](crate::gather) resources. Fewer than there are lanes, so
-    /// that those who wait for a reserved resource leave a lane to the task that has it.
-    pub(crate) gathering: Semaphore,
-    pub(crate) checks: Checks,
     /// Held from WATCH to EXEC, because all tasks share the connection and so its watched keys.
     pub(crate) watching: Mutex<()>,
     /// Whether every node has had time to connect.
@@ -78,26 +54,18 @@ impl Nodes {
         list: Vec<Node>,
         peers: Arc<Peers>,
         node_timeout: NodeTimeout,
-        retry: Retry,
+        key_prefix: Vec<u8>,
         counters: Arc<Counters>,
     ) -> Self {
         Self {
             list: list.into_iter().map(Arc::new).collect(),
             peers,
             node_timeout,
-            retry,
             counters,
-            key_prefix: Vec::new(),
-            queueing: true,
-            queues: LocalQueues::default(),
-            bells: Bells::default(),
-            rivals: Rivals::default(),
-            warnings: Warnings::default(),
+            key_prefix,
             round_trip: RoundTrip::default(),
             majority_window: Arc::default(),
             supermajority_window: Arc::default(),
-            gathering: Semaphore::new(LANES_MAX - 1),
-            checks: Checks::default(),
             watching: Mutex::new(()),
             met: AtomicBool::new(false),
             meeting: Mutex::new(()),
@@ -150,6 +118,12 @@ impl Nodes {
             }
             NodeTimeout::Fixed(_) | NodeTimeout::Cluster(Some(_)) => timeout,
         }
+    }
+
+    /// Whether `quorum` nodes have queues.
+    pub(crate) fn has_queues(&self, quorum: usize) -> bool {
+        let is_native = |node: &&Arc<Node>| node.config().dialect.get() == Some(Dialect::Native);
+        self.list.iter().filter(is_native).count() >= quorum
     }
 
     /// Whether a wait could begin at once in the queues of `quorum` nodes.
@@ -346,6 +320,11 @@ impl Nodes {
     /// Whether the only node is a Raft cluster.
     pub(crate) fn is_cluster(&self) -> bool {
         self.list[0].config().kind == NodeKind::Cluster
+    }
+
+    /// Whether the client takes classic keys on every node.
+    pub(crate) fn is_classic(&self) -> bool {
+        self.list[0].config().is_classic
     }
 
     /// Whether each node can lose its latest locks when a replica takes over.

@@ -9,9 +9,8 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use crate::error::{Error, NodeCause, NodeFailure};
-use crate::net::cause::Cause;
-use crate::net::command::{Answer, Outcome};
+use crate::base::{Error, NodeCause, NodeFailure};
+use crate::net::protocol::{Answer, Cause, Outcome};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
@@ -263,7 +262,7 @@ impl Round {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lease::quorum;
+    use crate::base::quorum;
 
     const DOWN: Outcome = Err(Cause::Timeout);
     const OK: Outcome = Ok(Answer::Done);

@@ -9,16 +9,16 @@
 //! the caller has given up. Otherwise short deadlines would let any number of requests through.
 
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::error::Error;
-use crate::net::command::Outcome;
+use crate::base::{Error, locked};
 use crate::net::node::ACQUISITIONS_MAX;
+use crate::net::protocol::Outcome;
 
 /// Few enough for a node that syncs to disk for each request.
 const SIZE_MIN: usize = 8;
@@ -128,8 +128,7 @@ impl Window {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // The data is consistent after each statement, so a panic elsewhere does no harm.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 }
 

@@ -6,18 +6,18 @@
 //! expire, or the node may hang. So the tasks still ask again after their delay.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-use crate::net::codec::Reply;
+use crate::base::locked;
+use crate::net::connection::lane::Lane;
 use crate::net::denial::LinkError;
-use crate::net::lane::Lane;
-use crate::net::line::{CHANNEL, Line, Notice};
 use crate::net::node::Node;
+use crate::net::protocol::{CHANNEL, Line, Notice, Reply};
 
 /// How often to leave channels that nobody waits for. If none is left, the connection is closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -93,7 +93,7 @@ impl Bells {
     /// Call this again before each wait, because listening may have ended, and keep the bell from
     /// one wait to the next: a new one rings at once.
     pub(crate) fn of(&self, key: &Bytes, node: &Arc<Node>) -> Arc<Bell> {
-        let mut state = self.lock();
+        let mut state = locked(&self.0);
         let is_new = !state.by_key.contains_key(key);
         let entry = state.by_key.entry(key.clone()).or_default();
         entry.was_awaited = true;
@@ -121,7 +121,7 @@ impl Bells {
 
     /// The bell of `key`, if a task has recently waited for it.
     pub(crate) fn existing(&self, key: &[u8]) -> Option<Arc<Bell>> {
-        self.lock().by_key.get(key).map(|entry| Arc::clone(&entry.bell))
+        locked(&self.0).by_key.get(key).map(|entry| Arc::clone(&entry.bell))
     }
 
     /// Wakes one of the tasks that wait for the bell of `key`.
@@ -131,18 +131,13 @@ impl Bells {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // The data is consistent after each statement, so a panic elsewhere does no harm.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Rings the bells until nobody waits any more.
     async fn listen(self, node: Arc<Node>, mut keys: mpsc::UnboundedReceiver<Bytes>) {
         if let Err(why) = self.hear_all(&node, &mut keys).await
             && !keys.is_closed()
         {
             tracing::debug!(node = node.label(), %why, "releases cannot be heard");
-            let mut state = self.lock();
+            let mut state = locked(&self.0);
             state.failed_at = Some(Instant::now());
             state.forget_lines();
         }
@@ -154,7 +149,7 @@ impl Bells {
         keys: &mut mpsc::UnboundedReceiver<Bytes>,
     ) -> Result<(), LinkError> {
         let mut lane = node.lanes().take(node.config()).await?;
-        let present: Vec<Bytes> = self.lock().by_key.keys().cloned().collect();
+        let present: Vec<Bytes> = locked(&self.0).by_key.keys().cloned().collect();
         send(&mut lane, b"SUBSCRIBE", &present).await?;
         let mut sweep_at = Instant::now() + SWEEP_INTERVAL;
         let mut is_alive = false;
@@ -213,7 +208,7 @@ impl Bells {
     /// Forgets the keys that nobody waits for, and returns them. `None` if no others are left; the
     /// next call of [`of`](Self::of) then starts to listen anew.
     fn sweep(&self) -> Option<Vec<Bytes>> {
-        let mut state = self.lock();
+        let mut state = locked(&self.0);
         let mut unused = Vec::new();
         state.by_key.retain(|key, entry| {
             let is_used = std::mem::take(&mut entry.was_awaited) || entry.is_held();

@@ -12,18 +12,18 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::pin::pin;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::claim::Held;
-use crate::error::Error;
-use crate::net::verb::Verb;
-use crate::net::wait::SLICE;
-use crate::round::Verdict;
-use crate::run::RENEW_DIVISOR;
-use crate::stats::Event;
-use crate::turn::{NoTurn, Waiter, wait_for_turn};
+use crate::base::{Error, Event, RENEW_DIVISOR};
+use crate::net::protocol::Verb;
+use crate::redlock::{Grant, Held, Verdict};
+use crate::waiting::contender::{Call, Contender};
+use crate::waiting::retry::Retry;
+use crate::waiting::turn::{NoTurn, Waiter, wait_for_turn};
+use crate::waiting::wait::SLICE;
 
 /// First limit on keeping reservations. A holder that needs one of them outlasts this with the
 /// default retry policy.
@@ -33,7 +33,7 @@ const BATCH_MAX: usize = 32;
 
 /// What the passes of one acquisition have found out. Keys are named by their index.
 pub(crate) struct Gathering {
-    pub(crate) waiter: Waiter,
+    waiter: Waiter,
     contended: BTreeSet<usize>,
     /// The key that was not had within the limit. The next pass waits only for this one, so that a
     /// long hold of it does not block the other resources.
@@ -42,9 +42,69 @@ pub(crate) struct Gathering {
 }
 
 impl Gathering {
-    pub(crate) fn new(waiter: Waiter) -> Self {
+    pub(crate) fn new(call: &Call<'_>) -> Self {
+        let waiter = Waiter::new(call.terms.ttl, call.began, call.nodes.spread());
         let limit = LIMIT_INITIAL + waiter.spread;
         Self { waiter, contended: BTreeSet::new(), blocker: None, limit }
+    }
+
+    /// Waits for the resources, after an attempt found them `contended`. While other tasks of this
+    /// client have all the places for that, asks again and again.
+    pub(crate) async fn wait(
+        &mut self,
+        contender: &mut Contender<'_>,
+        retry: Retry,
+        contended: Error,
+    ) -> Result<Grant, NoTurn> {
+        contender.count_queued();
+        let call = contender.call;
+        let mut next_place = pin!(call.waiters.gathering.acquire());
+        loop {
+            let attempted =
+                match contender.in_time(timeout(retry.next_delay(), &mut next_place)).await {
+                    None => break,
+                    Some(Err(_)) => contender.ask(None, None).await,
+                    Some(Ok(_place)) => {
+                        next_place.set(call.waiters.gathering.acquire());
+                        let Some(reserved) = contender.in_time(self.reserve_all(call)).await else {
+                            break;
+                        };
+                        let Some(held) = reserved.map_err(NoTurn::Deaf)? else { continue };
+                        let attempted = contender.attempt(held, None).await;
+                        if matches!(attempted, Err(Error::Contended { .. })) {
+                            // Each key had a quorum, but not of the same nodes.
+                            contender.in_time(self.waiter.give_way()).await;
+                        }
+                        attempted
+                    }
+                };
+            match attempted {
+                Ok(grant) => return Ok(grant),
+                Err(Error::Contended { .. }) => {}
+                Err(error) if contender.is_cut_short(&error) => {}
+                Err(error) => return Err(NoTurn::Deaf(error)),
+            }
+        }
+        if call.deadline.is_some() {
+            return Err(NoTurn::TimeIsUp(contended));
+        }
+        // This leaves the line for a place.
+        next_place.set(call.waiters.gathering.acquire());
+        // Passes take several round trips, for which a short policy has no time.
+        contender.ask(None, None).await.map_err(NoTurn::TimeIsUp)
+    }
+
+    /// Makes passes until all resources are reserved, or it is the turn of the client's next task.
+    async fn reserve_all(&mut self, call: &Call<'_>) -> Result<Option<Held>, Error> {
+        let began = Instant::now();
+        while began.elapsed() < SLICE {
+            let mut claim = call.claim(None)?;
+            claim.is_gathered = true;
+            if let Some(held) = self.pass(call.held(claim)).await? {
+                return Ok(Some(held));
+            }
+        }
+        Ok(None)
     }
 
     /// Makes one pass. Returns `held` if a quorum has reserved every key for it, and `None` if the
@@ -55,7 +115,7 @@ impl Gathering {
     ///
     /// # Cancel safety
     /// Dropping the future leaves the queues and releases the reservations.
-    pub(crate) async fn pass(&mut self, held: Held) -> Result<Option<Held>, Error> {
+    async fn pass(&mut self, held: Held) -> Result<Option<Held>, Error> {
         let awaited: Vec<usize> = match self.blocker {
             Some(key) => vec![key],
             None => self.contended.iter().copied().collect(),

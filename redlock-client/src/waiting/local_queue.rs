@@ -8,15 +8,15 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
-use crate::error::Error;
-use crate::net::claim::Mode;
+use crate::base::{Error, locked};
+use crate::net::protocol::Mode;
 
 /// How long the first task waits for a release by this client before it goes to the servers'
 /// queues. A lock that is held for longer is worth the additional round trip, and other clients
@@ -78,16 +78,11 @@ pub(crate) struct Holding {
     number: u64,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // The data is consistent after each statement, so a panic elsewhere does no harm.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl LocalQueues {
     /// Returns the queue for this key and mode.
     pub(crate) fn of(&self, key: &Bytes, mode: Mode) -> LocalQueue {
         let key = (key.clone(), mode);
-        let mut by_key = lock(&self.by_key);
+        let mut by_key = locked(&self.by_key);
         let shared = by_key.entry(key.clone()).or_insert_with(|| {
             Arc::new(Shared {
                 users: AtomicUsize::new(0),
@@ -132,12 +127,12 @@ impl LocalQueue {
     /// Records why the lock is not to be had. Tasks that give up before it is their turn report
     /// this.
     pub(crate) fn explain(&self, why: Error) {
-        lock(&self.shared.notes).why = Some(why);
+        locked(&self.shared.notes).why = Some(why);
     }
 
     /// Why the lock is not to be had, if a task has found out.
     pub(crate) fn why(&self) -> Option<Error> {
-        lock(&self.shared.notes).why.clone()
+        locked(&self.shared.notes).why.clone()
     }
 }
 
@@ -154,7 +149,7 @@ impl Clone for LocalQueue {
 
 impl Drop for LocalQueue {
     fn drop(&mut self) {
-        let mut by_key = lock(&self.by_key);
+        let mut by_key = locked(&self.by_key);
         // Handles are made from the map, under its lock, or from another handle. So nobody can
         // begin to use the queue after its last user has gone.
         if self.shared.users.fetch_sub(1, Ordering::SeqCst) == 1 {
@@ -173,7 +168,7 @@ impl First {
         let shared = &self.queue.shared;
         let now = Instant::now();
         {
-            let mut notes = lock(&shared.notes);
+            let mut notes = locked(&shared.notes);
             if shared.refused.swap(false, Ordering::SeqCst) {
                 notes.refused_at = Some(now);
             }
@@ -257,7 +252,7 @@ mod tests {
         // The second has the place, though it was not polled since. It gives up.
         drop(second);
         drop(third.await);
-        assert!(lock(&queues.by_key).is_empty());
+        assert!(locked(&queues.by_key).is_empty());
     }
 
     #[tokio::test]

@@ -1,11 +1,11 @@
 //! Warns when a wait goes on because of the servers, and not because of another owner.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::error::Error;
+use crate::base::{Error, locked};
 
 /// A failover is over well before this, and deserves no warning.
 const WARN_AFTER: Duration = Duration::from_secs(3);
@@ -38,7 +38,7 @@ impl Outage {
         if self.0.get_or_insert_with(Instant::now).elapsed() < WARN_AFTER {
             return None;
         }
-        let mut warned_at = warnings.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned_at = locked(&warnings.0);
         if warned_at.is_some_and(|at| at.elapsed() < WARN_INTERVAL) {
             return None;
         }

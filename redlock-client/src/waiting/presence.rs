@@ -6,13 +6,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::error::Error;
-use crate::net::cause::Cause;
-use crate::net::claim::Claim;
-use crate::net::command::{Answer, Outcome, Outcomes};
-use crate::net::verb::Verb;
-use crate::nodes::Nodes;
-use crate::round::Tally;
+use crate::base::Error;
+use crate::net::protocol::{Answer, Cause, Claim, Outcome, Outcomes, Verb};
+use crate::redlock::{Nodes, Tally};
 
 /// Interval between the first two questions to a node. It doubles each time.
 const INTERVAL_MIN: Duration = Duration::from_millis(50);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::owner::random_fraction;
+use crate::base::random_fraction;
 
 /// Delay of [`Retry::none`]. Only `acquire_before` uses it, because it ignores the limit on
 /// retries.

@@ -4,12 +4,13 @@
 //! the nodes would take this client for one that polls, and keep the lock idle for it.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::local_queue::RIVALS_REMEMBERED;
+use crate::base::locked;
+use crate::waiting::local_queue::RIVALS_REMEMBERED;
 
 /// A client can wait in the queues of only a few locks at a time, so more would be of no use.
 const KEYS_MAX: usize = 64;
@@ -19,12 +20,8 @@ const KEYS_MAX: usize = 64;
 pub(crate) struct Rivals(Mutex<HashMap<Bytes, Instant>>);
 
 impl Rivals {
-    fn seen(&self) -> MutexGuard<'_, HashMap<Bytes, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn note(&self, key: &Bytes) {
-        let mut seen = self.seen();
+        let mut seen = locked(&self.0);
         seen.retain(|other, at| other != key && at.elapsed() < RIVALS_REMEMBERED);
         if seen.len() < KEYS_MAX {
             seen.insert(key.clone(), Instant::now());
@@ -32,6 +29,6 @@ impl Rivals {
     }
 
     pub(crate) fn want(&self, key: &Bytes) -> bool {
-        self.seen().get(key).is_some_and(|at| at.elapsed() < RIVALS_REMEMBERED)
+        locked(&self.0).get(key).is_some_and(|at| at.elapsed() < RIVALS_REMEMBERED)
     }
 }

@@ -4,14 +4,13 @@
 //! may then be older than the failure of a node. So each client asks its nodes shortly before a
 //! wait ends. Waits that end at about the same time share the answers.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::time::Instant;
 
-use crate::error::Error;
-use crate::net::cause::Cause;
-use crate::net::command::Outcome;
-use crate::round::{Round, Tally};
+use crate::base::{Error, locked};
+use crate::net::protocol::{Cause, Outcome};
+use crate::redlock::{Round, Tally};
 
 /// One question to all nodes, and the answers so far.
 pub(crate) struct Check {
@@ -23,11 +22,6 @@ pub(crate) struct Check {
 #[derive(Default)]
 pub(crate) struct Checks(Mutex<Option<Arc<Check>>>);
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // The data is consistent after each statement, so a panic elsewhere does no harm.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Checks {
     /// Asks all nodes with `ping`, unless this client has done so since `since`. Must be called in
     /// a runtime.
@@ -36,7 +30,7 @@ impl Checks {
         since: Instant,
         ping: impl FnOnce() -> Result<Round, Error>,
     ) -> Result<Arc<Check>, Error> {
-        let mut latest = lock(&self.0);
+        let mut latest = locked(&self.0);
         if let Some(check) = latest.as_ref().filter(|check| check.asked_at >= since) {
             return Ok(Arc::clone(check));
         }
@@ -49,7 +43,7 @@ impl Checks {
         // Every request reports an outcome in the end, so this task ends too.
         tokio::spawn(async move {
             while let Some((node, outcome)) = answers.recv().await {
-                lock(&asked.outcomes)[node] = Some(outcome);
+                locked(&asked.outcomes)[node] = Some(outcome);
             }
         });
         Ok(check)
@@ -60,7 +54,7 @@ impl Check {
     /// The error to report if fewer than `quorum` nodes have answered.
     pub(crate) fn silence(&self, labels: &[&str], quorum: usize) -> Option<Error> {
         let mut tally = Tally::new(labels.len(), quorum);
-        for (node, outcome) in lock(&self.outcomes).iter().enumerate() {
+        for (node, outcome) in locked(&self.outcomes).iter().enumerate() {
             tally.record(node, outcome.clone().unwrap_or(Err(Cause::Timeout)));
         }
         (tally.done() < quorum).then(|| tally.unreachable(labels))

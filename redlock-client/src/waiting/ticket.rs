@@ -7,12 +7,10 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::net::bell::Bell;
-use crate::net::claim::Claim;
-use crate::net::line::{Line, Notice};
-use crate::net::verb::Verb;
-use crate::nodes::Nodes;
-use crate::owner::Owner;
+use crate::base::Owner;
+use crate::net::protocol::{Claim, Line, Notice, Verb};
+use crate::redlock::Nodes;
+use crate::waiting::bell::Bell;
 
 /// How long each waiter ahead may take to use its turn, beside a few round trips.
 const TURN_TIMEOUT: Duration = Duration::from_millis(10);

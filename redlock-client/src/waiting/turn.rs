@@ -13,15 +13,12 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::claim::Held;
-use crate::clock::BootInstant;
-use crate::error::Error;
-use crate::lease::Ttl;
-use crate::net::command::{Answer, Dialect};
-use crate::net::settings::Reached;
-use crate::net::wait::{self, Patience};
-use crate::owner::random_fraction;
-use crate::presence::Presence;
+use crate::base::{BootInstant, Error, Guarantee, Ttl, random_fraction};
+use crate::net::connection::settings::Reached;
+use crate::net::protocol::{Answer, Dialect};
+use crate::redlock::{Grant, Held};
+use crate::waiting::presence::Presence;
+use crate::waiting::wait::{self, Patience};
 
 /// How long to wait for a free lane to each node, beside the time to connect it. After that, asking
 /// again is better.
@@ -69,9 +66,25 @@ impl Waiter {
 /// A turn in the queues.
 pub(crate) struct Turn {
     /// The token, if a quorum has granted the same one and no connected node is left to ask.
-    pub(crate) token: Option<u64>,
+    token: Option<u64>,
     /// No node has started the TTL before this.
-    pub(crate) asked_at: BootInstant,
+    asked_at: BootInstant,
+}
+
+impl Turn {
+    /// Makes a lock of the turn, or returns `held` if an attempt must confirm it.
+    ///
+    /// Equal tokens from a quorum need no fence. Asking again would then only restart the TTL, which
+    /// is not worth a round trip if the wait was no longer than the allowance for drift.
+    pub(crate) fn into_grant(self, held: Held) -> Result<Grant, Held> {
+        let is_fresh = BootInstant::now().since(self.asked_at) <= held.ttl().drift();
+        if self.token.is_none() || !is_fresh || held.nodes().is_cluster() {
+            return Err(held);
+        }
+        tracing::debug!(token = self.token, "acquired");
+        let ends_at = self.asked_at.after(held.ttl().usable());
+        Ok(Grant { held, ends_at, token: self.token, guarantee: Guarantee::FencedQuorum })
+    }
 }
 
 /// Why a wait ended without a turn.

@@ -8,12 +8,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::lease::Ttl;
-use crate::net::cause::Cause;
-use crate::net::claim::Claim;
-use crate::net::command::{Answer, Outcome, Outcomes, Request};
-use crate::net::lane::Wait;
+use crate::base::Ttl;
+use crate::net::connection::lane::Wait;
 use crate::net::node::Node;
+use crate::net::protocol::{Answer, Cause, Claim, Outcome, Outcomes, Request};
 
 /// Longest time that one request waits.
 pub(crate) const SLICE: Duration = Duration::from_secs(1);

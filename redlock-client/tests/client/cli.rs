@@ -66,6 +66,29 @@ async fn a_command_runs_under_the_lock_and_its_status_is_returned() {
 }
 
 #[tokio::test]
+async fn a_short_job_with_a_shortest_hold_runs_once() {
+    for (_, binary) in binaries() {
+        let servers = Server::many(&binary, 3).await;
+        let args = ["--wait", "0", "--ttl", "5s", "--at-least", "10m", "job", "--", "echo", "ran"];
+        for (code, said) in [(0, "ran\n"), (75, ""), (75, "")] {
+            let (status, output, errors) = output(&servers, &args).await;
+            assert_eq!((status, output.as_str()), (Some(code), said), "{errors}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_classic_key_is_a_string_without_a_token() {
+    let servers = ours(1).await;
+    let args =
+        ["--classic", "--at-least", "10m", "job", "--", "sh", "-c", "echo ${HOLDFAST_TOKEN-none}"];
+    assert_eq!(output(&servers, &args).await.1, "none\n");
+    assert_eq!(servers[0].call("TYPE job").await, "+string\r\n");
+    let (code, _, errors) = output(&servers, &["--classic", "--shared", "job", "--", "true"]).await;
+    assert_eq!(code, Some(64), "{errors}");
+}
+
+#[tokio::test]
 async fn members_that_cannot_be_compared_are_reported() {
     let servers = anonymous_servers().await;
     let urls: Vec<_> =

@@ -81,7 +81,7 @@ fn the_sql_refuses_a_former_holder() {
 #[test]
 fn the_script_of_latches_is_the_crates() {
     let script = between(PROTOCOL, "```lua\n", "\n```");
-    assert!(include_str!("../../src/net/script.rs").contains(script), "{script}");
+    assert!(include_str!("../../src/net/protocol/script.rs").contains(script), "{script}");
 }
 
 #[tokio::test]

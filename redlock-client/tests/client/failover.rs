@@ -41,6 +41,19 @@ async fn a_short_lock_outlasts_a_leader_that_hangs() {
 }
 
 #[tokio::test]
+async fn a_short_classic_lock_outlasts_a_leader_that_hangs() {
+    let servers = cluster(3, 1).await;
+    let redlock = defaults(&servers).cluster().classic().build().unwrap();
+    let kept = redlock.lock("k", TTL).hold_for(BOUND).await.unwrap();
+    let old = leader(&servers).await;
+    servers[old].signal("STOP");
+    let wanted = redlock.stats().extended + 3;
+    eventually("renewals", || redlock.stats().extended >= wanted || !kept.is_held()).await;
+    assert_eq!(servers[(old + 1) % 3].call("TYPE k").await, "+string\r\n");
+    kept.release().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_short_lock_outlasts_a_leader_that_hangs_behind_a_load_balancer() {
     let servers = cluster(3, 1).await;
     let old = leader(&servers).await;

@@ -14,6 +14,7 @@ mod blocking;
 mod breaking;
 mod bursts;
 mod cancellation;
+mod classic;
 #[cfg(feature = "cli")]
 mod cli;
 mod cluster;
@@ -43,5 +44,7 @@ mod replicated;
 mod run;
 mod sessions;
 mod several;
+mod shortest_hold;
 #[cfg(feature = "tls")]
 mod tls;
+mod traces;

@@ -12,8 +12,10 @@ function __holdfast_lock_option
 end
 __holdfast_lock_option --long-option nodes --require-parameter --description 'URLs of the servers, separated by commas'
 __holdfast_lock_option --long-option cluster --description 'The servers are members of one Raft cluster'
+__holdfast_lock_option --long-option classic --description 'Take the key with SET NX PX on Holdfast too'
 __holdfast_lock_option --long-option ttl --require-parameter --description 'How long the lock stays if this program dies'
 __holdfast_lock_option --long-option wait --require-parameter --description 'How long to wait for the lock; 0 tries once'
+__holdfast_lock_option --long-option at-least --require-parameter --description 'Leave the lock taken until this long after its grant'
 __holdfast_lock_option --long-option grace --require-parameter --description 'Time from SIGTERM to SIGKILL when the lock cannot be renewed'
 __holdfast_lock_option --long-option no-wait-for-children --description 'Release the lock when the command itself ends'
 __holdfast_lock_option --long-option node-timeout --require-parameter --description 'Time limit for the answer of one server'

@@ -31,6 +31,16 @@ const PACKAGES: &[&str] = &[
     "redlock-client",
 ];
 
+/// The packages, and folders of packages, that have a row of layers.
+const LAYERED: [(&str, Option<&str>); 6] = [
+    ("server/engine", None),
+    ("server/raft", None),
+    ("server/cluster", None),
+    ("server", None),
+    ("redlock-client", None),
+    ("redlock-client", Some("net")),
+];
+
 /// Files of tests. They may import anything.
 const TESTS: &[&str] =
     &["tests", "testing", "model", "oracle_tests", "cve_tests", "work_tests", "sim"];
@@ -292,17 +302,25 @@ fn layers_of(package: &str) -> Vec<BTreeSet<String>> {
 #[test]
 fn imports_point_down() {
     let mut found = Vec::new();
-    for package in ["server/engine", "server/raft", "server/cluster", "server"] {
-        let layers = layers_of(package);
-        let layer = |module: &Module| {
-            let top = module.first()?;
-            let layer = layers.iter().position(|modules| modules.contains(top));
-            Some(layer.unwrap_or_else(|| panic!("{package}: `{top}` is in no layer")))
+    for (package, folder) in LAYERED {
+        let row = folder.map_or(package.to_owned(), |folder| format!("{package}/src/{folder}"));
+        let layers = layers_of(&row);
+        // The part of the package or of its folder that a module belongs to.
+        let part = |module: &Module| match folder {
+            None => module.first().cloned(),
+            Some(folder) => module.get(1).filter(|_| module[0] == folder).cloned(),
+        };
+        let layer = |part: &String| {
+            let layer = layers.iter().position(|parts| parts.contains(part));
+            layer.unwrap_or_else(|| panic!("{row}: `{part}` is in no layer"))
         };
         for (module, targets) in imports_of(package) {
-            for target in targets.iter().filter(|target| target.first() != module.first()) {
-                if layer(target) >= layer(&module) && !module.is_empty() && !target.is_empty() {
-                    found.push(format!("{package}: {} -> {}", shown(&module), shown(target)));
+            for target in &targets {
+                if let (Some(from), Some(to)) = (part(&module), part(target))
+                    && from != to
+                    && layer(&to) >= layer(&from)
+                {
+                    found.push(format!("{row}: {} -> {}", shown(&module), shown(target)));
                 }
             }
         }

@@ -91,6 +91,9 @@ async fn run(options: &Options, signals: &mut Signals) -> Result<u8, Failure> {
     if options.cluster {
         builder = builder.cluster();
     }
+    if options.classic {
+        builder = builder.classic();
+    }
     if let Some(timeout) = options.node_timeout {
         builder = builder.node_timeout(timeout);
     }
@@ -104,6 +107,9 @@ async fn run(options: &Options, signals: &mut Signals) -> Result<u8, Failure> {
     }
     if let Some(limit) = options.permits {
         lock = lock.permits(1, limit);
+    }
+    if let Some(time) = options.at_least {
+        lock = lock.at_least(time);
     }
     if options.require_token {
         lock = lock.require(Guarantee::FencedQuorum);

@@ -12,9 +12,9 @@ const NODES_VARIABLE: &str = "HOLDFAST_NODES";
 
 const AFTER_HELP: &str = "\
 The environment of the command has HOLDFAST_LOCK, the name of the lock, and HOLDFAST_TOKEN, the
-fencing token. Redis and Valkey give no token. A lock is a lease: a machine that was suspended may
-wake up when somebody else holds it. Where that would do harm, send the token with every read and
-write, and let the resource refuse tokens smaller than the greatest it has seen.
+fencing token. Redis, Valkey and --classic give no token. A lock is a lease: a machine that was
+suspended may wake up when somebody else holds it. Where that would do harm, send the token with
+every read and write, and let the resource refuse tokens smaller than the greatest it has seen.
 
 The lock is renewed until the command and all its processes have ended, except daemons that have
 called setsid. If it cannot be renewed, they get SIGTERM, and SIGKILL after --grace, both before the
@@ -31,7 +31,8 @@ Exit status: that of the command, 128 + n if signal n ended it, or
 Examples:
   holdfast-lock --nodes redis://a,redis://b,redis://c nightly -- ./backup.sh
   HOLDFAST_NODES=rediss://:PASSWORD@host holdfast-lock --cluster --cacert ca.pem job -- ./job.sh
-  holdfast-lock --nodes redis://a --wait 0 cron-report -- sh -c 'report --token $HOLDFAST_TOKEN'
+  holdfast-lock --nodes redis://a --wait 3s --at-least 30s cron-report -- ./report.sh
+  holdfast-lock --nodes redis://a import -- sh -c 'import --token $HOLDFAST_TOKEN'
   holdfast-lock --nodes redis://a --permits 4 builds -- make";
 
 /// Runs a command while holding a lock on Holdfast, Redis or Valkey servers.
@@ -48,6 +49,11 @@ pub(crate) struct Options {
     #[arg(long)]
     pub(crate) cluster: bool,
 
+    /// Take the key with SET NX PX on Holdfast too, for names that other libraries also lock.
+    /// There is no fencing token then
+    #[arg(long, conflicts_with_all = ["shared", "permits", "require_token"])]
+    pub(crate) classic: bool,
+
     /// How long the lock stays if this program dies: 500ms, 10s, 2m
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     pub(crate) ttl: Duration,
@@ -56,6 +62,11 @@ pub(crate) struct Options {
     /// the servers do not answer
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
+
+    /// Leave the lock taken until this long after its grant, if the command ends earlier. This
+    /// program does not wait for that. With a short --wait, a cron job on several machines runs once
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(crate) at_least: Option<Duration>,
 
     /// Time from SIGTERM to SIGKILL when the lock cannot be renewed. It is shortened if it does
     /// not fit the TTL [default: 3s with the default TTL, at most 5s]

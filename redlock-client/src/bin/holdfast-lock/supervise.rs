@@ -54,7 +54,8 @@ pub(crate) async fn run(
         return Ok(LOST);
     };
     let in_time = kept.is_held();
-    let owner = kept.owner().clone();
+    // A lock with a shortest hold keeps its owner after the release.
+    let owner = options.at_least.is_none_or(|time| time.is_zero()).then(|| kept.owner().clone());
     let repeat_for = kept.remaining().min(RELEASE_TIMEOUT);
     let released = kept.release().await;
     if !in_time || matches!(released, Err(Error::Lost)) {
@@ -62,7 +63,8 @@ pub(crate) async fn run(
         return Err((text, LOST));
     }
     if let Err(error) = released
-        && !(error.is_transient() && await_release(holder, &owner, repeat_for, signals).await)
+        && !(error.is_transient()
+            && await_release(holder, owner.as_ref(), repeat_for, signals).await)
     {
         // The work is done. Others must wait until the TTL is over.
         warn(&format!("{:?} was not released everywhere: {error}", options.name));
@@ -71,20 +73,19 @@ pub(crate) async fn run(
     Ok(status.terminating_signal().map_or(status.exit_status().unwrap_or(0) as u8, signalled))
 }
 
-/// Keeps the process alive while the client repeats a release. Returns whether that has succeeded.
+/// Keeps the process alive while the client repeats a release. Returns whether that has succeeded:
+/// the servers answer, and the lock is not `owner`'s any more.
 async fn await_release(
     holder: &Election,
-    owner: &Owner,
+    owner: Option<&Owner>,
     limit: Duration,
     signals: &mut Signals,
 ) -> bool {
     // On each connection the question follows the release.
     let released = async {
-        while !holder
-            .leader()
-            .await
-            .is_ok_and(|now| now.is_none_or(|now| now.owner != owner.as_str()))
-        {
+        while !holder.leader().await.is_ok_and(|now| {
+            now.is_none_or(|now| Some(now.owner.as_str()) != owner.map(Owner::as_str))
+        }) {
             sleep(RELEASE_CHECK_INTERVAL).await;
         }
     };

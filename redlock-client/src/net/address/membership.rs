@@ -3,11 +3,12 @@
 //! Invariant: a client does not wander between clusters, each of which would grant the same lock.
 //! It adopts another one only if that has replaced the first, as after a restore.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
+use crate::base::locked;
+use crate::net::address::peers::ServerId;
+use crate::net::address::route::Route;
 use crate::net::denial::LinkError;
-use crate::net::peers::ServerId;
-use crate::net::route::Route;
 
 #[derive(Default)]
 pub(crate) struct Membership(Mutex<State>);
@@ -25,37 +26,33 @@ struct State {
 }
 
 impl Membership {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether the members have been compared, and none has contradicted that since.
     pub(crate) fn is_verified(&self) -> bool {
-        self.state().is_verified
+        locked(&self.0).is_verified
     }
 
     /// Why the latest comparison failed.
     pub(crate) fn conflict(&self) -> Option<String> {
-        self.state().conflict.as_ref().map(LinkError::to_string)
+        locked(&self.0).conflict.as_ref().map(LinkError::to_string)
     }
 
     /// Records that nobody answered, so that nothing is known about a conflict.
     pub(crate) fn forget_conflict(&self) {
-        self.state().conflict = None;
+        locked(&self.0).conflict = None;
     }
 
     /// Records that two routes lead to different clusters, and returns the error.
     pub(crate) fn reject(&self, one: &Route, other: &Route) -> LinkError {
-        self.state().conflict.insert(mixed(one, other)).clone()
+        locked(&self.0).conflict.insert(mixed(one, other)).clone()
     }
 
     /// Warns, once for each client, that two routes might lead to different clusters.
     pub(crate) fn warn_uncompared(&self, one: &Route, other: &Route) {
-        self.state().warn_uncompared(one, other);
+        locked(&self.0).warn_uncompared(one, other);
     }
 
     pub(crate) fn take_warning(&self) -> Option<String> {
-        self.state().warning.take()
+        locked(&self.0).warning.take()
     }
 
     /// Adopts the `cluster` on which all that `answered` agree, out of the `named` routes.
@@ -65,7 +62,7 @@ impl Membership {
         answered: Vec<Route>,
         named: &[Route],
     ) -> Result<(), LinkError> {
-        let mut state = self.state();
+        let mut state = locked(&self.0);
         if state.is_foreign(cluster)
             && !answered.iter().any(|route| state.members.contains(route))
             && let Some(silent) = named.iter().find(|route| state.members.contains(route))
@@ -81,7 +78,7 @@ impl Membership {
 
     /// Refuses a member of another cluster. The next main connection then compares all again.
     pub(crate) fn admit(&self, route: &Route, cluster: Option<ServerId>) -> Result<(), LinkError> {
-        let mut state = self.state();
+        let mut state = locked(&self.0);
         if state.is_foreign(cluster) {
             state.is_verified = false;
             return Err(mixed(&state.members[0], route).without_remedy());

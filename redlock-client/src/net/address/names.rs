@@ -8,16 +8,17 @@ use std::collections::HashMap;
 use std::future::pending;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::net::address::{Address, Endpoint};
+use crate::base::locked;
+use crate::net::address::race::first_success;
+use crate::net::address::route::{HEAD_START, Route};
+use crate::net::address::url::{Address, Endpoint};
 use crate::net::denial::LinkError;
-use crate::net::race::first_success;
-use crate::net::route::{HEAD_START, Route};
 
 /// Least time for a look-up without a previous answer. Resolvers try their next server after 5 s.
 const LOOK_UP_TIMEOUT_MIN: Duration = Duration::from_secs(12);
@@ -79,7 +80,7 @@ impl Names {
     }
 
     fn entry(&self, host: &str, port: u16) -> watch::Sender<Entry> {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = locked(&self.entries);
         entries.entry((host.to_owned(), port)).or_default().clone()
     }
 

@@ -5,10 +5,12 @@
 //! handshake which process it is, and to which Raft cluster it belongs.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
+
+use crate::base::locked;
 
 /// Identifies a server process or a cluster. Hashed, and compared only within this process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -92,17 +94,13 @@ impl Peers {
         Self { nodes: Mutex::new(nodes), challenges, doubled: AtomicBool::new(false) }
     }
 
-    fn nodes(&self) -> MutexGuard<'_, Vec<Peer>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records who answers the main connection of node `place`.
     ///
     /// # Errors
     /// A text that names both nodes, if another node is the same server or a member of the same
     /// cluster.
     pub(crate) fn meet(&self, place: usize, identity: Identity) -> Result<(), String> {
-        let mut nodes = self.nodes();
+        let mut nodes = locked(&self.nodes);
         let rival = rival_of(&nodes, place, identity);
         nodes[place].identity = identity;
         nodes[place].is_refused = rival.is_some();
@@ -114,7 +112,7 @@ impl Peers {
 
     /// As [`meet`](Self::meet) for a further connection of the node. Records nothing.
     pub(crate) fn check(&self, place: usize, identity: Identity) -> Result<(), String> {
-        rival_of(&self.nodes(), place, identity).map_or(Ok(()), |(_, why)| Err(why))
+        rival_of(&locked(&self.nodes), place, identity).map_or(Ok(()), |(_, why)| Err(why))
     }
 
     /// Records that nobody answers as node `place`, which therefore doubles no other.
@@ -127,13 +125,13 @@ impl Peers {
 
     /// Whether `identity` is known to be the single server that counts as node `place`.
     pub(crate) fn is_admitted_server(&self, place: usize, identity: Identity) -> bool {
-        let node = &self.nodes()[place];
+        let node = &locked(&self.nodes)[place];
         let is_single = identity.server.is_some() && identity.cluster.is_none();
         is_single && !node.is_refused && node.identity == identity
     }
 
     pub(crate) fn is_refused(&self, place: usize) -> bool {
-        self.nodes()[place].is_refused
+        locked(&self.nodes)[place].is_refused
     }
 
     /// Waits until node `place` should connect anew, to see where its name leads now.
@@ -146,7 +144,7 @@ impl Peers {
         if !self.doubled.load(Ordering::SeqCst) {
             return None;
         }
-        let nodes = self.nodes();
+        let nodes = locked(&self.nodes);
         let mut refused = nodes.iter().enumerate().filter(|(_, node)| node.is_refused);
         refused.find_map(|(place, node)| rival_of(&nodes, place, node.identity)).map(|(_, why)| why)
     }

@@ -2,14 +2,15 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::net::address::{Address, Endpoint};
+use crate::base::locked;
+use crate::net::address::kind::NodeKind;
+use crate::net::address::url::{Address, Endpoint};
 use crate::net::denial::LinkError;
-use crate::net::kind::NodeKind;
 
 /// How long one route is tried before the next is tried too. RFC 8305 recommends no less.
 pub(crate) const HEAD_START: Duration = Duration::from_millis(100);
@@ -97,13 +98,9 @@ struct State {
 }
 
 impl Routes {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sorts the current route first, and one that was left last.
     pub(crate) fn rank(&self, routes: &mut [Route]) {
-        let state = self.state();
+        let state = locked(&self.state);
         routes.sort_by_key(|route| {
             (route.socket == state.left, Some(route) != state.current.as_ref())
         });
@@ -111,29 +108,29 @@ impl Routes {
 
     /// Sorts the current route last, after one that was left.
     pub(crate) fn rank_alternatives(&self, routes: &mut [Route]) {
-        let state = self.state();
+        let state = locked(&self.state);
         let current = state.current.as_ref().and_then(|route| route.socket);
         routes.sort_by_key(|route| (route.socket == current, route.socket == state.left));
     }
 
     pub(crate) fn current(&self) -> Option<Route> {
-        self.state().current.clone()
+        locked(&self.state).current.clone()
     }
 
     pub(crate) fn was_left(&self, route: &Route) -> bool {
-        self.state().left == route.socket
+        locked(&self.state).left == route.socket
     }
 
     /// Records the route of a new main connection.
     pub(crate) fn enter(&self, route: Route) {
-        let mut state = self.state();
+        let mut state = locked(&self.state);
         state.left.take_if(|left| Some(*left) == route.socket);
         state.current = Some(route);
     }
 
     /// Records that the current route is of no use, for the node's other connections either.
     pub(crate) fn leave(&self) {
-        let mut state = self.state();
+        let mut state = locked(&self.state);
         state.left = state.current.take().and_then(|route| route.socket);
         self.moves.send_replace(());
     }

@@ -1,8 +1,7 @@
 //! Parses the URL of a node, which may name several servers.
 
-use crate::net::address::{Address, explain, percent_decode};
-use crate::net::kind::NodeKind;
-use crate::net::settings::Service;
+use crate::net::address::kind::NodeKind;
+use crate::net::address::url::{Address, explain, percent_decode};
 
 const SENTINEL_PORT_DEFAULT: u16 = 26379;
 
@@ -11,6 +10,14 @@ pub(crate) struct Target {
     pub(crate) kind: NodeKind,
     pub(crate) addresses: Vec<Address>,
     pub(crate) service: Option<Service>,
+}
+
+/// What Sentinels know a master by, and the credentials of the Sentinels.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Service {
+    pub(crate) name: String,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
 }
 
 impl Target {

@@ -24,23 +24,18 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use crate::net::by_key;
-use crate::net::cause::Cause;
-use crate::net::claim::{Claim, Mode};
-use crate::net::closing::{Unanswered, undo_and_reset};
-use crate::net::codec::{Reply, decode};
-use crate::net::command::{Answer, Dialect, Request};
+use crate::base::{Event, random_fraction};
+use crate::net::address::{NodeKind, ServerId};
+use crate::net::connection::closing::{Unanswered, undo_and_reset};
+use crate::net::connection::link::Link;
+use crate::net::connection::locate::{self, failover};
+use crate::net::connection::rescue;
+use crate::net::connection::settings::{NodeConfig, Reached};
 use crate::net::denial::LinkError;
-use crate::net::kind::NodeKind;
-use crate::net::link::Link;
-use crate::net::locate::{self, failover};
-use crate::net::peers::ServerId;
-use crate::net::replies::{is_not_here, is_not_master};
-use crate::net::rescue;
-use crate::net::script::Form;
-use crate::net::settings::{NodeConfig, Reached};
-use crate::owner::random_fraction;
-use crate::stats::Event;
+use crate::net::protocol::{
+    Answer, Cause, Claim, Dialect, Form, Mode, Reply, Request, by_key, decode, is_not_here,
+    is_not_master,
+};
 
 /// Delay after the first failed connect. It doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -346,7 +341,7 @@ impl Actor {
                         return End::Silent;
                     }
                     if let Some(timeout) = stall_timeout.filter(|timeout| heard + *timeout <= now) {
-                        let probe = failover::probe_for(&self.in_flight[0].request);
+                        let probe = failover::probe_for(&config, &self.in_flight[0].request);
                         search = Some(Box::pin(failover::find_serving(&config, probe, timeout)));
                         has_searched = true;
                     }

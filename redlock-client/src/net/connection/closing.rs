@@ -14,14 +14,12 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout};
 
-use crate::clock::BootInstant;
-use crate::net::claim::Claim;
-use crate::net::command::Request;
+use crate::base::BootInstant;
+use crate::net::connection::link::Link;
+use crate::net::connection::settings::NodeConfig;
 use crate::net::denial::LinkError;
-use crate::net::link::Link;
-use crate::net::settings::NodeConfig;
-use crate::net::stream::Closing;
-use crate::net::verb::Verb;
+use crate::net::protocol::{Claim, Request, Verb};
+use crate::net::transport::Closing;
 
 /// How long a connection that was given up stays open for releases. A failed attempt is abandoned at
 /// once, and a proxy must have time to read its release before the reset.

@@ -4,14 +4,11 @@
 use bytes::BytesMut;
 use tokio::time::Instant;
 
-use crate::net::address::{Address, Protocol};
-use crate::net::codec::{Reply, encode};
-use crate::net::command::Dialect;
+use crate::net::address::{Address, Protocol, RaftState, Route};
+use crate::net::connection::link::Link;
 use crate::net::denial::{LinkError, refused, refuses_connection};
-use crate::net::link::Link;
-use crate::net::peers::RaftState;
-use crate::net::route::Route;
-use crate::net::tls::Tls;
+use crate::net::protocol::{Dialect, Reply, encode};
+use crate::net::transport::Tls;
 
 /// What a handshake asks, after the log-in and before the PING.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 //! waiting tasks, and those in queues are kept for the next wait.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -14,21 +14,18 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use crate::lease::Ttl;
-use crate::net::cause::Cause;
-use crate::net::claim::Claim;
-use crate::net::closing::undo_and_reset;
-use crate::net::codec::{Reply, encode};
-use crate::net::command::{Answer, Dialect, Outcome};
+use crate::base::{Event, Ttl, locked};
+use crate::net::address::Identity;
+use crate::net::connection::closing::undo_and_reset;
+use crate::net::connection::link::Link;
+use crate::net::connection::locate;
+use crate::net::connection::settings::NodeConfig;
 use crate::net::denial::LinkError;
-use crate::net::link::Link;
-use crate::net::locate;
-use crate::net::peers::Identity;
-use crate::net::replies::{granted, is_not_here, quarantine, refusal};
-use crate::net::settings::NodeConfig;
-use crate::net::stream::Closing;
-use crate::net::verb::{Verb, write_acquire_one};
-use crate::stats::Event;
+use crate::net::protocol::{
+    Answer, Cause, Claim, Dialect, Outcome, Reply, Verb, encode, granted, is_not_here, quarantine,
+    refusal, write_acquire_one, write_release_one,
+};
+use crate::net::transport::Closing;
 
 /// Most lanes per node. Together with the main connection a process has at most four connections to
 /// a node.
@@ -96,7 +93,7 @@ impl Lanes {
         // The semaphore is never closed.
         let place = Arc::clone(&self.places).acquire_owned().await.ok();
         loop {
-            let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+            let idle = locked(&self.idle).pop();
             let Some(mut lane) = idle else { break };
             // The server may have closed it, or its runtime may have ended.
             let has_moved = lane.moves.has_changed().unwrap_or(true);
@@ -125,7 +122,7 @@ impl Lanes {
     pub(crate) fn give_back(&self, mut lane: Lane) {
         // The place is free only once the lane is idle: otherwise the next task would connect anew.
         let place = lane.place.take();
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(lane);
+        locked(&self.idle).push(lane);
         drop(place);
     }
 }
@@ -271,7 +268,9 @@ impl Lane {
     async fn send_release(&mut self, wait: &Wait<'_>) -> Result<(), LinkError> {
         let Wait { claim, node, key, .. } = *wait;
         claim.mark_freed(node);
-        self.send(&[b"LOCK.RELEASE", &claim.keys[key], claim.owner.as_str().as_bytes()]).await
+        let mut output = BytesMut::new();
+        write_release_one(&mut output, claim, &claim.keys[key]);
+        self.link.send(&mut output).await
     }
 
     /// Closes the lane so that its wait for `claim` leaves nothing behind. Returns the cause to report.

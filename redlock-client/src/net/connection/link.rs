@@ -5,15 +5,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::net::codec::{Reply, decode, encode};
-use crate::net::command::{Dialect, Request};
+use crate::net::address::{Identity, NodeKind, Route};
 use crate::net::denial::LinkError;
-use crate::net::kind::NodeKind;
-use crate::net::peers::Identity;
-use crate::net::route::Route;
-use crate::net::script::Form;
-use crate::net::stream::{self, Closing, Stream};
-use crate::net::tls::{self, Tls};
+use crate::net::protocol::{Dialect, Form, Reply, Request, decode, encode};
+use crate::net::transport::{Closing, Stream, Tls, stream, tls};
 
 /// How a TLS alert begins, with which a TLS port answers plain text.
 const TLS_ALERT: &[u8] = &[21, 3];

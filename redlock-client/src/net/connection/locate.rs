@@ -2,26 +2,23 @@
 //!
 //! Routes race through the whole handshake, because a server that hangs still accepts connections.
 
-#[path = "locate/cluster.rs"]
 pub(crate) mod cluster;
-#[path = "locate/failover.rs"]
 pub(crate) mod failover;
-#[path = "locate/replicated.rs"]
 mod replicated;
 
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::net::command::Dialect;
+use crate::base::random_fraction;
+use crate::net::address::{
+    Failure, HEAD_START, NodeKind, Route, all_but_stragglers, before, explain, first_success,
+};
+use crate::net::connection::handshake::{greet, greet_server_or_proxy};
+use crate::net::connection::link::Link;
+use crate::net::connection::locate::cluster::{Member, compare_members};
+use crate::net::connection::settings::{NodeConfig, Reached};
 use crate::net::denial::LinkError;
-use crate::net::handshake::{greet, greet_server_or_proxy};
-use crate::net::kind::NodeKind;
-use crate::net::link::Link;
-use crate::net::locate::cluster::{Member, compare_members};
-use crate::net::race::{all_but_stragglers, before, first_success};
-use crate::net::route::{Failure, HEAD_START, Route, explain};
-use crate::net::settings::{NodeConfig, Reached};
-use crate::owner::random_fraction;
+use crate::net::protocol::Dialect;
 
 /// Connects to the node, or to the right one of its servers if it has several, within the connect
 /// timeout. That begins when the addresses are known. The future is boxed, because it is large and
@@ -35,9 +32,17 @@ pub(crate) fn connect(config: &NodeConfig) -> BoxFuture<'_, Result<Link, LinkErr
             NodeKind::Cluster => connect_to_cluster(config).await?,
             _ => Search::resolve(config).await.race(|route| open(config, route)).await?,
         };
+        let link = in_chosen_dialect(config, link);
         config.dialect.set(link.dialect);
         Ok(link)
     })
+}
+
+fn in_chosen_dialect(config: &NodeConfig, mut link: Link) -> Link {
+    if config.is_classic {
+        link.dialect = Dialect::Plain;
+    }
+    link
 }
 
 /// Opens a further connection to the server of the main connection, which needs no look-up.

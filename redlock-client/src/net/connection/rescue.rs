@@ -10,13 +10,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use crate::net::by_key;
-use crate::net::cause::Cause;
-use crate::net::command::Request;
+use crate::net::connection::exit::ExitDelay;
+use crate::net::connection::locate;
+use crate::net::connection::settings::NodeConfig;
 use crate::net::denial::LinkError;
-use crate::net::exit::ExitDelay;
-use crate::net::locate;
-use crate::net::settings::NodeConfig;
+use crate::net::protocol::{Cause, Request, by_key};
 
 /// Time for the answers, in addition to the connect timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);

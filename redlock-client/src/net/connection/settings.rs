@@ -4,17 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use crate::net::address::Address;
-use crate::net::command::Dialect;
-use crate::net::kind::NodeKind;
-use crate::net::membership::Membership;
-use crate::net::memory::Memory;
-use crate::net::names::Names;
-use crate::net::peers::Peers;
-use crate::net::round_trip::RoundTrip;
-use crate::net::route::Routes;
-use crate::net::tls::Tls;
-use crate::stats::Counters;
+use crate::base::Counters;
+use crate::net::address::{Address, Membership, Names, NodeKind, Peers, Routes, Service};
+use crate::net::connection::round_trip::RoundTrip;
+use crate::net::protocol::{Dialect, Memory};
+use crate::net::transport::Tls;
 
 /// The settings of one node.
 pub(crate) struct NodeConfig {
@@ -32,6 +26,8 @@ pub(crate) struct NodeConfig {
     pub(crate) names: Names,
     pub(crate) routes: Routes,
     pub(crate) membership: Membership,
+    /// Whether to speak [`Dialect::Plain`] to Holdfast too.
+    pub(crate) is_classic: bool,
     pub(crate) dialect: LastDialect,
     pub(crate) reach: Reach,
     /// Measured on the main connection, from its handshake on.
@@ -43,14 +39,6 @@ pub(crate) struct NodeConfig {
     /// A connection is closed if answers are due and nothing arrives for this long.
     pub(crate) silence_timeout: Duration,
     pub(crate) counters: Arc<Counters>,
-}
-
-/// What Sentinels know a master by, and the credentials of the Sentinels.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Service {
-    pub(crate) name: String,
-    pub(crate) user: Option<String>,
-    pub(crate) password: Option<String>,
 }
 
 /// Dialect of the node's latest connection, if there was one. The next one may differ.

@@ -5,11 +5,11 @@
 
 use bytes::BytesMut;
 
-use crate::lease::Ttl;
-use crate::net::claim::{Claim, Mode};
-use crate::net::codec::{Reply, encode};
-use crate::net::replies::granted;
-use crate::net::verb::{Across, Lifetime, Verb, with_acquire_args};
+use crate::base::Ttl;
+use crate::net::protocol::claim::{Claim, Mode};
+use crate::net::protocol::codec::{Reply, encode};
+use crate::net::protocol::replies::granted;
+use crate::net::protocol::verb::{Across, Lifetime, Verb, with_acquire_args, write_release_one};
 
 /// Whether the request is written by this module.
 pub(crate) fn applies(verb: Verb, claim: &Claim) -> bool {
@@ -51,7 +51,10 @@ pub(crate) fn write(out: &mut BytesMut, verb: Verb, claim: &Claim) -> usize {
             each(out, b"LOCK.RENEW", &[owner, &millis(ttl), b"FENCE", token.to_string().as_bytes()])
         }
         Verb::Extend(ttl) => each(out, b"LOCK.RENEW", &[owner, &millis(ttl)]),
-        Verb::Release { .. } => each(out, b"LOCK.RELEASE", &[owner]),
+        Verb::Release { .. } => {
+            keys.iter().for_each(|key| write_release_one(out, claim, key));
+            keys.len()
+        }
         other => unreachable!("{other:?} is for claims on one key"),
     }
 }

@@ -1,6 +1,6 @@
 //! Why a request to one node has failed.
 
-use crate::error::NodeCause;
+use crate::base::NodeCause;
 use crate::net::denial::LinkError;
 
 /// A failure as the client judges it. Callers get the [`NodeCause`] of the same name, which holds

@@ -1,16 +1,13 @@
 //! A claim: what one acquisition asks of the nodes, and what is known about each node.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::Notify;
 
-use crate::clock::BootInstant;
-use crate::error::Error;
-use crate::lease::{Ttl, quorum, semaphore_quorum};
-use crate::owner::Owner;
+use crate::base::{BootInstant, Error, Owner, Ttl, locked, quorum, semaphore_quorum};
 
 /// Longest description in bytes. The servers have the same limit.
 const DESCRIPTION_LEN_MAX: usize = 4096;
@@ -31,9 +28,10 @@ pub(crate) fn check_description(text: &[u8]) -> Result<(), Error> {
 }
 
 /// Whom a held lock excludes.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) enum Mode {
     /// Everybody else.
+    #[default]
     Exclusive,
     /// Exclusive owners.
     Shared,
@@ -70,6 +68,8 @@ pub(crate) struct Claim {
     pub(crate) parties: Vec<Bytes>,
     /// Set when a node refuses this claim because of another owner.
     pub(crate) refused: Option<Arc<AtomicBool>>,
+    /// A release before this time only makes the keys expire then.
+    kept_until: OnceLock<BootInstant>,
     /// Once set, only releases are written, even if other requests were queued before.
     abandoned: AtomicBool,
     abandonment: Notify,
@@ -129,6 +129,7 @@ impl Claim {
             delay: None,
             parties: Vec::new(),
             refused: None,
+            kept_until: OnceLock::new(),
             abandoned: AtomicBool::new(false),
             abandonment: Notify::new(),
             nodes: (0..nodes).map(|_| part()).collect(),
@@ -136,16 +137,31 @@ impl Claim {
     }
 
     pub(crate) fn data(&self) -> Option<Bytes> {
-        self.data.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        locked(&self.data).clone()
     }
 
     pub(crate) fn set_data(&self, data: Option<Bytes>) {
-        *self.data.lock().unwrap_or_else(PoisonError::into_inner) = data;
+        *locked(&self.data) = data;
     }
 
     /// Number of nodes that must grant this claim.
     pub(crate) fn quorum(&self) -> usize {
         self.mode.quorum(self.nodes.len())
+    }
+
+    /// Makes the claim's releases leave the keys taken until `end`.
+    pub(crate) fn keep_until(&self, end: BootInstant) {
+        self.kept_until.get_or_init(|| end);
+    }
+
+    /// For how long a release that is written now leaves the keys; `None` if it deletes them.
+    pub(crate) fn kept_for(&self) -> Option<Duration> {
+        Some(self.kept_until.get()?.since(BootInstant::now())).filter(|left| !left.is_zero())
+    }
+
+    /// The same time as an argument of a command, rounded up.
+    pub(crate) fn kept_ms(&self) -> Option<String> {
+        self.kept_for().map(|left| left.as_nanos().div_ceil(1_000_000).to_string())
     }
 
     pub(crate) fn abandon(&self) {
@@ -178,7 +194,7 @@ impl Claim {
     }
 
     fn times(&self, node: usize) -> MutexGuard<'_, Times> {
-        self.nodes[node].times.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.nodes[node].times)
     }
 
     pub(crate) fn mark_sent(&self, node: usize) {

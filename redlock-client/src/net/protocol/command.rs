@@ -1,7 +1,8 @@
 //! Requests to one node: their encoding, and what the replies mean.
 //!
 //! There are two dialects. Plain Redis and Valkey get `SET NX PX` and scripts; Holdfast gets its
-//! own lock commands. `handshake` finds out on each connection which one the node speaks.
+//! own lock commands, unless the client wants classic keys. `handshake` finds out on each
+//! connection which one the node speaks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,16 +11,18 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 
-use crate::clock::BootInstant;
-use crate::net::by_key;
-use crate::net::cause::Cause;
-use crate::net::claim::{Claim, Mode};
-use crate::net::codec::{Reply, encode};
-use crate::net::line::CHANNEL;
-use crate::net::peers::ServerId;
-use crate::net::replies::{Sighting, granted, quarantine, refusal, sightings};
-use crate::net::script::{self, Form};
-use crate::net::verb::{Across, Lifetime, Verb, write_acquire, write_acquire_one};
+use crate::base::BootInstant;
+use crate::net::address::ServerId;
+use crate::net::protocol::by_key;
+use crate::net::protocol::cause::Cause;
+use crate::net::protocol::claim::{Claim, Mode};
+use crate::net::protocol::codec::{Reply, encode};
+use crate::net::protocol::line::CHANNEL;
+use crate::net::protocol::replies::{Sighting, granted, quarantine, refusal, sightings};
+use crate::net::protocol::script::{self, Form};
+use crate::net::protocol::verb::{
+    Across, Lifetime, Verb, write_acquire, write_acquire_one, write_release_one,
+};
 
 /// Which lock commands a node understands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -146,7 +149,9 @@ impl Request {
         };
         (is_special && dialect == Dialect::Plain).then(|| {
             Cause::Unsupported(
-                "shared locks, semaphores, delays and sessions need a Holdfast server".to_owned(),
+                "shared locks, semaphores, delays and sessions need a Holdfast server, and a client \
+                 without the setting `classic`"
+.to_owned(),
             )
         })
     }
@@ -208,7 +213,10 @@ impl Request {
                 let ttl = ttl.as_millis().to_string();
                 script::EXTEND.write(out, form, keys, &[owner, ttl.as_bytes()]);
             }
-            Verb::Release { .. } => script::RELEASE.write(out, form, keys, &[owner]),
+            Verb::Release { .. } => match claim.kept_ms() {
+                Some(ttl) => script::KEEP.write(out, form, keys, &[owner, ttl.as_bytes()]),
+                None => script::RELEASE.write(out, form, keys, &[owner]),
+            },
             Verb::Look => encode(out, &[b"GET", &keys[0]]),
             _ => self.write_common(out, form, keys),
         }
@@ -247,8 +255,13 @@ impl Request {
                     script::LOCK_RENEW.write(out, form, &claim.keys, &[owner, ttl.as_bytes()]);
                 }
             }
-            Verb::Release { .. } if single => encode(out, &[b"LOCK.RELEASE", key, owner]),
-            Verb::Release { .. } => script::LOCK_RELEASE.write(out, form, &claim.keys, &[owner]),
+            Verb::Release { .. } if single => write_release_one(out, claim, key),
+            Verb::Release { .. } => match claim.kept_ms() {
+                Some(ttl) => {
+                    script::LOCK_KEEP.write(out, form, &claim.keys, &[owner, ttl.as_bytes()])
+                }
+                None => script::LOCK_RELEASE.write(out, form, &claim.keys, &[owner]),
+            },
             Verb::Look => encode(out, &[b"LOCK.INFO", key]),
             _ => self.write_common(out, form, &claim.keys),
         }
@@ -310,7 +323,8 @@ impl Request {
                 _ => Err(refusal(text)),
             };
         }
-        if self.is_release() && *reply == Reply::Int(0) && self.claim.may_be_freed(self.node) {
+        let found_nothing = matches!(reply, Reply::Int(0) | Reply::Nil);
+        if self.is_release() && found_nothing && self.claim.may_be_freed(self.node) {
             return Ok(Answer::Done);
         }
         if self.claim.mode == Mode::Session {
@@ -332,9 +346,8 @@ impl Request {
             (_, reply) if self.takes_keys() && granted(reply).is_some() => {
                 Ok(Answer::Granted(granted(reply).unwrap_or_default()))
             }
-            (Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Release { .. }, Reply::Int(1)) => {
-                Ok(Answer::Done)
-            }
+            (Verb::Acquire(_) | Verb::Reserve { .. }, Reply::Int(1))
+            | (Verb::Release { .. }, Reply::Int(1..)) => Ok(Answer::Done),
             (
                 Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Tie { .. },
                 Reply::Nil | Reply::Int(0),
@@ -348,8 +361,9 @@ impl Request {
                 Ok(Answer::Done)
             }
             (Verb::Extend(_) | Verb::Fence { .. }, Reply::Int(-1)) => Ok(Answer::Foreign),
-            (Verb::Extend(_) | Verb::Fence { .. }, Reply::Int(0) | Reply::Nil)
-            | (Verb::Release { .. }, Reply::Int(0)) => Ok(Answer::Missing),
+            (Verb::Extend(_) | Verb::Fence { .. } | Verb::Release { .. }, _) if found_nothing => {
+                Ok(Answer::Missing)
+            }
             (Verb::Look, Reply::Nil) => Ok(Answer::Seen(Vec::new())),
             (Verb::Look, Reply::Text(owner)) => {
                 let owner = owner.clone();
@@ -382,5 +396,4 @@ impl Request {
 }
 
 #[cfg(test)]
-#[path = "command/tests.rs"]
 mod tests;

@@ -1,18 +1,17 @@
 //! A node inside this process, for tests of programs that use locks. It answers at once and always.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::SystemTime;
 
 use bytes::Bytes;
 
-use crate::clock::BootInstant;
-use crate::net::cause::Cause;
-use crate::net::claim::{Claim, Mode};
-use crate::net::command::{Answer, Outcome, Request};
-use crate::net::replies::Sighting;
-use crate::net::verb::Verb;
-use crate::owner::Owner;
+use crate::base::{BootInstant, Owner, locked};
+use crate::net::protocol::cause::Cause;
+use crate::net::protocol::claim::{Claim, Mode};
+use crate::net::protocol::command::{Answer, Outcome, Request};
+use crate::net::protocol::replies::Sighting;
+use crate::net::protocol::verb::Verb;
 
 struct Holder {
     owner: Owner,
@@ -43,7 +42,7 @@ pub(crate) struct Memory(Mutex<Table>);
 impl Memory {
     /// Removes the lock, whoever holds it. Returns whether there was one.
     pub(crate) fn remove(&self, key: &Bytes) -> bool {
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = locked(&self.0);
         table.expire(BootInstant::now());
         table.locks.remove(key).is_some()
     }
@@ -52,8 +51,7 @@ impl Memory {
     pub(crate) fn answer(&self, request: &Request) -> Outcome {
         let claim = &request.claim;
         let now = BootInstant::now();
-        // A panic elsewhere does no harm, because no step is left half done.
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = locked(&self.0);
         table.expire(now);
         if claim.mode == Mode::Session {
             return Ok(table.lease(request, now));
@@ -72,7 +70,10 @@ impl Memory {
             Verb::Extend(ttl) | Verb::Fence { ttl, .. } => {
                 Ok(table.extend(claim, now.after(ttl.as_duration())))
             }
-            Verb::Release { .. } => Ok(table.release(claim)),
+            Verb::Release { .. } => Ok(match claim.kept_for() {
+                Some(left) => table.extend(claim, BootInstant::now().after(left)),
+                None => table.release(claim),
+            }),
             Verb::Look => {
                 let holders = table.holders(&claim.keys[0]).iter();
                 let seen = holders.map(|holder| Sighting {

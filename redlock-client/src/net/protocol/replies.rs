@@ -4,8 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
-use crate::net::cause::Cause;
-use crate::net::codec::Reply;
+use crate::net::protocol::cause::Cause;
+use crate::net::protocol::codec::Reply;
 
 /// A lock's holder, as one node reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]

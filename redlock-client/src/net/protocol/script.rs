@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use bytes::{Bytes, BytesMut};
 use sha1::{Digest, Sha1};
 
-use crate::net::codec::encode;
+use crate::net::protocol::codec::encode;
 
 /// A script and the SHA-1 digest under which servers cache it.
 pub(crate) struct Script {
@@ -29,7 +29,7 @@ impl Script {
 }
 
 /// Takes all keys or none. Keys that this owner already has do not count as taken, so the request
-/// can be repeated.
+/// can be repeated. Holdfast's quarantine recognises a classic lock only by `NX`.
 pub(crate) static TAKE: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
         "-- redlock:take
@@ -37,7 +37,11 @@ for i = 1, #KEYS do
   local v = redis.pcall('get', KEYS[i])
   if v and v ~= ARGV[1] then return 0 end
 end
-for i = 1, #KEYS do redis.call('set', KEYS[i], ARGV[1], 'PX', ARGV[2]) end
+for i = 1, #KEYS do
+  if not redis.call('set', KEYS[i], ARGV[1], 'NX', 'PX', ARGV[2]) then
+    redis.call('set', KEYS[i], ARGV[1], 'PX', ARGV[2])
+  end
+end
 return 1",
     )
 });
@@ -61,7 +65,7 @@ return 1",
 });
 
 /// Deletes the keys that this owner holds. Returns 1 if it held all of them. Publishes the release
-/// for [`bell`](crate::net::bell), also where the key is missing: waiters may listen to a node
+/// for [`bell`](crate::waiting::bell), also where the key is missing: waiters may listen to a node
 /// outside the holder's majority. A user who may not publish can release all the same.
 pub(crate) static RELEASE: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
@@ -77,8 +81,22 @@ return 0",
     )
 });
 
+/// Takes the place of [`RELEASE`] during a shortest hold: sets the TTL of the keys that this owner
+/// holds. Returns 1 if it held all of them.
+pub(crate) static KEEP: LazyLock<Script> = LazyLock::new(|| {
+    Script::new(
+        "-- redlock:keep
+local n = 0
+for i = 1, #KEYS do
+  if redis.pcall('get', KEYS[i]) == ARGV[1] then n = n + redis.call('pexpire', KEYS[i], ARGV[2]) end
+end
+if n == #KEYS then return 1 end
+return 0",
+    )
+});
+
 /// Adds the given parties to a set, and returns all that are in it. Sets expire after the TTL. New
-/// parties are published for [`bell`](crate::net::bell).
+/// parties are published for [`bell`](crate::waiting::bell).
 pub(crate) static MEET: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
         "-- redlock:meet
@@ -132,6 +150,19 @@ pub(crate) static LOCK_RELEASE: LazyLock<Script> = LazyLock::new(|| {
 local n = 0
 for i = 1, #KEYS do
   if redis.pcall('LOCK.RELEASE', KEYS[i], ARGV[1]) == 1 then n = n + 1 end
+end
+if n == #KEYS then return 1 end
+return 0",
+    )
+});
+
+/// As [`KEEP`], for native locks. Unlike [`LOCK_RENEW`] it goes on after a lock that is lost.
+pub(crate) static LOCK_KEEP: LazyLock<Script> = LazyLock::new(|| {
+    Script::new(
+        "-- redlock:lock-keep
+local n = 0
+for i = 1, #KEYS do
+  if type(redis.pcall('LOCK.RENEW', KEYS[i], ARGV[1], ARGV[2])) == 'number' then n = n + 1 end
 end
 if n == #KEYS then return 1 end
 return 0",

@@ -1,21 +1,20 @@
-//! What a request asks of a node, and the arguments of LOCK.ACQUIRE.
+//! What a request asks of a node, and the commands that take and release a native lock.
 
 use bytes::BytesMut;
 
-use crate::clock::BootInstant;
-use crate::lease::Ttl;
-use crate::net::claim::{Claim, Mode};
-use crate::net::codec::encode;
-use crate::net::line::Notice;
-use crate::net::peers::ServerId;
-use crate::net::script::{self, Form};
+use crate::base::{BootInstant, Ttl};
+use crate::net::address::ServerId;
+use crate::net::protocol::claim::{Claim, Mode};
+use crate::net::protocol::codec::encode;
+use crate::net::protocol::line::Notice;
+use crate::net::protocol::script::{self, Form};
 
 /// What a request asks of the node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verb {
     /// Take the keys if they are free. Also restores them on a node that has forgotten them.
     Acquire(Ttl),
-    /// Take only the key with this index, or renew it. See [`gather`](crate::gather).
+    /// Take only the key with this index, or renew it. See [`gather`](crate::waiting::gather).
     Reserve {
         ttl: Ttl,
         key: usize,
@@ -33,8 +32,8 @@ pub(crate) enum Verb {
     },
     /// Add the claim's parties to the set at the first key, and report all that are in it.
     Meet(Ttl),
-    /// Delete the keys if this claim owns them. Sent only before `not_after`, when they must have
-    /// expired by themselves.
+    /// Delete the keys if this claim owns them, or let them expire when its shortest hold ends. Sent
+    /// only before `not_after`, when they must have expired by themselves.
     Release {
         not_after: BootInstant,
     },
@@ -77,7 +76,7 @@ impl Verb {
     }
 }
 
-/// What only a claim on keys of several groups asks. See [`across`](crate::across).
+/// What only a claim on keys of several groups asks. See [`across`](crate::redlock::across).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Across {
     /// Answer whether the keys are free, and make the connection's next `Take` depend on that.
@@ -116,6 +115,15 @@ pub(crate) fn write_acquire_one(
     with_acquire_args(claim, Lifetime::Ttl(ttl), |args| {
         encode(out, &[&[&b"LOCK.ACQUIRE"[..], &claim.keys[key]], args, more].concat());
     });
+}
+
+/// Appends the release of one native lock.
+pub(crate) fn write_release_one(out: &mut BytesMut, claim: &Claim, key: &[u8]) {
+    let owner = claim.owner.as_str().as_bytes();
+    match claim.kept_ms() {
+        Some(ttl) => encode(out, &[b"LOCK.RENEW", key, owner, ttl.as_bytes()]),
+        None => encode(out, &[b"LOCK.RELEASE", key, owner]),
+    }
 }
 
 /// Calls `write` with the arguments of LOCK.ACQUIRE that follow the key.

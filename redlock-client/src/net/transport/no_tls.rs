@@ -1,6 +1,6 @@
 //! Stands in for `tls` if this crate is built without it.
 
-use crate::error::Error;
+use crate::base::Error;
 use crate::net::denial::LinkError;
 
 /// Which certificates to accept from `rediss://` nodes.

@@ -19,7 +19,7 @@ use socket2::{SockAddr, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::net::duplex::Duplex;
+use crate::net::transport::duplex::Duplex;
 
 /// Linux's default limit on the descriptors of a process. Greater ones are not marked.
 const DESCRIPTORS_MAX: usize = 1 << 20;

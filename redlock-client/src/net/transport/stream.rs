@@ -5,12 +5,11 @@ use std::time::Duration;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
-use crate::net::address::Endpoint;
+use crate::net::address::{Endpoint, Route};
 use crate::net::denial::LinkError;
-use crate::net::duplex::Duplex;
-use crate::net::route::Route;
-use crate::net::socket;
-use crate::net::tls::Tls;
+use crate::net::transport::duplex::Duplex;
+use crate::net::transport::socket;
+use crate::net::transport::tls::Tls;
 
 /// What the kernel does with undelivered bytes when the socket is closed, or its process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -19,9 +19,9 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName,
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-use crate::error::Error;
+use crate::base::Error;
 use crate::net::denial::LinkError;
-use crate::net::duplex::Duplex;
+use crate::net::transport::duplex::Duplex;
 
 /// Which certificates to accept from `rediss://` nodes.
 ///

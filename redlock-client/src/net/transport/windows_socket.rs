@@ -6,7 +6,7 @@ use std::path::Path;
 
 use tokio::net::TcpStream;
 
-use crate::net::duplex::Duplex;
+use crate::net::transport::duplex::Duplex;
 
 impl Duplex for TcpStream {
     fn tcp(&self) -> Option<&TcpStream> {

@@ -288,7 +288,7 @@ async fn connection(stream: TcpStream, id: usize, state: Arc<Mutex<State>>) {
     }
 }
 
-async fn read_command(reader: &mut (impl AsyncBufReadExt + Unpin)) -> Option<Vec<String>> {
+pub async fn read_command(reader: &mut (impl AsyncBufReadExt + Unpin)) -> Option<Vec<String>> {
     let count = read_prefix(reader).await?;
     let mut args = Vec::new();
     for _ in 0..count {

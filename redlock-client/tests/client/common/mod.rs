@@ -3,6 +3,7 @@
 
 pub mod drops;
 pub mod fake;
+pub mod recorder;
 pub mod relay;
 pub mod server;
 pub mod stall;

@@ -3,17 +3,15 @@
 
 use tokio::time::{Instant, sleep};
 
-use crate::net::codec::Reply;
+use crate::base::random_fraction;
+use crate::net::address::{
+    Failure, HEAD_START, RaftState, Route, all_but_stragglers, before, explain, on_any,
+};
+use crate::net::connection::handshake::greet;
+use crate::net::connection::link::Link;
+use crate::net::connection::settings::NodeConfig;
 use crate::net::denial::{LinkError, refused};
-use crate::net::handshake::greet;
-use crate::net::link::Link;
-use crate::net::names::on_any;
-use crate::net::peers::RaftState;
-use crate::net::race::{all_but_stragglers, before};
-use crate::net::replies::field;
-use crate::net::route::{Failure, HEAD_START, Route, explain};
-use crate::net::settings::NodeConfig;
-use crate::owner::random_fraction;
+use crate::net::protocol::{Reply, field};
 
 /// A [`Marker`] lasts one to two times this long, which is ample for the comparison.
 const MARKER_TTL_MS: f64 = 30_000.0;

@@ -8,15 +8,13 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::net::claim::Mode;
-use crate::net::codec::{Reply, encode};
-use crate::net::command::Request;
+use crate::net::address::first_success;
+use crate::net::connection::link::Link;
+use crate::net::connection::locate::cluster::Member;
+use crate::net::connection::locate::in_chosen_dialect;
+use crate::net::connection::settings::NodeConfig;
 use crate::net::denial::LinkError;
-use crate::net::link::Link;
-use crate::net::locate::cluster::Member;
-use crate::net::race::first_success;
-use crate::net::replies::is_not_here;
-use crate::net::settings::NodeConfig;
+use crate::net::protocol::{Form, Mode, Reply, Request, encode, is_not_here, script};
 
 /// `holdfast-lock` allows a renewal a third of the TTL, and the election needs most of that.
 const TTL_DIVISOR: u32 = 16;
@@ -46,9 +44,18 @@ pub(crate) fn stall_timeout(config: &NodeConfig, request: &Request) -> Option<Du
 }
 
 /// A write that changes nothing, and that needs the same Raft group as the `stalled` request.
-pub(crate) fn probe_for(stalled: &Request) -> BytesMut {
+pub(crate) fn probe_for(config: &NodeConfig, stalled: &Request) -> BytesMut {
     let mut probe = BytesMut::new();
     match stalled.claim.keys.first() {
+        // This user may be without the permission for lock commands.
+        Some(_) if config.is_classic => {
+            script::EXTEND.write(
+                &mut probe,
+                Form::Source,
+                &stalled.claim.keys[..1],
+                &[NOBODY, b"1"],
+            );
+        }
         Some(key) => encode(&mut probe, &[b"LOCK.RELEASE", key, NOBODY]),
         // No lease has this id.
         None if stalled.claim.mode == Mode::Session => encode(&mut probe, &[b"LEASE.RENEW", b"0"]),
@@ -87,5 +94,5 @@ pub(crate) async fn find_serving(
     let link = first_success(attempts, interval).await.ok()?;
     // If the whole cluster had paused, the old connection is about to answer too.
     sleep(interval / 8).await;
-    Some(link)
+    Some(in_chosen_dialect(config, link))
 }

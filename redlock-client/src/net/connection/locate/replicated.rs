@@ -1,14 +1,11 @@
 //! Finds the master that Sentinels name, or that of the locks' slot in a Redis Cluster.
 
-use crate::net::address::Address;
-use crate::net::codec::Reply;
-use crate::net::command::Dialect;
+use crate::net::address::{Address, Route, on_any};
+use crate::net::connection::handshake::greet;
+use crate::net::connection::link::Link;
+use crate::net::connection::settings::NodeConfig;
 use crate::net::denial::{LinkError, refused};
-use crate::net::handshake::greet;
-use crate::net::link::Link;
-use crate::net::names::on_any;
-use crate::net::route::Route;
-use crate::net::settings::NodeConfig;
+use crate::net::protocol::{Dialect, Reply};
 
 /// Most redirections to follow. One is enough unless the slot moves at this moment.
 const MOVES_MAX: usize = 3;

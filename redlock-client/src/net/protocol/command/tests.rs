@@ -1,8 +1,7 @@
 //! Tests of how requests are written and their replies are read.
 
 use super::*;
-use crate::lease::Ttl;
-use crate::owner::Owner;
+use crate::base::{Owner, Ttl};
 
 fn request(verb: Verb, keys: &[&'static str]) -> Request {
     let keys = keys.iter().map(|key| Bytes::from_static(key.as_bytes())).collect();
