@@ -57,11 +57,17 @@ export interface LockSettings {
   value?: string;
   /** Acquire the lock only with a fencing token. */
   fenced?: boolean;
+  /** A lock that is released early stays taken until so many ms after its grant, and then expires.
+   * `release` does not wait for that. */
+  atLeast?: number;
 }
 
 export interface Settings extends LockSettings {
   /** The nodes are members of one Raft cluster, not independent servers. */
   cluster?: boolean;
+  /** Locks on Holdfast are keys of `SET NX PX`, as on Redis, and have no token. Choose it while other
+   * libraries lock the same names. */
+  classic?: boolean;
   /** How long to wait for the answer of one node, in ms. Default: a tenth of the duration, from 50 to
    * 500, or four measured round trips if that is longer; 1000 with clients of ioredis; 2000 for a cluster. */
   nodeTimeout?: number;
@@ -94,7 +100,7 @@ export class Lock {
   readonly resources: string[];
   /** Identifies this acquisition on the nodes. */
   readonly value: string;
-  /** The fencing token, to be sent with every read and write; `null` on Redis and Valkey. */
+  /** The fencing token, to be sent with every read and write; `null` on Redis, Valkey and with `classic`. */
   readonly token: number | null;
   /** For how many milliseconds the lock is still held; 0 if it is not. */
   readonly remaining: number;

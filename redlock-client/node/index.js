@@ -79,7 +79,7 @@ class Lock {
     return this.#held.owner;
   }
 
-  /** The fencing token; `null` on Redis and Valkey. */
+  /** The fencing token; `null` on Redis, Valkey and with `classic`. */
   get token() {
     return this.#held.token ?? null;
   }
@@ -136,12 +136,13 @@ class Redlock extends EventEmitter {
     });
     try {
       const { urls, tls, keyPrefix } = resolveNodes(given);
-      const { cluster, ca } = this.#settings;
+      const { cluster, classic, ca } = this.#settings;
       const timeout = this.#ioredis.length > 0 && !cluster ? IOREDIS_NODE_TIMEOUT_MS : undefined;
       this.#client = new native.Client(urls, {
         ...tls,
         ...(ca !== undefined && { ca: String(ca), verify: true }),
         cluster,
+        classic,
         nodeTimeout: this.#settings.nodeTimeout ?? timeout,
         keyPrefix: keyPrefix + (this.#settings.keyPrefix ?? ''),
       });

@@ -58,6 +58,7 @@ fn keeper() -> Result<&'static Runtime> {
 #[napi(object)]
 pub struct ClientSettings {
     pub cluster: Option<bool>,
+    pub classic: Option<bool>,
     pub node_timeout: Option<f64>,
     pub key_prefix: Option<String>,
     pub ca: Option<String>,
@@ -95,6 +96,7 @@ pub struct LockSettings {
     pub limit: Option<f64>,
     pub value: Option<String>,
     pub fenced: Option<bool>,
+    pub at_least: Option<f64>,
 }
 
 /// Who holds a lock.
@@ -130,6 +132,9 @@ impl Client {
         let mut builder = RedLock::builder().nodes(nodes);
         if settings.cluster == Some(true) {
             builder = builder.cluster();
+        }
+        if settings.classic == Some(true) {
+            builder = builder.classic();
         }
         if let Some(timeout) = settings.node_timeout {
             builder = builder.node_timeout(milliseconds(timeout)?);
@@ -172,6 +177,9 @@ impl Client {
         }
         if settings.fenced == Some(true) {
             lock = lock.require(Guarantee::FencedQuorum);
+        }
+        if let Some(time) = settings.at_least {
+            lock = lock.at_least(milliseconds(time)?);
         }
         let warning = Arc::new(SyncMutex::new(None));
         let latest = Arc::clone(&warning);

@@ -64,6 +64,7 @@ class Settings:
     max_hold: Optional[float] = None
     sleep: float = 0.1
     renew: bool = True
+    at_least: float = 0.0
 
 
 class BaseLock:
@@ -145,7 +146,7 @@ class BaseLock:
 
     @property
     def token(self) -> Optional[int]:
-        """The fencing token, to be sent with every read and write; `None` on Redis and Valkey."""
+        """The fencing token, to be sent with every read and write; `None` on Redis, Valkey and with `classic`."""
         return None if self._held is None else self._held.token
 
     @property
@@ -172,6 +173,8 @@ class BaseClient(Generic[L]):
     long to wait for the answer of one node, in seconds; by default it follows the `timeout` of the
     lock and the measured round trips. `key_prefix` comes before every name.
     `ca_pem` holds the certificates to trust for `rediss://` nodes, instead of those of the system.
+    With `classic`, locks on Holdfast are keys of `SET NX PX`, as on Redis, and have no token. Choose it
+    while other libraries lock the same names.
 
     A node can also be a client of redis-py. Its address, credentials and settings for TLS are used,
     not its connections.
@@ -187,12 +190,13 @@ class BaseClient(Generic[L]):
         node_timeout: Optional[float] = None,
         key_prefix: Name = b"",
         ca_pem: Optional[bytes] = None,
+        classic: bool = False,
     ) -> None:
         urls, tls = nodes if isinstance(nodes, _Resolved) else resolve(nodes)
         if ca_pem is not None:
             tls = (tls or Tls())._replace(ca_pem=ca_pem, verify=True)
         try:
-            self._native = _native.Client(urls, cluster, node_timeout, to_bytes(key_prefix), tls)
+            self._native = _native.Client(urls, cluster, node_timeout, to_bytes(key_prefix), tls, classic)
         except _native.Failure as failure:
             raise translate(failure) from None
 
@@ -214,6 +218,7 @@ class BaseClient(Generic[L]):
         fenced: bool = False,
         max_hold: Optional[float] = None,
         renew: bool = True,
+        at_least: Optional[float] = None,
     ) -> L:
         """Describes a lock on one or several resources. Sends nothing yet.
 
@@ -232,6 +237,8 @@ class BaseClient(Generic[L]):
         `value`: what `holder` tells others about this owner.
         `fenced`: acquire the lock only with a fencing token.
         `max_hold`: for how many seconds the lock is renewed at most.
+        `at_least`: a lock that is released early stays taken until so many seconds after its grant,
+        and then expires. `release` does not wait for that.
         """
         given = name if names is None else names
         if given is None or (name is not None and names is not None):
@@ -249,6 +256,7 @@ class BaseClient(Generic[L]):
             max_hold,
             sleep,
             renew,
+            at_least or 0.0,
         )
         lock = self._lock(self._native, settings, blocking, blocking_timeout, thread_local)
         lock.name, lock.raise_on_release_error = given, raise_on_release_error

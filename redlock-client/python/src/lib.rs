@@ -99,6 +99,7 @@ struct Settings {
     max_hold: Option<f64>,
     sleep: f64,
     renew: bool,
+    at_least: f64,
 }
 
 impl Settings {
@@ -119,6 +120,7 @@ impl Settings {
         if let Some(longest) = self.max_hold {
             lock = lock.max_hold(limit(longest)?);
         }
+        lock = lock.at_least(seconds(self.at_least)?);
         Ok(lock.retry(Retry::forever(seconds(self.sleep)?.max(RETRY_DELAY_MIN))))
     }
 }
@@ -173,10 +175,14 @@ impl Client {
         node_timeout: Option<f64>,
         key_prefix: Vec<u8>,
         tls: Option<TlsSettings>,
+        classic: bool,
     ) -> PyResult<Self> {
         let mut builder = RedLock::builder().nodes(nodes).key_prefix(key_prefix);
         if cluster {
             builder = builder.cluster();
+        }
+        if classic {
+            builder = builder.classic();
         }
         if let Some(timeout) = node_timeout {
             builder = builder.node_timeout(seconds(timeout)?);

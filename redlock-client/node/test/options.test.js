@@ -1,0 +1,37 @@
+'use strict';
+// The shortest hold, and classic keys.
+
+const assert = require('node:assert/strict');
+const { after, before, test } = require('node:test');
+
+const { Redlock, ResourceLockedError, ConfigurationError } = require('..');
+const { binary, options, startServer, stopServers } = require('./servers.js');
+
+const urls = [];
+
+before(async () => {
+  if (binary) urls.push(`redis://127.0.0.1:${await startServer()}`);
+});
+
+after(stopServers);
+
+test('a lock that is released early stays taken', options, async () => {
+  const redlock = new Redlock(urls, { nodeTimeout: 2000 });
+  await redlock.using(['long'], 5000, { atLeast: 600000 }, async () => {});
+  await assert.rejects(redlock.acquire(['long'], 5000, { retryCount: 0 }), ResourceLockedError);
+
+  const began = performance.now();
+  await (await redlock.acquire(['short'], 600000, { atLeast: 500 })).release();
+  await (await redlock.acquire(['short'], 5000, { retryCount: 100 })).release();
+  assert.ok(performance.now() - began >= 500);
+  await assert.rejects(redlock.acquire(['short'], 5000, { atLeast: -1 }), ConfigurationError);
+});
+
+test('a classic lock has no token, and excludes native ones', options, async () => {
+  const classic = new Redlock(urls, { nodeTimeout: 2000, classic: true });
+  const lock = await classic.acquire(['classic'], 60000);
+  assert.equal(lock.token, null);
+  const native = new Redlock(urls, { nodeTimeout: 2000, retryCount: 0 });
+  await assert.rejects(native.acquire(['classic'], 5000), ResourceLockedError);
+  await lock.release();
+});

@@ -1,0 +1,34 @@
+"""The shortest hold, and classic keys."""
+
+import time
+
+import pytest
+import redis
+
+from redlock_client import Client, LockUnsupportedError
+from redlock_client.redis_py import Lock
+
+
+def test_a_lock_that_is_released_early_stays_taken(client):
+    with client.lock("hold:long", timeout=5, at_least=600) as lock:
+        pass
+    assert not lock.owned()
+    assert not client.lock("hold:long").acquire(blocking=False)
+
+    began = time.monotonic()
+    with client.lock("hold:short", timeout=600, at_least=0.5):
+        pass
+    with client.lock("hold:short", blocking_timeout=20):
+        assert time.monotonic() - began >= 0.5
+
+
+def test_redis_py_can_read_a_classic_lock(urls):
+    classic = Client(urls[:1], node_timeout=2, classic=True)
+    theirs = redis.Redis.from_url(urls[0]).lock("classic")
+    with Lock(classic, "classic", timeout=60) as lock:
+        assert lock.token is None
+        assert theirs.locked()
+        assert not theirs.acquire(blocking=False)
+    assert not theirs.locked()
+    with pytest.raises(LockUnsupportedError):
+        classic.lock("classic", fenced=True).acquire()
