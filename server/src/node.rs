@@ -15,6 +15,7 @@ pub mod replica;
 pub mod scripts;
 pub mod sentinel;
 pub mod source;
+pub mod warning;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -47,6 +48,7 @@ use self::replica::Replica;
 use self::scripts::Scripts;
 use self::sentinel::Sentinel;
 use self::source::Source;
+use self::warning::Warning;
 use crate::acl::{Catalogue, Users};
 use crate::observe::Observed;
 use crate::pubsub::Registry as PubSub;
@@ -72,6 +74,8 @@ pub const CHANGES: EventClass = EventClass(!(EventClass::KEY_MISS.0 | EventClass
 pub enum Shutdown {
     /// It is not to end.
     No,
+    /// It hands out no further job, but is ready and serves everything else: see `lifecycle::drain`.
+    Preparing,
     /// It ends as soon as replies are sent.
     Requested,
 }
@@ -127,7 +131,7 @@ pub struct Process {
     /// The servers that replicate this one by Redis's protocol, and what they are fed.
     pub backlog: Arc<Backlog>,
     /// The server's clock.
-    pub clock: Clock,
+    pub clock: Arc<Clock>,
     /// Whether eviction keeps up with `maxmemory`.
     pub eviction: Eviction,
     /// The `maxmemory` of the other members.
@@ -144,6 +148,10 @@ pub struct Process {
     pub clients: Registry,
     /// Files: snapshots and the journal.
     pub persist: Persist,
+    /// That somebody has deleted files which the next start needs.
+    pub deleted_files: Warning,
+    /// That the clock by which keys expire is far from the system clock.
+    pub wrong_clock: Warning,
     /// Subscriptions.
     pub pubsub: Arc<PubSub>,
     /// The statistics in INFO, SLOWLOG and LATENCY.
@@ -217,7 +225,7 @@ impl Node {
             hash_seed,
             source: Source::default(),
             backlog: Arc::new(Backlog::new(Arc::clone(&settings))),
-            clock,
+            clock: Arc::new(clock),
             eviction: Eviction::default(),
             defrag: parking_lot::Mutex::new(None),
             member_limits: MemberLimits::default(),
@@ -226,6 +234,8 @@ impl Node {
             acl: Users::new(catalogue, Arc::clone(&settings)),
             clients: Registry::default(),
             persist: Persist::new(Arc::clone(&settings), claims, started_unix_s),
+            deleted_files: Warning::default(),
+            wrong_clock: Warning::default(),
             pubsub: Arc::new(PubSub::new()),
             observe: Observed::new(commands),
             quarantine: Quarantine::default(),
@@ -414,6 +424,24 @@ impl Node {
     /// Asks the process to end.
     pub fn request_shutdown(&self) {
         self.shutdown.send_replace(Shutdown::Requested);
+    }
+
+    /// Like [`Self::request_shutdown`], but a member with `redeliver-keys` first lets its workers begin their jobs.
+    pub fn begin_shutdown(&self) {
+        let has_workers = self.groups.get().is_some() && self.settings.redeliver_keys().is_some();
+        self.shutdown.send_if_modified(|state| {
+            let is_first = *state == Shutdown::No;
+            if is_first {
+                *state = if has_workers { Shutdown::Preparing } else { Shutdown::Requested };
+            }
+            is_first
+        });
+    }
+
+    /// Whether the process is to end.
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
+        *self.shutdown.borrow() != Shutdown::No
     }
 
     /// Returns a receiver that changes when the process is to end.

@@ -1,5 +1,5 @@
 // The console of a cluster in Chromium: the members, a hand-over of leadership, a removal that must be
-// confirmed by typing, the autopilot and the backup.
+// confirmed by typing, the popped jobs, the autopilot and the backup.
 // Usage: node console_members.js SERVER_BINARY BROWSER [SCREENSHOTS]
 const assert = require("assert");
 const { spawn } = require("child_process");
@@ -149,8 +149,27 @@ async function main() {
   const info = await nodes[1].client.info("raft");
   assert.ok(/raft_members:2\r/.test(info), info);
 
+  // One of two queues is covered.
+  const worker = nodes[0].client.duplicate();
+  await worker.config("SET", "redeliver-keys", "queue:*");
+  await page.locator("#jobs-section summary", { hasText: "redelivery on" }).click();
+  assert.equal(await page.locator("#jobs-hint").isVisible(), false, "no pop was uncovered yet");
+  for (const key of ["queue:mail", "queue:mail", "huey.redis.shop"]) {
+    await worker.lpush(key, "job");
+    await worker.brpop(key, 0);
+  }
+  worker.disconnect();
+  for (const hasText of [/^Covered pops2$/, /^Uncovered blocking pops1$/, /^Unconfirmed jobs0$/, /^Returned jobs0$/]) {
+    await page.locator("#jobs div", { hasText }).waitFor();
+  }
+  await page.locator("#jobs-hint").waitFor();
+  if (screenshots) await page.screenshot({ path: `${screenshots}/console-jobs.png`, fullPage: true });
+
   // With eight groups the locks still begin on the first screen.
   for (const group of [0, 0, 1, 0, 1, 2, 3]) await nodes[1].client.call("RAFT.GROUP", "SPLIT", group);
+  await page.locator("#verdict.warn", { hasText: "redeliver-keys cannot act (inactive-several-groups)" }).waitFor();
+  if (screenshots) await page.screenshot({ path: `${screenshots}/console-inactive.png`, fullPage: true });
+  await nodes[1].client.config("SET", "redeliver-keys", "");
   await page.locator("#verdict", { hasText: "all 8 groups have a leader" }).waitFor();
   const top = await page.locator("#lock-table").evaluate((table) => table.getBoundingClientRect().top + scrollY);
   assert.ok(top < LOCKS_TOP_MAX, `the locks begin ${top} px down`);

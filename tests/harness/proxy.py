@@ -46,25 +46,33 @@ class Proxy:
         # Not in the site's directory, because the path of a Unix socket must be short.
         directory = Path(site.stack.enter_context(tempfile.TemporaryDirectory(prefix="holdfast-proxy-")))
         self.control, self.log, file = directory / "control", directory / "log", directory / "haproxy.cfg"
-        file.write_text(f"global\n    stats socket {self.control}\n\n{sections}")
+        file.write_text(f"global\n    stats socket {self.control} level admin\n\n{sections}")
         with self.log.open("w") as log:
             self.process = site.stack.enter_context(started(
                 [*site.network.clients.prefix, "haproxy", "-db", "-f", str(file)], stdout=log, stderr=subprocess.STDOUT))
         self.wait_until_ready()
 
-    def servers(self) -> dict[str, dict[str, str]]:
-        """Returns the statistics of each `BACKEND/SERVER`."""
+    def ask(self, command: str) -> list[str]:
+        """Returns the lines with which HAProxy answers a command at its control socket."""
         if self.process.poll() is not None:
             raise RuntimeError(f"HAProxy has ended:\n{self.log.read_text()[-2000:]}")
         try:
             with socket.socket(socket.AF_UNIX) as control:
                 control.settimeout(TIMEOUT_S)
                 control.connect(str(self.control))
-                control.sendall(b"show stat -1 4 -1\n")
+                control.sendall(f"{command}\n".encode())
                 with control.makefile() as lines:
-                    return {f"{line['# pxname']}/{line['svname']}": line for line in csv.DictReader(lines)}
+                    return list(lines)
         except OSError as error:
             raise Failure(f"HAProxy does not answer: {error}") from None
+
+    def servers(self) -> dict[str, dict[str, str]]:
+        """Returns the statistics of each `BACKEND/SERVER`."""
+        return {f"{line['# pxname']}/{line['svname']}": line for line in csv.DictReader(self.ask("show stat -1 4 -1"))}
+
+    def redirect(self, node: Node) -> None:
+        """Sends the new connections of a plain proxy to another node."""
+        self.ask(f"set server plain/only addr {node.host.address} port {node.port}")
 
     def is_ready(self) -> bool:
         states = {name: line["status"] for name, line in self.servers().items()}

@@ -235,18 +235,20 @@ impl Client {
             self.buf.clear();
             self.start = 0;
         }
-        // The operating system takes a zero timeout as no limit.
-        let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
         let mut chunk = [0u8; 64 * 1024];
-        let n = match &mut self.stream {
-            Stream::Tcp(s) => {
-                s.set_read_timeout(Some(left))?;
-                s.read(&mut chunk)?
-            }
-            #[cfg(unix)]
-            Stream::Unix(s) => {
-                s.set_read_timeout(Some(left))?;
-                s.read(&mut chunk)?
+        let n = loop {
+            // The operating system takes a zero timeout as no limit.
+            let left =
+                deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
+            let read = match &mut self.stream {
+                Stream::Tcp(s) => s.set_read_timeout(Some(left)).and_then(|()| s.read(&mut chunk)),
+                #[cfg(unix)]
+                Stream::Unix(s) => s.set_read_timeout(Some(left)).and_then(|()| s.read(&mut chunk)),
+            };
+            match read {
+                // A read with a timeout is not restarted after a signal, such as that for the end of a child.
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                read => break read?,
             }
         };
         self.buf.extend_from_slice(&chunk[..n]);
@@ -268,8 +270,5 @@ pub fn encode<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
 }
 
 fn is_timeout(e: &io::Error) -> bool {
-    matches!(
-        e.kind(),
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut | io::ErrorKind::Interrupted
-    )
+    matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }

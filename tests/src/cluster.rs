@@ -247,6 +247,20 @@ impl Node {
         Client::connect(self.addr()).expect("connecting to the node")
     }
 
+    /// A client whose replies to these commands are stuck behind one that it does not read.
+    ///
+    /// # Panics
+    /// When the node does not accept.
+    #[must_use]
+    pub fn stuck_client(&self, lines: &[&str]) -> Client {
+        let mut client = self.client();
+        client.send(&["ECHO", &"x".repeat(8 << 20)]).expect("sending to the node");
+        for line in lines {
+            client.send(&line.split(' ').collect::<Vec<_>>()).expect("sending to the node");
+        }
+        client
+    }
+
     /// Kills the process and undoes the writes that it had not synced. Returns their number.
     ///
     /// # Panics

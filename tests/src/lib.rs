@@ -28,6 +28,8 @@ pub mod neighbour;
 #[cfg(unix)]
 pub mod netns;
 #[cfg(unix)]
+pub mod no_threads;
+#[cfg(unix)]
 pub mod power;
 pub mod preload;
 pub mod process;

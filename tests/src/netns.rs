@@ -1,4 +1,4 @@
-//! Simulated machines: network namespaces on one bridge, with links that can be cut, slow or lossy.
+//! Simulated machines: network namespaces on one bridge, with links that can be cut, slow, lossy or narrow.
 //!
 //! Each direction of a link is set by the hardware address that one namespace has for the other. The
 //! right one costs nothing. One that nobody has loses all packets silently. A third kind leads
@@ -32,13 +32,17 @@ pub struct Link {
     pub jitter_ms: u8,
     /// How many are dropped silently.
     pub loss_percent: u8,
+    /// Whether those of over 1,450 bytes are dropped silently, as with a wrong MTU.
+    pub is_narrow: bool,
 }
 
 impl Link {
     /// Passes everything at once.
-    pub const UP: Self = Self { delay_ms: 0, jitter_ms: 0, loss_percent: 0 };
+    pub const UP: Self = Self { delay_ms: 0, jitter_ms: 0, loss_percent: 0, is_narrow: false };
     /// Passes nothing.
     pub const CUT: Self = Self { loss_percent: 100, ..Self::UP };
+    /// Passes only small packets.
+    pub const NARROW: Self = Self { is_narrow: true, ..Self::UP };
 
     /// One direction of a link with this round trip.
     #[must_use]
@@ -54,20 +58,22 @@ impl Link {
 
     /// The hardware address that has this effect on packets for a namespace. See `relay.c`.
     fn hardware_addr(self, to: usize) -> String {
-        let Self { delay_ms, jitter_ms, loss_percent } = self;
+        let Self { delay_ms, jitter_ms, loss_percent, is_narrow } = self;
+        let host = to | usize::from(is_narrow) << 7;
         let [high, low] = delay_ms.to_be_bytes();
         match self {
             Self::UP => format!("02:00:00:00:01:{to:02x}"),
             _ if self.is_cut() => "02:00:00:00:00:01".to_owned(),
-            _ => format!("06:{to:02x}:{high:02x}:{low:02x}:{jitter_ms:02x}:{loss_percent:02x}"),
+            _ => format!("06:{host:02x}:{high:02x}:{low:02x}:{jitter_ms:02x}:{loss_percent:02x}"),
         }
     }
 }
 
 impl fmt::Display for Link {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { delay_ms, jitter_ms, loss_percent } = self;
-        write!(out, "delay {delay_ms} ms, jitter {jitter_ms} ms, loss {loss_percent} %")
+        let Self { delay_ms, jitter_ms, loss_percent, is_narrow } = self;
+        write!(out, "delay {delay_ms} ms, jitter {jitter_ms} ms, loss {loss_percent} %")?;
+        out.write_str(if *is_narrow { ", no large packets" } else { "" })
     }
 }
 
@@ -245,6 +251,22 @@ impl Net {
     /// ends stay open. On a kernel that cannot do this, they end late instead.
     pub fn forget_connections(&self, place: usize) {
         let _ = Command::new("ss").args(["--net", &self.space(place), "--kill", "--tcp"]).output();
+    }
+
+    /// Limits what a namespace receives, from the test too, to so many megabits a second.
+    ///
+    /// # Errors
+    /// Why it is not possible on this machine.
+    pub fn limit_rate(&self, place: usize, megabits: u32) -> Result<(), String> {
+        let link = self.device(&format!("v{place}"));
+        let line =
+            format!("qdisc replace dev {link} root tbf rate {megabits}mbit burst 64k latency 50ms");
+        let done = Command::new("tc").args(line.split(' ')).output();
+        let done = done.map_err(|error| format!("tc: {error}"))?;
+        match done.status.success() {
+            true => Ok(()),
+            false => Err(format!("tc: {}", String::from_utf8_lossy(&done.stderr).trim())),
+        }
     }
 
     /// Restores every link.

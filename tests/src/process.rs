@@ -124,6 +124,11 @@ impl Process {
             && (!reply.is_error("NOAUTH") || cfg!(windows) || self.log().contains(READY))
     }
 
+    /// Sets the further environment variables of the next start.
+    pub fn set_environment(&mut self, environment: Environment) {
+        self.environment = environment;
+    }
+
     /// Its directory, which is deleted on drop.
     #[must_use]
     pub fn dir(&self) -> &Path {

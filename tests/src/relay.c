@@ -4,7 +4,8 @@
  *
  * A frame's destination address says what to do with it, so there is nothing to configure:
  * 06 : host : delay in ms (two bytes) : jitter in ms : loss in percent. It goes on to the host's own
- * address, 02:00:00:00:01:host. Frames of one link keep their order. */
+ * address, 02:00:00:00:01:host. Frames of one link keep their order. With the highest bit of the
+ * host's byte, large packets are dropped. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <linux/if_tun.h>
@@ -21,6 +22,8 @@
 
 #define HOSTS 16
 #define MARK 0x06
+#define NARROW 0x80
+#define NARROW_LEN_MAX 1450
 #define MS_NS 1000000LL
 #define SECOND_NS 1000000000LL
 
@@ -43,6 +46,7 @@ static int64_t now_ns(void) {
 
 static void enqueue(const unsigned char *bytes, size_t len) {
     if (len < ETH_HLEN || bytes[0] != MARK || random() % 100 < bytes[5]) return;
+    if (bytes[1] & NARROW && len > ETH_HLEN + NARROW_LEN_MAX) return;
     unsigned char to = bytes[1] % HOSTS, from = bytes[2 * ETH_ALEN - 1] % HOSTS;
     /* With the sender's own address, the bridge would look for the sender at this device. */
     const unsigned char addresses[2 * ETH_ALEN] = {2, 0, 0, 0, 1, to, 2, 0, 0, 0, 2, 0};

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use holdfast_alloc::buffers::Buffer;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
@@ -52,6 +54,8 @@ impl Hedged {
     async fn whole_answer(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let mut delay =
             HEDGE_AFTER + Duration::from_secs(request.body().content_length() as u64 >> 20);
+        // The answer to HEAD has the length of an object, but no body.
+        let has_body = request.method() != "HEAD";
         let mut attempts = FuturesUnordered::new();
         let (head, body) = loop {
             attempts.push(self.client.execute(request.clone()));
@@ -62,13 +66,21 @@ impl Hedged {
         };
         drop(attempts);
         self.connector.has_answered.store(true, Relaxed);
-        let (mut pieces, mut body) = (body.bytes_stream(), Vec::new());
+        let mut pieces = body.bytes_stream();
+        let mut body = Buffer::Backup.vec(Vec::new);
+        let len =
+            head.headers.get("content-length").and_then(|len| len.to_str().ok()?.parse().ok());
+        if has_body && let Some(len) = len {
+            // A length that cannot be right fails below, when the bytes do not come.
+            let _ = body.edit(|bytes| bytes.try_reserve_exact(len));
+        }
         let silent =
             |_| HttpError::new(HttpErrorKind::Timeout, io::Error::from(io::ErrorKind::TimedOut));
         while let Some(piece) = timeout(PAUSE_MAX, pieces.next()).await.map_err(silent)? {
-            body.extend_from_slice(&piece?);
+            let piece = piece?;
+            body.edit(|bytes| bytes.extend_from_slice(&piece));
         }
-        Ok(HttpResponse::from_parts(head, body.into()))
+        Ok(HttpResponse::from_parts(head, Bytes::from_owner(body).into()))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -20,6 +21,8 @@ use crate::s3::{Bucket, Location};
 
 /// How many single objects are deleted at a time.
 const DELETIONS_MAX: usize = 16;
+/// Longer than a backup usually rests between two requests.
+const THREADS_KEPT_FOR: Duration = Duration::from_secs(3600);
 
 /// A store. Creating one sends no request.
 #[derive(Clone)]
@@ -63,23 +66,13 @@ impl Backend {
 /// Reads an object into memory that does not count as data.
 async fn download(objects: &dyn ObjectStore, path: &Path) -> object_store::Result<Bytes> {
     let found = objects.get(path).await?;
+    let GetResultPayload::File(mut file, _) = found.payload else {
+        // Our HTTP client delivers it in one piece that is charged already, and this does not copy a single piece.
+        return found.bytes().await;
+    };
     let mut object = Buffer::Backup.vec(Vec::new);
-    // A length that cannot be right fails below, when the bytes do not come.
-    let _ = object.edit(|bytes| bytes.try_reserve_exact(found.meta.size as usize));
-    match found.payload {
-        GetResultPayload::File(mut file, _) => {
-            let read = object.edit(|bytes| file.read_to_end(bytes));
-            read.map_err(|error| object_store::Error::Generic {
-                store: "file",
-                source: error.into(),
-            })?;
-        }
-        GetResultPayload::Stream(mut pieces) => {
-            while let Some(piece) = pieces.try_next().await? {
-                object.edit(|bytes| bytes.extend_from_slice(&piece));
-            }
-        }
-    }
+    let read = object.edit(|bytes| file.read_to_end(bytes));
+    read.map_err(|error| object_store::Error::Generic { store: "file", source: error.into() })?;
     Ok(Bytes::from_owner(object))
 }
 
@@ -147,6 +140,8 @@ impl Store {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("backup-io")
+            // Files and names need a thread for blocking work. tokio panics if it has none and may start none.
+            .thread_keep_alive(THREADS_KEPT_FOR)
             .enable_all()
             .build()?;
         Ok(Self { backend: backend.into(), prefix, folder: String::new(), runtime: runtime.into() })

@@ -268,7 +268,17 @@ struct Chain<'scope, 'env> {
     checks: u32,
 }
 
-impl Chain<'_, '_> {
+impl<'scope> Chain<'scope, '_> {
+    fn start_job(
+        &mut self,
+        job: impl FnOnce() -> Result<SnapshotId, Error> + Send + 'scope,
+    ) -> Result<(), Error> {
+        let started = std::thread::Builder::new().spawn_scoped(self.scope, job);
+        let refused = |error| Error::Unavailable(format!("no thread can be started: {error}"));
+        self.job = Some(started.map_err(refused)?);
+        Ok(())
+    }
+
     fn insist<T>(&self, work: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
         self.writer.insist(&self.writer.status.records, work)
     }
@@ -311,8 +321,7 @@ impl Chain<'_, '_> {
             )?;
         }
         self.append(id, first)?;
-        self.job = Some(self.scope.spawn(move || writer.upload(archive, id, snapshot)));
-        Ok(())
+        self.start_job(move || writer.upload(archive, id, snapshot))
     }
 
     fn write(&mut self) -> Result<(), Error> {
@@ -424,10 +433,11 @@ impl Chain<'_, '_> {
             && status.pruning.text().is_some()
             && self.job.is_none()
         {
-            self.job = Some(self.scope.spawn(move || {
+            // Without a thread the failure of the last pruning stays, so this is tried again.
+            let _ = self.start_job(move || {
                 writer.prune(archive, snapshot);
                 Ok(snapshot)
-            }));
+            });
         }
         self.move_latest()
     }
@@ -449,10 +459,10 @@ impl Chain<'_, '_> {
         if self.job.is_none()
             && age_ms >= writer.source.schedule().interval.as_millis() as i64
             && writer.may_take_snapshot()
+            && let Err(error) =
+                self.start_job(move || writer.upload(archive, after, writer.source.snapshot()?))
         {
-            self.job = Some(
-                self.scope.spawn(move || writer.upload(archive, after, writer.source.snapshot()?)),
-            );
+            writer.status.snapshot.note(error);
         }
     }
 }

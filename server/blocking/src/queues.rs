@@ -442,7 +442,7 @@ impl Queues {
 
     fn lock_service(&self, key: &Key, engine: &Engine) -> MutexGuard<'_, ()> {
         let service = &self.services[FixedState::default().hash_one(key) as usize % SERVICE_LOCKS];
-        let stall = || engine.keyspace().stalls().run(|| service.lock());
+        let stall = || engine.keyspace().stalls().wait(|| service.lock());
         service.try_lock_for(SERVICE_WAIT).unwrap_or_else(stall)
     }
 

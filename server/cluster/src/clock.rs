@@ -94,6 +94,12 @@ impl Timekeeper {
         self.replica.clock().0.saturating_sub(self.replica.env().wall_ms())
     }
 
+    /// The cluster's clock less the wall time on which a majority agrees; `None` if there is no such time.
+    #[must_use]
+    pub fn majority_offset_ms(&self) -> Option<i64> {
+        Some(self.replica.clock().0.saturating_sub(self.wall_us(agreed)? / 1000))
+    }
+
     /// Chooses among the wall clocks of all nodes, or else among those of this group's voters.
     fn wall_us(&self, choose: impl Fn(Vec<i64>, usize) -> Option<i64>) -> Option<i64> {
         let own_us = self.replica.env().wall_ms().saturating_mul(1000);

@@ -22,7 +22,7 @@ use crate::groups::map::GroupView;
 use crate::groups::orders::Orders;
 use crate::groups::rollback::RollbackRepair;
 use crate::groups::table::Groups;
-use crate::groups::{probe, pulse};
+use crate::groups::{probe, pulse, stuck};
 use crate::membership::copies;
 use crate::membership::joins::Joins;
 use crate::multi::Multi;
@@ -133,6 +133,7 @@ impl Cluster {
             tasks::spawn(Arc::clone(&cluster).follow_map());
             tasks::spawn_urgent(probe::watch_for_outages(Arc::clone(&cluster.groups)));
             tasks::spawn_urgent(pulse::run(Arc::clone(&cluster.groups)));
+            tasks::spawn(stuck::run(Arc::clone(&cluster.groups)));
             tasks::spawn(rollback.repair());
             tasks::spawn_urgent(copies::guard_seat(Arc::clone(cluster.groups.peers())));
             Ok(cluster)

@@ -10,10 +10,12 @@ use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Audience, Effects, EventClass};
 use holdfast_engine::engine::Engine;
+use holdfast_engine::handler::Command;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Candidate, Lookups};
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::NodeId;
+use holdfast_store::clock::Clock;
 
 use crate::entry::batch::Sender;
 use crate::entry::batch::decode::Decoder;
@@ -109,9 +111,14 @@ pub trait Host: Send + Sync {
     }
 
     /// Runs the read that `decoder` has just decoded, at the time `now`. Also returns what its look-ups have met.
-    fn read(&self, engine: &Engine, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, Lookups) {
-        let row =
-            engine.table().row_of(&decoder.args).expect("Invariant: only known commands are read");
+    /// The caller measures how long it takes.
+    fn read(
+        &self,
+        engine: &Engine,
+        row: &'static Command,
+        decoder: &Decoder<'_>,
+        now: UnixMillis,
+    ) -> (Outcome, Lookups) {
         let (context, effects) =
             (Context::in_db(decoder.db, now), &mut Effects::new(EventClass::NONE));
         let read = engine.run(row, &decoder.args, context, &Alone, effects);
@@ -204,6 +211,8 @@ pub struct Environment {
     pub pause: Arc<Pause>,
     /// The settings of this node.
     pub settings: Settings,
+    /// The clock that reads the processor's counter. Without one, as in virtual time, the host's clock times all work.
+    pub counter: Option<Arc<Clock>>,
     /// The callbacks.
     pub host: Arc<dyn Host>,
 }
@@ -223,6 +232,13 @@ impl Environment {
     #[must_use]
     pub fn engine(&self) -> &Engine {
         &self.engine
+    }
+
+    /// Microseconds of a monotonic clock that is cheap enough for every command. Its rate may be off, so it only tells
+    /// how long work has taken.
+    #[inline]
+    pub(crate) fn stopwatch_us(&self) -> u64 {
+        self.counter.as_ref().map_or_else(|| self.monotonic_us(), |clock| clock.monotonic_us())
     }
 
     /// Whether more memory is in use than `maxmemory` allows.

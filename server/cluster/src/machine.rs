@@ -117,7 +117,7 @@ impl StateMachine {
         let tickets = Arc::default();
         let newest = OURS.newest;
         Self {
-            work: LongWork::new(node.monotonic_us()),
+            work: LongWork::new(node.stopwatch_us()),
             node,
             applied,
             snapshots,
@@ -269,7 +269,7 @@ impl StateMachine {
         run.now = next.now;
         run.answers = answers;
         run.counts_calls = answers;
-        run.ended_us = self.node.monotonic_us();
+        run.ended_us = self.node.stopwatch_us();
         run.is_silent = self.replay.is_some();
         let mut applier = ProposalApplier {
             run,

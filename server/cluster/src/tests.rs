@@ -51,6 +51,7 @@ pub(crate) fn environment(engine: impl Into<Arc<Engine>>, host: Arc<dyn Host>) -
         waiters,
         pause,
         settings: (&Config::default()).into(),
+        counter: None,
         host,
     }
 }

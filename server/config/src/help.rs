@@ -114,7 +114,7 @@ pub const FLAGS: &[Flag] = &[
         "restore",
         "FILE",
         "Write a backup into the directory that --dir names. It must not hold data. FILE is an RDB \
-         file, or the URL of a continuous backup.",
+         file, the URL of a continuous backup, or a folder of files that members have rescued.",
     ),
     Flag::new(
         "until",

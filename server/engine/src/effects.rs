@@ -277,6 +277,15 @@ impl Effects {
         self.key_changes.drain(..)
     }
 
+    /// Drops the effects. Those of most reads own nothing; this saves the calls that would find that out.
+    #[inline(always)]
+    pub fn end(self) {
+        let Self { key_changes, notices, garbage, .. } = self;
+        if key_changes.capacity() | notices.capacity() | garbage.capacity() == 0 {
+            std::mem::forget((key_changes, notices, garbage));
+        }
+    }
+
     /// Whether there is nothing to deliver or free.
     #[inline]
     #[must_use]

@@ -76,6 +76,7 @@ impl Reply {
     }
 
     /// About how many bytes it holds.
+    #[inline]
     #[must_use]
     pub fn weight(&self) -> usize {
         let content = match self {

@@ -10,13 +10,25 @@ use std::path::{Path, PathBuf};
 
 use crate::pacing::Pacer;
 
+/// For `map_err`: adds a path to an error of the operating system, which names none.
+pub fn naming(path: &Path) -> impl Fn(io::Error) -> io::Error + Copy {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+/// Whether nothing is at this path. It is `false` if the system cannot tell, as on a failing disk.
+#[must_use]
+pub fn is_missing(path: &Path) -> bool {
+    let is_absent = |kind| matches!(kind, io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
+    fs::metadata(path).is_err_and(|error| is_absent(error.kind()))
+}
+
 /// Makes the creation, renaming and removal of files in a directory durable.
 ///
 /// # Errors
 /// I/O errors of the operating system.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-    File::open(dir)?.sync_all()
+    File::open(dir).map_err(naming(dir))?.sync_all()
 }
 
 /// Options for opening state files. New files are readable by the server's user only, because they
@@ -33,7 +45,7 @@ pub fn private() -> OpenOptions {
 /// # Errors
 /// I/O errors of the operating system.
 pub fn create(path: &Path) -> io::Result<File> {
-    private().write(true).create(true).truncate(true).open(path)
+    private().write(true).create(true).truncate(true).open(path).map_err(naming(path))
 }
 
 /// Creates a state directory and its missing parents, with mode 0700. They survive a power failure,
@@ -42,9 +54,9 @@ pub fn create(path: &Path) -> io::Result<File> {
 /// # Errors
 /// I/O errors of the operating system.
 pub fn create_dir(dir: &Path) -> io::Result<()> {
-    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
-    let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let is_new = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
+    let missing: Vec<&Path> = dir.ancestors().take_while(is_new).collect();
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(naming(dir))?;
     missing.into_iter().try_for_each(|made| sync_dir(&dir_of(made)))
 }
 
@@ -70,7 +82,7 @@ pub fn replace<T>(path: &Path, write: impl FnOnce(&mut File) -> io::Result<T>) -
     let written = create(&temporary).and_then(|mut file| {
         let done = write(&mut file)?;
         file.sync_all()?;
-        fs::rename(&temporary, path)?;
+        fs::rename(&temporary, path).map_err(naming(path))?;
         sync_dir(&dir_of(path))?;
         Ok(done)
     });

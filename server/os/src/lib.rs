@@ -6,6 +6,7 @@
 mod cpu;
 pub mod durations;
 pub mod files;
+mod followed;
 #[cfg(target_os = "linux")]
 mod linux;
 pub mod pacing;
@@ -16,11 +17,12 @@ pub mod reclaim;
 mod tcp;
 
 pub use cpu::{Cpu, CpuTimes};
+pub use followed::FollowedDir;
 #[cfg(target_os = "linux")]
 pub use linux::*;
 #[cfg(not(target_os = "linux"))]
 pub use portable::*;
-pub use tcp::{Keepalive, Silence};
+pub use tcp::{Delivery, Keepalive, Silence};
 
 /// The name of this machine.
 #[must_use]
@@ -43,6 +45,9 @@ mod tests {
         assert_eq!(portable::memory_limit(), None);
         assert!(portable::disable_huge_pages().is_ok());
         let file = std::fs::File::open("/dev/null").expect("a file");
+        assert!(
+            linux::path_of(&file) == Some("/dev/null".into()) && portable::path_of(&file).is_none()
+        );
         assert!(!portable::is_open_only_here(&file) && portable::clear_file(&file, 0..1).is_err());
     }
 
@@ -61,6 +66,25 @@ mod tests {
         assert!(linux::set_keepalive(socket, most).is_ok());
         assert!(linux::set_keepalive(socket, super::Keepalive { count: 128, ..most }).is_err());
         assert!(portable::set_keepalive(socket, most).is_err());
+    }
+
+    #[test]
+    fn bytes_that_a_receiver_does_not_read_do_not_wait_for_the_network() {
+        use std::io::Write as _;
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let addr = listener.local_addr().expect("an address");
+        let mut stream = std::net::TcpStream::connect(addr).expect("a connection");
+        let socket = std::os::fd::AsRawFd::as_raw_fd(&stream);
+        stream.set_nonblocking(true).expect("a socket");
+        while stream.write(&[0; 1 << 16]).is_ok() {}
+        let began = std::time::Instant::now();
+        while linux::tcp_delivery(socket).expect("a socket").is_waiting {
+            assert!(began.elapsed().as_secs() < 20, "the window has not closed");
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+        assert!(linux::tcp_unacknowledged_len(socket) > Some(0));
+        assert!(linux::tcp_delivery(socket).expect("a socket").acknowledged_len > 1);
+        assert!(linux::tcp_delivery(-1).is_none() && portable::tcp_delivery(socket).is_none());
     }
 
     #[test]

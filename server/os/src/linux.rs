@@ -4,16 +4,17 @@ mod lease;
 mod tcp;
 
 use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::cpu::{Cpu, CpuTimes};
 pub use lease::is_open_only_here;
-pub use tcp::{set_keepalive, tcp_input_age, tcp_silence, tcp_unacknowledged_len};
+pub use tcp::{set_keepalive, tcp_delivery, tcp_input_age, tcp_silence, tcp_unacknowledged_len};
 
 /// Makes a part of a file read as zeros, without writing or freeing its blocks.
 ///
@@ -26,6 +27,12 @@ pub fn clear_file(file: &fs::File, part: Range<u64>) -> io::Result<()> {
         part.start,
         part.end - part.start,
     )?)
+}
+
+/// The present path of an open file. That of a deleted one leads nowhere.
+#[must_use]
+pub fn path_of(file: &fs::File) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
 }
 
 /// Nanoseconds since the boot, including the time for which the machine was suspended.

@@ -5,11 +5,12 @@ use std::io;
 use std::ops::Range;
 use std::os::fd::RawFd;
 use std::os::unix::net::SocketAddr;
+use std::path::PathBuf;
 
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::cpu::CpuTimes;
-use crate::tcp::{Keepalive, Silence};
+use crate::tcp::{Delivery, Keepalive, Silence};
 
 /// The silence of a connection is unknown.
 #[must_use]
@@ -29,12 +30,24 @@ pub fn tcp_unacknowledged_len(_: RawFd) -> Option<u64> {
     None
 }
 
+/// What has become of the written bytes is unknown.
+#[must_use]
+pub fn tcp_delivery(_: RawFd) -> Option<Delivery> {
+    None
+}
+
 /// Keep-alives stay as they are.
 ///
 /// # Errors
 /// Always.
 pub fn set_keepalive(_: RawFd, _: Keepalive) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
+}
+
+/// The present path of an open file is unknown.
+#[must_use]
+pub fn path_of(_: &File) -> Option<PathBuf> {
+    None
 }
 
 /// The other readers of a file are unknown.

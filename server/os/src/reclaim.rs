@@ -12,8 +12,8 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::pacing::Pacer;
@@ -37,18 +37,27 @@ struct Obsolete {
 /// # Errors
 /// Those of [`fs::remove_file`].
 pub fn remove_file(path: &Path) -> io::Result<()> {
-    static QUEUE: LazyLock<Sender<Obsolete>> = LazyLock::new(|| {
-        let (queue, files) = mpsc::channel();
-        let _ = std::thread::Builder::new().name("reclaim".into()).spawn(move || run(&files));
-        queue
-    });
     let obsolete = Obsolete::open(path);
     fs::remove_file(path)?;
-    if let Some(obsolete) = obsolete {
-        // Without the thread, the file is closed here.
-        let _ = QUEUE.send(obsolete);
+    // Without the thread, the file is closed here.
+    if let Some(obsolete) = obsolete
+        && let Some(queue) = queue()
+    {
+        let _ = queue.send(obsolete);
     }
     Ok(())
+}
+
+/// The way to the thread. While that cannot be started, each call tries again.
+fn queue() -> Option<Sender<Obsolete>> {
+    static QUEUE: Mutex<Option<Sender<Obsolete>>> = Mutex::new(None);
+    let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+    if queue.is_none() {
+        let (sender, files) = mpsc::channel();
+        std::thread::Builder::new().name("reclaim".into()).spawn(move || run(&files)).ok()?;
+        *queue = Some(sender);
+    }
+    queue.clone()
 }
 
 fn run(files: &Receiver<Obsolete>) {

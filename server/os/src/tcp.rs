@@ -11,6 +11,15 @@ pub struct Silence {
     pub unanswered: u8,
 }
 
+/// What has become of the bytes that were written to a connection.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Delivery {
+    /// How many its other end has acknowledged.
+    pub acknowledged_len: u64,
+    /// Whether some wait for the network. Those that wait because the other end does not read do not count.
+    pub is_waiting: bool,
+}
+
 /// The schedule of keep-alive probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keepalive {

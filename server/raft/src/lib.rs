@@ -17,7 +17,8 @@ pub mod wire;
 /// can be as long as the default of `client-query-buffer-limit`.
 pub const ENTRY_LEN_MAX: usize = 1 << 30;
 
-/// The slowest disk or network whose members count as alive, in bytes per microsecond.
+/// The rate that fixed deadlines assume of disks and networks, in bytes per microsecond. An append outlives its
+/// deadline on a slower link, see `transport::watch`.
 const RATE_MIN: u64 = 16;
 
 /// How much longer than a short message one of `len` bytes may take, to another member and to its

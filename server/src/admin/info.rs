@@ -103,7 +103,13 @@ fn info(call: &mut Call<'_>) -> Answer {
 
 fn reply(call: &Call<'_>) -> Reply {
     let names = &call.args[1..];
-    let text = if is_on_own_port(call) { of_sentinel(call, names) } else { text(call.node, names) };
+    // A script's call counts as part of a transaction, and its session does not have the caller's user.
+    let reader = (!call.in_transaction).then_some(&*call.session.user);
+    let text = if is_on_own_port(call) {
+        of_sentinel(call, names)
+    } else {
+        text(call.node, reader, names)
+    };
     Reply::Verbatim(text.into())
 }
 
@@ -118,7 +124,7 @@ fn of_sentinel(call: &Call<'_>, names: &[&[u8]]) -> String {
         sections.push(out);
     }
     let plain = ["clients", "cpu", "stats"].into_iter().filter(|name| all || named(name));
-    sections.extend(plain.map(|name| text(call.node, &[name.as_bytes()])));
+    sections.extend(plain.map(|name| text(call.node, None, &[name.as_bytes()])));
     if all || named("sentinel") {
         sections.push(super::sentinel::info(call));
     }
@@ -147,9 +153,9 @@ fn selected(names: &[&[u8]]) -> impl Iterator<Item = &'static Section> {
     })
 }
 
-/// Returns the text of the named sections; without names, that of the default sections.
+/// Returns the text of the named sections; without names, that of the default sections. Without a `reader`, it names no key.
 #[must_use]
-pub fn text(node: &Node, names: &[&[u8]]) -> String {
+pub fn text(node: &Node, reader: Option<&User>, names: &[&[u8]]) -> String {
     let sizes = LazyCell::new(|| sizes::measure(node));
     let mut text = String::new();
     for section in selected(names) {
@@ -166,6 +172,9 @@ pub fn text(node: &Node, names: &[&[u8]]) -> String {
         match section.write {
             Plain(write) => write(node, &mut text),
             WithSizes(write) => write(node, &sizes, &mut text),
+        }
+        if section.name == "stats" {
+            super::jobs::info(node, reader, &mut text);
         }
     }
     text
@@ -292,12 +301,6 @@ fn stats(node: &Node, sizes: &Sizes, out: &mut String) {
     let expires: usize = sizes.iter().map(|(_, size)| size.expires).sum();
     let (above_max_us, above_max_now_us) = node.eviction.above_us(node.clock.monotonic_us());
     let (reads, writes) = (get(Counter::ReadsProcessed), get(Counter::WritesProcessed));
-    let unconfirmed = node.replica.engine.keyspace().unconfirmed();
-    let redelivery = match node.replica.raft().filter(|raft| raft.running().is_some()) {
-        Some(raft) => raft.leader.redelivery().state().name(),
-        None if node.settings.redeliver_keys().is_some() => "inactive-no-cluster",
-        None => "off",
-    };
     let by_threads = |count| if io_threads(node) { count } else { 0 };
     lines!(out,
         "total_connections_received": get(Counter::ConnectionsReceived),
@@ -321,9 +324,6 @@ fn stats(node: &Node, sizes: &Sizes, out: &mut String) {
         "expire_cycle_cpu_milliseconds": get(Counter::ExpireCycleUs) / 1000,
         "evicted_keys": get(Counter::EvictedKeys),
         "evicted_clients": get(Counter::EvictedClients),
-        "redelivery": redelivery,
-        "unconfirmed_jobs": unconfirmed.count(),
-        "returned_jobs": unconfirmed.returned(),
         "total_eviction_exceeded_time": above_max_us / 1000,
         "current_eviction_exceeded_time": above_max_now_us / 1000,
         "keyspace_hits": get(Counter::KeyspaceHits),

@@ -22,6 +22,7 @@ pub mod groups;
 mod help_texts;
 pub mod hot_keys;
 pub mod info;
+pub mod jobs;
 mod key_sizes;
 pub mod memory;
 pub mod migrate;

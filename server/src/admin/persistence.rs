@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_cluster::LocalGroup;
+use holdfast_config::settings::ShutdownFlags;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::context::Context;
 use holdfast_engine::handler::Command;
@@ -21,8 +22,8 @@ use super::server::timeout;
 use crate::backup;
 use crate::lifecycle::limits;
 use crate::lifecycle::saves::{
-    After, in_background, kept_by_raft, load_at_start, prepare_end, save_now, save_once,
-    wait_for_place,
+    After, DeletedJournal, in_background, kept_by_raft, load_at_start, prepare_end, save_now,
+    save_once, wait_for_place,
 };
 use crate::node::Node;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, WantedCopies, deliver};
@@ -172,12 +173,13 @@ fn shutdown(call: &mut Call<'_>) -> Answer {
     if abort {
         return CommandError::known("ERR No shutdown in progress.").into();
     }
-    let save = save || !nosave && !call.node.settings.save_points().is_empty();
-    if !run_long(|| prepare_end(call.node, save, force)) {
+    let flags = ShutdownFlags { save, nosave, now: false, force };
+    let journal = if nosave { DeletedJournal::GivenUp } else { DeletedJournal::Replaced };
+    if !run_long(|| prepare_end(call.node, flags, journal)) {
         return CommandError::known("ERR Errors trying to SHUTDOWN. Check logs.").into();
     }
     call.session.closing = true;
-    call.node.request_shutdown();
+    call.node.begin_shutdown();
     Answer::Many(Vec::new())
 }
 

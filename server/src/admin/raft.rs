@@ -362,6 +362,8 @@ pub(super) fn info(node: &Node, raft: &LocalGroup, out: &mut String) {
     let differing: Vec<_> =
         crate::route::cluster::agreement::differences(node).iter().map(|one| one.name).collect();
     lines!(out, "raft_differing_settings": differing.join(","));
+    let stuck: Vec<_> = raft.peers().stuck_links().iter().map(ToString::to_string).collect();
+    lines!(out, "raft_stuck_links": stuck.join(","));
     for other in &status.members {
         let lag = other.lag.map_or("?".to_owned(), |lag| lag.entries.to_string());
         let contact = other.silent_ms.map_or("?".to_owned(), |ms| ms.to_string());

@@ -6,6 +6,13 @@
  * @typedef {{error: ?string, held_entry: ?number}} Replica
  * @typedef {{id: number, leader: ?number, quorum: boolean, replica: ?Replica}} Group
  * @typedef {{count: number, sum_ms: number}} Timings
+ * @typedef {object} Jobs
+ * @property {string} redelivery
+ * @property {boolean} inactive
+ * @property {number} covered_pops
+ * @property {number} uncovered_blocking_pops
+ * @property {number} unconfirmed
+ * @property {number} returned
  * @typedef {object} Raft
  * @property {number} id
  * @property {?number} leader
@@ -27,9 +34,12 @@
  * @property {{used: number, counted: number, max: number}} memory
  * @property {?{free: number, total: number}} disk
  * @property {{quarantine_left_ms: number, waiting: number}} locks
+ * @property {Jobs} jobs
  * @property {?{timings: Timings}} journal
  * @property {?{error: ?string, age_s: ?number}} backup
  * @property {?string} last_panic
+ * @property {?string} deleted_files
+ * @property {?string} wrong_clock
  * @property {?Raft} raft
  * @typedef {{level: "good" | "warn" | "bad", text: string}} Verdict
  */
@@ -73,7 +83,7 @@ export const severalGroups = (raft) => (raft?.groups && raft.groups.length > 1 ?
  * @param {Status} status
  * @returns {Verdict}
  */
-function judge({ ready, reason, raft, memory, disk, locks, backup, last_panic }) {
+function judge({ ready, reason, raft, memory, disk, locks, jobs, backup, last_panic, deleted_files, wrong_clock }) {
   const groups = severalGroups(raft);
   const down = groups.filter((group) => !group.quorum);
   const stopped = groups.filter((group) => group.replica?.error || group.replica?.held_entry);
@@ -86,9 +96,12 @@ function judge({ ready, reason, raft, memory, disk, locks, backup, last_panic })
     stopped.length && `this node has stopped applying ${named("group", stopped)}`,
   ].filter(Boolean);
   const risks = [
+    deleted_files,
+    wrong_clock,
     lost.length && `no answer from ${named("node", lost)}`,
     differing.length && `the members differ in ${differing.join(", ")}`,
     locks.quarantine_left_ms && `locks that may be held are refused for another ${Math.ceil(locks.quarantine_left_ms / 1000)} s (quarantine)`,
+    jobs.inactive && `redeliver-keys cannot act (${jobs.redelivery})`,
     memory.max && memory.counted > (1 - FREE_MIN) * memory.max && "memory is at maxmemory",
     disk && disk.free < FREE_MIN * disk.total && "the disk is nearly full",
     backup?.error ? "the backup is failing" : backup?.age_s === null && "the backup has nothing to restore yet",

@@ -239,6 +239,7 @@ function showStatus(now) {
   showFacts($("facts"), facts);
   showAutopilot(raft?.autopilot);
   showBackup(now.backup);
+  showJobs(now.jobs, Boolean(raft));
   $("members-section").hidden = $("elections-section").hidden = !raft;
   $("groups-section").hidden = $("member-groups").hidden = !groups.length;
   if (raft) {
@@ -287,6 +288,23 @@ function showBackup(backup) {
   setText($("backup-state"), backup.error ? `failing, ${age}` : age);
   $("backup-state").className = backup.error ? "bad" : "";
   showFacts($("backup"), [["URL", backup.url], ["Branch", backup.branch ?? "unknown"], ["Error", backup.error ?? "none", !backup.error]]);
+}
+
+/**
+ * @param {import("./console-overview.js").Jobs} jobs
+ * @param {boolean} isMember
+ */
+function showJobs(jobs, isMember) {
+  $("jobs-section").hidden = !isMember && !jobs.inactive;
+  setText($("jobs-state"), `redelivery ${jobs.redelivery}`);
+  $("jobs-state").className = jobs.inactive ? "bad" : "";
+  $("jobs-hint").hidden = !isMember || !jobs.uncovered_blocking_pops;
+  showFacts($("jobs"), [
+    ["Covered pops", number(jobs.covered_pops)],
+    ["Uncovered blocking pops", number(jobs.uncovered_blocking_pops)],
+    ["Unconfirmed jobs", number(jobs.unconfirmed)],
+    ["Returned jobs", number(jobs.returned)],
+  ]);
 }
 
 /** `groups` is empty in a cluster of one group. */

@@ -42,7 +42,7 @@ async fn send(node: Arc<Node>, user: Arc<User>, sender: mpsc::Sender<Bytes>) {
         tokio::select! {
             _ = ticks.tick() => {}
             () = sender.closed() => return,
-            _ = shutdown.wait_for(|state| *state != Shutdown::No) => return,
+            _ = shutdown.wait_for(|state| *state == Shutdown::Requested) => return,
         }
         // Its permissions may have changed.
         let user = node.acl.get(user.name());

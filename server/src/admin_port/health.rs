@@ -72,7 +72,7 @@ fn obstacle(node: &Node) -> Option<&'static str> {
     if node.source.is_loading() {
         return Some("its cluster is loading the snapshot of a source");
     }
-    if *node.shutdown_signal().borrow() != Shutdown::No {
+    if *node.shutdown_signal().borrow() == Shutdown::Requested {
         return Some("it is shutting down");
     }
     // A server without a cluster needs nothing else.
@@ -90,6 +90,9 @@ fn obstacle(node: &Node) -> Option<&'static str> {
     // It comes first, because it also costs the leader and the majority. While its reserve lasts, a node serves.
     if raft.disks().waits_for_room() {
         return Some("its disk is full; it goes on by itself once there is room for the log");
+    }
+    if node.groups.get().is_some_and(|cluster| cluster.groups.has_stuck_entries()) {
+        return Some("its links carry heartbeats, but no entries; check the MTU, and see the log");
     }
     if raft.known().leadership().leader.is_none() {
         return Some("it knows of no leader");

@@ -91,7 +91,7 @@ async fn accept(node: Arc<Node>, workers: Arc<Workers>, listener: TcpListener) {
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            _ = shutdown.wait_for(|state| *state != Shutdown::No) => return,
+            _ = shutdown.wait_for(|state| *state == Shutdown::Requested) => return,
         };
         match accepted {
             Ok((stream, addr)) => {

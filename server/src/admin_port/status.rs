@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::health;
 use crate::admin::autopilot;
+use crate::admin::jobs::JobStats;
 use crate::backup;
 use crate::node::{Node, steady_us};
 use crate::observe::panics;
@@ -53,8 +54,11 @@ pub(super) async fn of(node: &Node) -> Value {
         })),
         "errors": errors(node),
         "last_panic": panics::last(),
+        "deleted_files": node.deleted_files.get(),
+        "wrong_clock": node.wrong_clock.get(),
         "refused": refused(node),
         "locks": locks(node),
+        "jobs": jobs(node),
         "journal": node.persist.journal.is_on().then(|| syncs(&node.persist.journal.syncs)),
         "backup": backup::state(node).map(|of| json!({ "url": of.url, "age_s": of.age_s, "branch": of.branch, "error": of.error })),
         "raft": node.replica.raft().map(|raft| self::raft(node, raft, &clients)),
@@ -102,6 +106,18 @@ fn locks(node: &Node) -> Value {
         "leases": locks.lease_count(),
         "last_token": groups::last_token(node),
         "quarantine_left_ms": node.quarantine.left_ms(steady_us()),
+    })
+}
+
+fn jobs(node: &Node) -> Value {
+    let stats = JobStats::of(node);
+    json!({
+        "redelivery": stats.redelivery,
+        "inactive": stats.is_inactive,
+        "covered_pops": stats.covered_pops,
+        "uncovered_blocking_pops": stats.uncovered_blocking_pops,
+        "unconfirmed": stats.unconfirmed,
+        "returned": stats.returned,
     })
 }
 

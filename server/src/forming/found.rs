@@ -8,7 +8,7 @@ use holdfast_store::quarantine::HOW_TO_END;
 
 use super::predecessor::Lookup;
 use crate::lifecycle::shared_settings::{Entering, enrollment, enter};
-use crate::lifecycle::{placement, profile};
+use crate::lifecycle::{deleted_files, placement, profile};
 use crate::node::{Node, steady_us};
 
 /// `local` is an address at which this node was reached. Returns the id of the cluster, or the error for a client.
@@ -27,6 +27,7 @@ pub(crate) async fn found(
         .into());
     }
     if raft.running().is_none() {
+        deleted_files::check_founding(node)?;
         pass_old_tokens(node).await;
         profile::begin_founding(node).map_err(|error| format!("ERR {error}"))?;
     }

@@ -10,4 +10,5 @@ pub(crate) mod terms;
 
 pub(crate) use found::{found, wait_for_founding};
 pub(crate) use join::join;
+pub(crate) use peers::dispensable;
 pub use peers::{check, set_aside_if_due, start};

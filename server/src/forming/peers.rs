@@ -195,6 +195,16 @@ async fn compare_certificates(node: Arc<Node>) {
     }
 }
 
+/// Ends once the other members serve without this one, whose Raft has stopped. Only `raft-peers` can tell that.
+pub(crate) fn dispensable(node: &Arc<Node>) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        if node.settings.raft_peers().is_empty() {
+            std::future::pending::<()>().await;
+        }
+        wait_until_dispensable(&Peers::of(node)).await;
+    })
+}
+
 /// If the previous start has given up its Raft directory: waits until the others can do without it, sets it aside and
 /// restarts. Blocks its thread, which must have entered the runtime.
 ///

@@ -9,6 +9,7 @@ use holdfast_backup::{Error, Time};
 use holdfast_cluster::membership::disaster::TOKEN_GAP;
 use holdfast_config::Settings;
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
+use holdfast_raft::runtime::notices;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -94,10 +95,13 @@ impl Lookup {
 fn request(settings: Arc<Settings>) -> Request {
     let (send, found) = oneshot::channel();
     // Not on the runtime, whose end would wait for a silent store.
-    std::thread::spawn(move || {
+    let started = std::thread::Builder::new().spawn(move || {
         let read = Predecessor::read(&settings);
         let _ = send.send(read.map_err(|error| error.to_string()));
     });
+    if let Err(error) = started {
+        notices::warn(format!("no thread can be started to read backup-url: {error}"));
+    }
     let failed = |_| Err("reading it has failed; see the log".to_owned());
     async move { (found.await.unwrap_or_else(failed), Instant::now()) }.boxed().shared()
 }

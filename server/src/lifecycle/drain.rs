@@ -6,6 +6,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use holdfast_cluster::Deliveries;
 use holdfast_engine::popped::is_pop;
 
 use crate::node::Node;
@@ -14,18 +15,23 @@ use crate::session::{Client, Kill};
 
 /// How often the open connections are counted.
 const STEP: Duration = Duration::from_millis(5);
-/// Limit on each of the two waits for popped jobs. Without a fault they take some milliseconds.
+/// Limit on each of the two waits for popped jobs. Without a fault, the first takes up to a second and the other some
+/// milliseconds. `shutdown-timeout` does not shorten them, because jobs would then be lost or repeated.
 const JOBS_TIMEOUT: Duration = Duration::from_secs(2);
+/// A worker's first command confirms its job. It gets this time for the others that it sends before it begins the job.
+const FOLLOW_UP_TIME: Duration = Duration::from_millis(100);
 
 /// Lets no connection begin a further command, and waits until all have sent their replies.
 pub async fn close_clients(node: &Node) {
-    let until = Instant::now() + Duration::from_secs(node.settings.shutdown_timeout_s().into());
-    if node.settings.redeliver_keys().is_some() {
-        // Workers get no further job first, because Celery records its last one on another connection.
-        close(node, is_popping, until.min(Instant::now() + JOBS_TIMEOUT)).await;
+    if let Some(cluster) = node.groups.get()
+        && node.settings.redeliver_keys().is_some()
+    {
+        let_workers_begin(node, &cluster.router.deliveries).await;
     }
-    // Replicas get the changes of the others to the last.
-    let open = close(node, |client| !client.shown.replica.load(Relaxed), until).await;
+    // Only now is the node not ready. HAProxy drops its clients 1.2 s later, and their last writes need that time.
+    node.request_shutdown();
+    let until = Instant::now() + Duration::from_secs(node.settings.shutdown_timeout_s().into());
+    let open = close(node, until).await;
     if open > 0 {
         tracing::warn!("{open} clients have not got all replies within shutdown-timeout");
     }
@@ -38,17 +44,52 @@ pub async fn close_clients(node: &Node) {
     }
 }
 
+/// Serves all commands but pops, until the workers have begun their last jobs. A worker drops its job if a command fails
+/// before that: Celery records it on another connection, and huey asks whether it is revoked.
+///
+/// A further pop waits for the end of its connection. Closing that at once would make Celery put back the tasks that it is
+/// running. This ends only the connections that are blocked in a pop.
+async fn let_workers_begin(node: &Node, deliveries: &Deliveries) {
+    let began = Instant::now();
+    // A leader that stops has just paused writes for its Sentinel clients, and so holds those commands back.
+    let paused = node.pause.remaining().filter(|left| *left < JOBS_TIMEOUT).unwrap_or_default();
+    let mut until = began + paused + FOLLOW_UP_TIME;
+    while began.elapsed() < JOBS_TIMEOUT && !node.scripts.any_busy() {
+        if end_blocked_pops(node) || deliveries.any_pending() {
+            until = until.max(Instant::now() + FOLLOW_UP_TIME);
+        } else if Instant::now() >= until {
+            return;
+        }
+        tokio::time::sleep(STEP).await;
+    }
+}
+
+/// Returns whether any pop is still unanswered.
+fn end_blocked_pops(node: &Node) -> bool {
+    let mut has_pops = false;
+    node.clients.each(|client| {
+        if is_popping(client) && client.shown.in_flight.load(Relaxed) {
+            has_pops = true;
+            if client.shown.blocked.load(Relaxed) && client.killed() == Kill::No {
+                client.kill(Kill::AfterReply);
+            }
+        }
+    });
+    has_pops
+}
+
 fn is_popping(client: &Client) -> bool {
     let id = (client.shown.last_command.load(Relaxed) as usize).checked_sub(1);
     id.and_then(|id| table().names().get(id)).is_some_and(|name| is_pop(name))
 }
 
-/// Closes the chosen connections. Returns how many are still open when the time is up.
-async fn close(node: &Node, is_chosen: fn(&Client) -> bool, until: Instant) -> usize {
+/// Closes the connections of all but replicas, which get the changes of the others to the last.
+/// Returns how many are still open when the time is up.
+async fn close(node: &Node, until: Instant) -> usize {
     loop {
         let mut open = 0;
         node.clients.each(|client| {
-            if is_chosen(client) {
+            if !client.shown.replica.load(Relaxed) {
                 open += 1;
                 if client.killed() == Kill::No {
                     client.kill(Kill::AfterReply);

@@ -92,6 +92,6 @@ pub(super) fn open(node: &Arc<Node>) -> io::Result<()> {
 /// Must be called after the last record was synced at a clean end.
 pub fn close(node: &Node) {
     if node.persist.journal.is_on() && node.replica.engine.keyspace().has_feeds() {
-        trust_journal(&node.settings.dir());
+        trust_journal(&node.persist.dir());
     }
 }

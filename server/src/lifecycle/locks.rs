@@ -17,7 +17,7 @@ use crate::node::{Node, steady_us};
 use crate::route::live::Live;
 
 /// From this offset from wall time on, the clock is set, or a warning is logged.
-const CLOCK_OFFSET_TOLD_MS: i64 = 1_000;
+pub(super) const CLOCK_OFFSET_TOLD_MS: i64 = 1_000;
 
 /// Reads and applies what the last run saved of its locks and tokens in the data directory.
 ///
@@ -134,9 +134,12 @@ pub fn correct_clock(node: &Arc<Node>) -> i64 {
         }
     };
     if stepped {
+        let effect = match node.replica.log_time() {
+            Some(_) => "That does not set the cluster's clock, by which keys and locks expire",
+            None => "No key or lock expires here, so the server's clock was set, too",
+        };
         tracing::warn!(
-            "The wall clock was set {} by {} ms. No key or lock expires here, so the \
-             server's clock was set, too",
+            "The wall clock was set {} by {} ms. {effect}",
             if offset_ms > 0 { "ahead" } else { "back" },
             offset_ms.abs()
         );
@@ -148,7 +151,8 @@ pub fn correct_clock(node: &Arc<Node>) -> i64 {
     if (told_ms - offset_ms).abs() >= CLOCK_OFFSET_TOLD_MS && told_ms.abs() < offset_ms.abs() {
         tracing::warn!(
             "The server's clock is {} ms {} wall time. Keys or locks expire by it, so it is not \
-             set at once but runs {} by 0.05 % until it is right, in {} s (see INFO server)",
+             set at once but runs {} by 0.05 % until it is right, in {} s (see INFO server). To \
+             correct it at once, see \"A wrong clock\" in docs/recovery.md",
             offset_ms.abs(),
             if offset_ms > 0 { "behind" } else { "ahead of" },
             if offset_ms > 0 { "faster" } else { "slower" },
@@ -167,7 +171,7 @@ pub fn keep_clock(node: &Node) {
 }
 
 fn keep_clock_for_the_next(node: &Node) {
-    if let Err(error) = kept::keep(&node.settings.dir(), node.clock.moment()) {
+    if let Err(error) = kept::keep(&node.persist.dir(), node.clock.moment()) {
         tracing::debug!("the clock could not be saved: {error}");
     }
 }

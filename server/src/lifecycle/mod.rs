@@ -2,8 +2,11 @@
 
 mod agreement;
 pub mod bind_error;
+pub(crate) mod clock_watch;
+pub(crate) mod deleted_files;
 pub mod descriptors;
 pub mod drain;
+pub(crate) mod failure;
 pub mod feeds;
 pub mod groups;
 mod ignored_files;
@@ -17,6 +20,7 @@ pub mod profile;
 pub mod raft;
 pub mod recovery;
 pub mod redis_aof;
+pub(crate) mod rescue;
 pub mod restart;
 pub mod saves;
 pub mod shared_settings;

@@ -17,7 +17,6 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::bind_error::advice;
-use super::restart::{Files, restart};
 use super::users::Configured;
 use crate::node::{Node, sentinel};
 use crate::observe::elections::Election;
@@ -122,30 +121,6 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
         tracing::info!("this node belongs to no cluster yet: RAFT.CLUSTER INIT or JOIN");
     }
     Ok(())
-}
-
-/// Ends the process if Raft has stopped, because its log could not be written, say. Only a new start
-/// helps, which a service manager then makes; the other members go on.
-/// It also ends a process that runs on a copy of another one's directory.
-pub fn end_if_stopped(node: &Node) {
-    if let Some(why) = node.groups.get().and_then(|cluster| cluster.lost_seat()) {
-        tracing::error!("{why}");
-        std::process::exit(1);
-    }
-    if let Some(why) = node.groups.get().and_then(|groups| groups.failure()) {
-        /// A fault that comes back at once must not make the node restart without a pause.
-        const UPTIME_US_MIN: u64 = 2_000_000;
-        if !node.settings.raft_peers().is_empty() && node.clock.monotonic_us() > UPTIME_US_MIN {
-            tracing::error!(
-                "Raft has stopped: {why}. This node starts again, and checks its files"
-            );
-            restart(Files::Kept);
-        }
-        tracing::error!(
-            "Raft has stopped: {why}. The process exits. Check the disk, and start it again"
-        );
-        std::process::exit(1);
-    }
 }
 
 /// Counts the changes of the leader, until the process ends.

@@ -17,24 +17,42 @@ use holdfast_store::rdb::{self, Expired, Joined, Loaded, Pick, ReadOptions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 
 use super::raft::raft_dir;
-use super::{profile, start};
+use super::{profile, rescue, start};
 use crate::node::Node;
 use crate::route::live::Live;
 
 /// `--restore FILE`: loads a backup, and writes it to the data directory as the file from which the
 /// next start loads its data. The next lock gets a token that is [`TOKEN_GAP`] above the backup's
-/// last. Returns a text for the operator.
+/// last. Returns a text for the operator. In place of a file, it takes a folder with the files that members have
+/// rescued.
 ///
 /// # Errors
 /// When the backup is damaged or cut, or the data directory holds data or is in use. Nothing has
 /// changed then.
 pub fn restore(config: Config, file: &Path) -> Result<String, String> {
     let node = vacant(config)?;
+    if !file.is_dir() {
+        return restore_file(&node, file, file);
+    }
+    let named = |error| format!("{} cannot be restored: {error}", file.display());
+    let parts = rescue::latest_in(file).map_err(named)?;
+    if let [whole] = &parts[..] {
+        return restore_file(&node, whole, whole);
+    }
+    let joined = files::temporary(&node.settings.dir().join("rescued.rdb"));
+    let written = files::create(&joined).and_then(|out| rescue::join(&parts, &out));
+    let restored = written.map_err(named).and_then(|()| restore_file(&node, &joined, file));
+    let _ = std::fs::remove_file(&joined);
+    restored
+}
+
+/// `source` is what the operator is told of.
+fn restore_file(node: &Arc<Node>, file: &Path, source: &Path) -> Result<String, String> {
     let (dir, target) = (node.settings.dir(), node.persist.rdb_path());
     let engine = &node.replica.engine;
     let now = UnixMillis(node.clock.now_ms() as i64);
     let options = ReadOptions::new(now, Expired::Dropped);
-    let named = |what: String| format!("{} cannot be restored: {what}", file.display());
+    let named = |what: String| format!("{} cannot be restored: {what}", source.display());
     let open = || File::open(file).map_err(|error| named(error.to_string()));
     // Several groups may not fit this machine, so their file is only checked and copied. A pipe is read once.
     let is_copied = file.is_file()
@@ -47,7 +65,7 @@ pub fn restore(config: Config, file: &Path) -> Result<String, String> {
     let mut loaded = loaded.map_err(|error| named(error.to_string()))?;
     loaded.join_leases(engine, now).map_err(|error| named(error.to_string()))?;
     loaded.return_jobs(engine, now);
-    let users = match about(&loaded, profile::FIELD.as_bytes()) {
+    let users = match about(&loaded, profile::FIELD.as_bytes()).filter(|found| !found.is_empty()) {
         Some(found) => {
             profile::write(&dir, found.as_bytes()).map_err(|error| named(error.to_string()))?
         }
@@ -64,11 +82,11 @@ pub fn restore(config: Config, file: &Path) -> Result<String, String> {
         })
     } else {
         let path = SnapshotPath { path: &target, checksum: Checksum::Yes, about: &[] };
-        node.persist.write_snapshot(engine, &Live::new(&node), path, || {}).map(drop)
+        node.persist.write_snapshot(engine, &Live::new(node), path, || {}).map(drop)
     };
     written.map_err(|error| format!("{} cannot be written: {error}", target.display()))?;
     let mut text =
-        format!("restored {} keys from {}", loaded.keys + loaded.skipped, file.display());
+        format!("restored {} keys from {}", loaded.keys + loaded.skipped, source.display());
     if let (Some(cluster), Some(index)) =
         (about(&loaded, b"raft-cluster-id"), about(&loaded, b"raft-index"))
     {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use holdfast_blocking::PauseScope;
 use holdfast_cluster::Paused;
+use holdfast_config::settings::ShutdownFlags;
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
 use holdfast_engine::keyspace::Keyspace;
@@ -19,7 +20,7 @@ use holdfast_store::rdb::{Written, write_functions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 use holdfast_store::{Job, JobEnd, files};
 
-use super::{ignored_files, import, limits, profile, redis_aof};
+use super::{deleted_files, ignored_files, import, limits, profile, redis_aof};
 use crate::context::next_sequence;
 use crate::node::Node;
 use crate::route::deliver;
@@ -184,7 +185,7 @@ fn file_for_client(
     write: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<File> {
     wait_for_place(node, Job::Save);
-    let path = files::temporary(&node.settings.dir().join("sync.rdb"));
+    let path = files::temporary(&node.persist.dir().join("sync.rdb"));
     let file = write(&path).and_then(|()| File::open(&path));
     let _ = std::fs::remove_file(&path);
     let now_us = node.clock.monotonic_us();
@@ -193,7 +194,8 @@ fn file_for_client(
     file
 }
 
-fn rewrite_now(node: &Arc<Node>) {
+/// Returns whether it has succeeded. The caller has begun the job.
+fn rewrite_now(node: &Arc<Node>) -> bool {
     let rewritten = if node.persist.journal.is_on() {
         node.persist.rewrite(&node.replica.engine, &Live::new(node))
     } else {
@@ -201,7 +203,7 @@ fn rewrite_now(node: &Arc<Node>) {
     };
     let now_us = node.clock.monotonic_us();
     node.persist.finish(Job::Rewrite, JobEnd::from(&rewritten), now_us, node.clock.now_ms() / 1000);
-    match rewritten {
+    match &rewritten {
         Ok(written) => tracing::info!(
             "the journal was rewritten: {} keys, {} bytes",
             written.keys,
@@ -209,6 +211,7 @@ fn rewrite_now(node: &Arc<Node>) {
         ),
         Err(error) => tracing::warn!("the journal could not be rewritten: {error}"),
     }
+    rewritten.is_ok()
 }
 
 /// Runs a job on a thread of its own. The caller has begun it.
@@ -219,7 +222,7 @@ pub(crate) fn in_background(node: &Arc<Node>, job: Job) -> io::Result<()> {
         // `between_entries` asks Raft, whose tasks run there.
         let _entered = runtime.as_ref().map(tokio::runtime::Handle::enter);
         match job {
-            Job::Rewrite => rewrite_now(&shared),
+            Job::Rewrite => _ = rewrite_now(&shared),
             Job::Save | Job::BackgroundSave => drop(save_now(&shared, job, After::GoesOn)),
         }
     });
@@ -408,12 +411,37 @@ pub fn load_at_start(node: &Arc<Node>) -> io::Result<()> {
     loaded
 }
 
-/// Saves the data set if `save` is set. Returns whether the process may end: everything is saved,
+/// What an end does about a journal whose files were deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeletedJournal {
+    /// It writes a whole new one.
+    Replaced,
+    /// For SHUTDOWN NOSAVE: an operator may have deleted it in order to start from a backup.
+    GivenUp,
+}
+
+/// Saves the data set if the flags or the `save` rules say so. Returns whether the process may end: everything is saved,
 /// or `force` is set. No change is allowed after the moment of the last snapshot.
-pub fn prepare_end(node: &Arc<Node>, save: bool, force: bool) -> bool {
+pub fn prepare_end(node: &Arc<Node>, flags: ShutdownFlags, journal: DeletedJournal) -> bool {
+    let ShutdownFlags { nosave, force, .. } = flags;
+    let save = flags.save || !nosave && !node.settings.save_points().is_empty();
     if node.persist.journal.failure().is_some() {
         tracing::error!("the last changes cannot be written to the journal");
         if !force {
+            return false;
+        }
+    }
+    let is_deleted = node.replica.log_time().is_none() && deleted_files::missing(node).is_some();
+    if is_deleted && journal == DeletedJournal::GivenUp {
+        tracing::warn!("files of the journal are gone, and NOSAVE gives their data up");
+    } else if is_deleted {
+        tracing::warn!(
+            "files of the journal are gone, so a whole new one is written before exiting"
+        );
+        // An earlier attempt to end may have cancelled all jobs.
+        node.persist.cancel(false);
+        wait_for_place(node, Job::Rewrite);
+        if !rewrite_now(node) && !force {
             return false;
         }
     }

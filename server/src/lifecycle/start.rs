@@ -12,7 +12,9 @@ use holdfast_store::claim::Claims;
 use tokio::time::timeout;
 
 use super::restart::{Files, restart};
-use super::{feeds, groups, ignored_files, import, last_cut_over, limits, logins, raft, saves};
+use super::{
+    failure, feeds, groups, ignored_files, import, last_cut_over, limits, logins, raft, saves,
+};
 use crate::acl::Catalogue;
 use crate::node::{Node, random_u64};
 use crate::route::{memory, table};
@@ -94,7 +96,8 @@ async fn catch_up(node: &Arc<Node>) {
     };
     let mut work = pin!(work);
     while timeout(FAILURE_POLL_INTERVAL, &mut work).await.is_err() {
-        raft::end_if_stopped(node);
+        // It has acknowledged no write of a client yet.
+        failure::end_if_stopped(node, || Box::pin(async {})).await;
     }
 }
 

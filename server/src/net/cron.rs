@@ -12,6 +12,7 @@ use holdfast_engine::effects::Effects;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::transport::links::traffic;
 use holdfast_store::durations::Durations;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -19,7 +20,8 @@ use super::balance::Balance;
 use super::excess::Excess;
 use super::workers::Workers;
 use crate::admin::sentinel;
-use crate::context;
+use crate::lifecycle::clock_watch::ClockWatch;
+use crate::lifecycle::deleted_files::DeletionWatch;
 use crate::lifecycle::locks;
 use crate::node::{Node, Shutdown};
 use crate::observe::stats::Totals;
@@ -28,6 +30,7 @@ use crate::route::cluster::groups;
 use crate::route::live::Live;
 use crate::route::{deliver, memory};
 use crate::session::Kill;
+use crate::{context, forming};
 
 /// Time between two rounds. The averages in INFO are those of the last 16.
 const ROUND: Duration = Duration::from_millis(100);
@@ -56,12 +59,14 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
     let mut next_round = Instant::now();
     let (mut next_tidy, mut next_shrink) = (next_round + TIDY_EVERY, next_round + SHRINK_EVERY);
     let mut clock = ClockCorrection::default();
+    let mut clock_watch = ClockWatch::default();
+    let deletions = Arc::default();
     let mut excess = Excess::default();
     let (mut next_ping, mut pressure) = (next_round, 1);
-    while *shutdown.borrow_and_update() == Shutdown::No {
+    while *shutdown.borrow_and_update() != Shutdown::Requested {
         tokio::select! {
             () = tokio::time::sleep_until(next_round) => {}
-            _ = shutdown.changed() => return,
+            _ = shutdown.changed() => continue,
         }
         let began = Instant::now();
         node.observe.stats.sample(node.clock.monotonic_us(), totals(&workers));
@@ -74,7 +79,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
             let has_backlog = expire(&node, pressure).await;
             pressure = if has_backlog { pressure + 1 } else { pressure - 1 }.clamp(1, PRESSURE_MAX);
         }
-        crate::lifecycle::raft::end_if_stopped(&node);
+        crate::lifecycle::failure::end_if_stopped(&node, || forming::dispensable(&node)).await;
         crate::lifecycle::saves::tick(&node);
         note_pauses(&node);
         node.observe.hot_keys.stop_if_due(node.clock.now_ms());
@@ -90,10 +95,11 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
             next_tidy = began + TIDY_EVERY;
             show_role(&node);
             feed_replicas(&node, &mut next_ping);
-            lower_mark(&node);
+            maintain_files(&node, &deletions);
             tidy(&node);
             node.clients.measure_buffers();
             clock.look(&node);
+            clock_watch.look(&node);
         }
         if is_shrinking {
             next_shrink = began + SHRINK_EVERY;
@@ -168,11 +174,14 @@ fn note_pauses(node: &Node) {
     }
 }
 
-/// Lowers the quarantine's bound, saves the clock, and forgets the clients of locks that are gone.
-/// This may write files and visit many keys, so it runs outside the worker threads.
-fn lower_mark(node: &Arc<Node>) {
-    let node = Arc::clone(node);
+/// Looks for deleted files, lowers the quarantine's bound, saves the clock, and forgets the clients of locks that
+/// are gone. This may wait for the disk and visit many keys, so it runs outside the worker threads.
+fn maintain_files(node: &Arc<Node>, deletions: &Arc<Mutex<DeletionWatch>>) {
+    let (node, deletions) = (Arc::clone(node), Arc::clone(deletions));
     tokio::task::spawn_blocking(move || {
+        // On a slow disk, an earlier round may still be at work.
+        let Some(mut deletions) = deletions.try_lock() else { return };
+        deletions.look(&node);
         locks::lower_bounds(&node);
         locks::keep_clock(&node);
         forget_holders(&node);

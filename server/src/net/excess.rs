@@ -110,8 +110,11 @@ async fn purge_workers(workers: &Workers) {
 /// Makes the threads that wait for blocking work return their free memory. They were workers once, and
 /// never end while any work comes now and then. They take tasks in turn.
 async fn purge_spare_threads(workers: &Workers) {
+    /// If all of them are busy and no further one may start, the other periodic work must go on.
+    const TIMEOUT: Duration = Duration::from_millis(250);
     for handle in workers.handles() {
-        while handle.spawn_blocking(holdfast_alloc::purge_if_asked).await.unwrap_or(false) {
+        let purge = || handle.spawn_blocking(holdfast_alloc::purge_if_asked);
+        while let Ok(Ok(true)) = tokio::time::timeout(TIMEOUT, purge()).await {
             // Otherwise the same thread would take the next task, before it has gone to sleep.
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

@@ -67,7 +67,7 @@ pub(super) async fn accept_tcp(
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            _ = shutdown.wait_for(|state| *state != Shutdown::No) => return,
+            _ = shutdown.wait_for(|state| *state == Shutdown::Requested) => return,
         };
         match accepted {
             Ok((stream, peer)) => match layer {
@@ -105,7 +105,7 @@ pub(super) async fn accept_unix(
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            _ = shutdown.wait_for(|state| *state != Shutdown::No) => {
+            _ = shutdown.wait_for(|state| *state == Shutdown::Requested) => {
                 let _ = std::fs::remove_file(&path);
                 return;
             }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use holdfast_config::Settings;
 use holdfast_engine::keyspace::stalls;
+use holdfast_raft::runtime::threads::ThreadReserve;
 use holdfast_raft::runtime::turns::{Clients, Turns};
 use holdfast_raft::runtime::{liveness, threads, workers};
 use holdfast_store::journal::Relay;
@@ -59,6 +60,8 @@ pub struct Workers {
 /// The runtimes behind [`Workers`]. They end with this value.
 #[derive(Debug)]
 pub struct Runtimes {
+    /// Dropped first, because the end of a runtime waits for its threads.
+    reserves: Vec<ThreadReserve>,
     all: Vec<Runtime>,
     turns: Vec<Arc<Turns>>,
     used: Arc<AtomicUsize>,
@@ -86,6 +89,7 @@ impl Runtimes {
         let all: Vec<_> = (0..settings.worker_threads().max(1))
             .map(|_| runtime(settings))
             .collect::<io::Result<_>>()?;
+        let reserves = all.iter().map(|runtime| ThreadReserve::start(runtime.handle())).collect();
         let has_urgent_work = settings.raft() || settings.admin_port() != 0;
         let taking_turns = all.iter().filter(|_| has_urgent_work);
         let turns: Vec<_> = taking_turns.map(|runtime| Turns::start(runtime.handle())).collect();
@@ -94,7 +98,7 @@ impl Runtimes {
             paths::start()?;
             workers::set(turns.clone(), Arc::clone(&used));
         }
-        Ok(Self { all, turns, used })
+        Ok(Self { reserves, all, turns, used })
     }
 
     /// Runs the server on the first one. `work` gets the threads for its clients.
@@ -111,6 +115,7 @@ impl Runtimes {
 
     /// Ends all threads. Waits at most `patience` for each.
     pub fn end(self, patience: Duration) {
+        drop(self.reserves);
         self.all.into_iter().for_each(|runtime| runtime.shutdown_timeout(patience));
     }
 }

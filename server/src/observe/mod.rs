@@ -6,6 +6,7 @@
 //! - [`slowlog`], [`latency`]: the data behind SLOWLOG and LATENCY, returned as replies.
 //! - [`usage`], `hot_keys`, [`heaviest`]: time and bytes by slot and by key; `system`: in all.
 //! - [`errors`]: error replies by code. [`lock_events`], [`elections`]: what the console shows.
+//! - [`uncovered`]: a queue that `redeliver-keys` may lack.
 //! - [`logging`]: the log, and `syslog`; [`supervise`]: notifying the service manager that the server
 //!   is ready; [`daemon`]: going to the background; [`panics`]: tasks that have died.
 //!
@@ -30,6 +31,7 @@ pub mod stripes;
 pub mod supervise;
 mod syslog;
 pub(crate) mod system;
+pub mod uncovered;
 pub mod usage;
 
 pub use command_stats::{CallResult, CommandId, CommandStats};
@@ -60,6 +62,8 @@ pub struct Observed {
     pub elections: elections::Elections,
     /// The last events of locks.
     pub lock_events: lock_events::LockEvents,
+    /// `last_uncovered_key` of INFO.
+    pub uncovered_key: uncovered::UncoveredKey,
 }
 
 impl Observed {
@@ -78,6 +82,7 @@ impl Observed {
             latency: latency::LatencyMonitor::default(),
             elections: elections::Elections::default(),
             lock_events: lock_events::LockEvents::default(),
+            uncovered_key: uncovered::UncoveredKey::default(),
         }
     }
 
@@ -87,6 +92,7 @@ impl Observed {
         self.commands.reset();
         self.errors.reset();
         self.slots.reset();
+        self.uncovered_key.reset();
     }
 }
 

@@ -77,6 +77,10 @@ counters! {
     DeniedKeys,
     /// `acl_access_denied_channel`
     DeniedChannels,
+    /// `covered_pops`
+    CoveredPops,
+    /// `uncovered_blocking_pops`
+    UncoveredBlockingPops,
 }
 
 /// A stripe fills whole cache lines, so that no two threads write to one.

@@ -10,7 +10,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::directories::claim_dirs;
 use super::image;
-use crate::lifecycle::{self, descriptors, locks, raft, saves, tls, warnings};
+use crate::lifecycle::{
+    self, deleted_files, descriptors, locks, raft, rescue, saves, tls, warnings,
+};
 use crate::net::bind::Listeners;
 use crate::net::workers::Workers;
 use crate::node::{Node, Shutdown};
@@ -77,6 +79,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     holdfast_alloc::note_start();
     let loader = Arc::clone(&node);
     let mut loading = tokio::task::spawn_blocking(move || {
+        deleted_files::warn_at_start(&loader);
         forming::set_aside_if_due(&loader)?;
         lifecycle::load(&loader, || crate::replicaof::follow_settings(&loader))
     });
@@ -149,10 +152,10 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     supervise::notify(&node.settings, "READY=1");
     loop {
         let Some(flags) = ends.next().await else { break };
-        let save = flags.save || !flags.nosave && !node.settings.save_points().is_empty();
         let saver = Arc::clone(&node);
-        let prepared =
-            tokio::task::spawn_blocking(move || saves::prepare_end(&saver, save, flags.force));
+        let prepared = tokio::task::spawn_blocking(move || {
+            saves::prepare_end(&saver, flags, saves::DeletedJournal::Replaced)
+        });
         if prepared.await.unwrap_or(false) {
             break;
         }
@@ -164,7 +167,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     supervise::notify(&node.settings, "STOPPING=1");
     raft::hand_over_before_end(&node).await;
     let term = raft::term(&node);
-    node.request_shutdown();
+    node.begin_shutdown();
     lifecycle::drain::close_clients(&node).await;
     backup::finish(&node).await;
     if raft::term(&node) != term {
@@ -173,6 +176,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     }
     // For the answers to other members, and the last changes for replicas.
     tokio::time::sleep(Duration::from_millis(20)).await;
+    rescue::before_end(&node, forming::dispensable(&node)).await;
     node.quarantine.refuse();
     let whole = saves::at_end(&node);
     locks::close(&node, whole && node.settings.appendonly());

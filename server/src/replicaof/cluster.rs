@@ -141,10 +141,10 @@ async fn share_link(node: &Node) {
 pub(super) async fn run(node: Arc<Node>) {
     let mut running: Option<JoinHandle<()>> = None;
     let mut shutdown = node.shutdown_signal();
-    while *shutdown.borrow_and_update() == Shutdown::No {
+    while *shutdown.borrow_and_update() != Shutdown::Requested {
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
-            _ = shutdown.changed() => return,
+            _ = shutdown.changed() => continue,
         }
         let leads = node.replica.raft().is_some_and(|raft| raft.leads());
         if leads {

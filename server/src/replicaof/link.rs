@@ -59,7 +59,7 @@ fn run(node: &Arc<Node>, turn: Turn, address: &Address) {
     let mut stream = Stream::new(node, turn, address);
     let mut retry_after = RETRY_AFTER_MIN;
     let shutdown = node.shutdown_signal();
-    while is_wanted(node, turn) && *shutdown.borrow() == Shutdown::No {
+    while is_wanted(node, turn) && *shutdown.borrow() != Shutdown::Requested {
         tracing::info!("Connecting to MASTER {address}");
         let reason = match attempt(node, turn, address, &mut stream) {
             // If only the leadership has moved, this node may lead again.

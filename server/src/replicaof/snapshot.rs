@@ -115,7 +115,7 @@ pub(super) fn sync(
 
 /// Creates a file in `dir` that is gone once it is closed, also by a crash.
 fn unnamed_file(node: &Node) -> io::Result<File> {
-    let path = files::temporary(&node.settings.dir().join(format!("{}.rdb", random_hex(16))));
+    let path = files::temporary(&node.persist.dir().join(format!("{}.rdb", random_hex(16))));
     let file = File::create_new(&path)?;
     fs::remove_file(&path)?;
     Ok(file)
@@ -214,11 +214,13 @@ fn with_signs_of_life<T: Send>(
     let runtime = Handle::current();
     std::thread::scope(|scope| {
         let (tell, told) = channel();
-        scope.spawn(move || {
+        let started = std::thread::Builder::new().spawn_scoped(scope, move || {
             // Replacing the data wakes clients, whose tasks run there.
             let _entered = runtime.enter();
             let _ = tell.send(work());
         });
+        started
+            .map_err(|error| Failure::Lost(format!("no thread can load its snapshot: {error}")))?;
         loop {
             match told.recv_timeout(SIGN_EVERY) {
                 Ok(done) => return done,

@@ -22,7 +22,7 @@ use holdfast_cluster::{LocalGroup, may_write};
 use holdfast_commands::would_wait;
 use holdfast_engine::command::{Access, Args, Flags, Group};
 use holdfast_engine::effects::Audience;
-use holdfast_engine::handler::{Channels, Handler, ScriptName};
+use holdfast_engine::handler::{Channels, Command, Handler, ScriptName};
 use holdfast_engine::script::Sha;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::{CommandError, Reply};
@@ -214,6 +214,7 @@ pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args
 
 /// Returns `MOVED …` if the client speaks the protocol of Redis Cluster, the command names a key,
 /// and another node is known to lead.
+#[inline(always)]
 #[must_use]
 pub fn moved(
     node: &Node,
@@ -231,6 +232,16 @@ pub fn moved(
     {
         return None;
     }
+    redirection(node, raft, entry, args)
+}
+
+/// The MOVED that names the leader of the command's first key, if that is another node.
+fn redirection(
+    node: &Node,
+    raft: &LocalGroup,
+    entry: &CommandEntry,
+    args: Args<'_>,
+) -> Option<Reply> {
     let mut first = None;
     entry.row.each_named_key(args, |key| _ = first.get_or_insert(key));
     let slot = slot_of(first?);
@@ -291,6 +302,7 @@ pub fn crosses_slots(
 
 /// Prepares a command of a tracking client. The keys of a read are entered now. A proposal gets a
 /// sender: this node enters its keys when it applies it.
+#[inline]
 pub fn track(
     node: &Node,
     session: &mut Session,
@@ -456,9 +468,9 @@ fn with_body<'a>(
 /// Whether a command names a script that this node does not have. Asking counts as a use, because the script may
 /// run on another node.
 #[must_use]
-pub fn lacks_script(node: &Node, entry: &CommandEntry, args: Args<'_>) -> bool {
+pub fn lacks_script(node: &Node, row: &Command, args: Args<'_>) -> bool {
     let is_known = |sha| node.replica.engine.scripts().find_for_use(&sha).is_some();
-    matches!(entry.row.script, ScriptName::Sha { .. }) && !Sha::parse(args[1]).is_some_and(is_known)
+    matches!(row.script, ScriptName::Sha { .. }) && !Sha::parse(args[1]).is_some_and(is_known)
 }
 
 /// Whether a command, or one of a transaction, names a script that this node does not know.
@@ -502,7 +514,7 @@ impl Scripts {
     /// A script that this node lacks is asked for by its text, which fails unless it has come meanwhile.
     #[must_use]
     pub fn of(node: &Node, entry: &CommandEntry, args: Args<'_>) -> Self {
-        if lacks_script(node, entry, args) { Self::ByText } else { Self::ByHash }
+        if lacks_script(node, entry.row, args) { Self::ByText } else { Self::ByHash }
     }
 }
 
@@ -510,6 +522,7 @@ impl Scripts {
 ///
 /// # Errors
 /// `NOSCRIPT …`
+#[inline(always)]
 pub fn propose(
     node: &Node,
     session: &Session,

@@ -10,10 +10,11 @@ use holdfast_cluster::host::Changes;
 use holdfast_cluster::protocol::message::Publication;
 use holdfast_commands::lock::acquire::ACQUIRE;
 use holdfast_engine::Reply;
-use holdfast_engine::command::Args;
+use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::{Audience, Change, Effects, EventClass, Flush, KeyEvent, Notice};
 use holdfast_engine::handler::Command;
+use holdfast_engine::popped::is_pop;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::lock::Mode;
 
@@ -21,6 +22,7 @@ use super::lazyfree;
 use super::live::Live;
 use crate::context;
 use crate::node::Node;
+use crate::observe::Counter;
 use crate::pubsub::Carrier;
 use crate::session::tracking::{Cause, Reads, Tracked};
 use crate::session::{Client, Kill};
@@ -220,6 +222,19 @@ fn note_lock_event(node: &Node, event: &KeyEvent) {
         if event.name == "lock.expired" && node.clients.get(client.id).is_some() {
             events.lost.fetch_add(1, Relaxed);
         }
+    }
+}
+
+/// Counts a blocking pop that has taken something which no leader keeps. The reply of one that `redeliver-keys` covers has
+/// another shape until its delivery begins, so this must be called before that.
+pub fn note_uncovered_pop(node: &Node, row: &Command, db: DbIndex, reply: &Reply) {
+    if let Reply::Array(parts) = reply
+        && let Some(Reply::Bulk(key)) = parts.first()
+        && row.flags.has(Flags::BLOCKING)
+        && is_pop(row.name)
+    {
+        node.observe.stats.count(Counter::UncoveredBlockingPops);
+        node.observe.uncovered_key.set(db, key);
     }
 }
 

@@ -38,17 +38,21 @@ fn is_behind(node: &Node) -> bool {
     room.is_some_and(|room| Buffer::Garbage.bytes() > room)
 }
 
+/// The way to the thread. While that cannot be started, each call tries again.
+fn sender() -> Option<&'static Sender<Vec<Garbage>>> {
+    static SENDER: OnceLock<Sender<Vec<Garbage>>> = OnceLock::new();
+    SENDER.get().or_else(|| {
+        let (sender, receiver) = channel::<Vec<Garbage>>();
+        let thread = std::thread::Builder::new().name("lazyfree".to_owned());
+        thread.spawn(move || receiver.into_iter().for_each(free)).ok()?;
+        // If another caller was faster, this thread ends with its sender.
+        Some(SENDER.get_or_init(|| sender))
+    })
+}
+
 /// Passes large values to the thread that frees them.
 pub fn free_elsewhere(node: &Node, garbage: Vec<Garbage>) {
-    static SENDER: OnceLock<Option<Sender<Vec<Garbage>>>> = OnceLock::new();
-    let sender = SENDER.get_or_init(|| {
-        let (sender, receiver) = channel::<Vec<Garbage>>();
-        let spawned = std::thread::Builder::new()
-            .name("lazyfree".to_owned())
-            .spawn(move || receiver.into_iter().for_each(free));
-        spawned.ok().map(|_| sender)
-    });
-    let sender = if is_behind(node) { &None } else { sender };
+    let sender = if is_behind(node) { None } else { sender() };
     PENDING.fetch_add(garbage.iter().map(|object| object.objects() as u64).sum(), Relaxed);
     // If the thread is behind or could not be started, the values are freed here.
     match sender {

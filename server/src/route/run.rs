@@ -395,6 +395,7 @@ fn run_in_engine(
         deliver::note_grant(node, &session.client, (row, args), session.db, reply);
         if row.flags.has(Flags::BLOCKING) {
             *undo = undoing((row, args), session.db, reply).map(Box::new);
+            deliver::note_uncovered_pop(node, row, session.db, reply);
         }
         count(node, session, (entry, args), tally, (began, reply.is_error()));
         answered(reply);

@@ -1,11 +1,9 @@
 //! The server's command table: the engine's rows and the server's own.
 
-use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use foldhash::fast::FixedState;
 use holdfast_engine::command::Args;
-use holdfast_engine::handler::{Command, Handler, NAME_LEN_MAX, visible_name};
+use holdfast_engine::handler::{Command, Handler, NameIndex, visible_name};
 use holdfast_engine::{CommandError, CommandResult, Reply};
 
 use super::unknown::unknown_command;
@@ -221,43 +219,9 @@ impl CommandEntry {
 #[derive(Debug)]
 pub struct Table {
     entries: Vec<CommandEntry>,
-    by_name: HashMap<&'static [u8], usize, FixedState>,
-    /// Hash table of the names of up to eight letters, which nearly all frequent commands have. Open
-    /// addressing, far from full.
-    short: Box<[ShortName; SHORT_SLOTS]>,
+    by_name: NameIndex,
     names: Vec<String>,
     rows: Vec<&'static Command>,
-}
-
-/// A name as [`fold`] packs it, and the index of its entry. A free slot has the length 0.
-#[derive(Debug, Clone, Copy, Default)]
-struct ShortName {
-    word: u64,
-    len: u8,
-    index: u16,
-}
-
-/// Slots for short names. A few hundred are used.
-const SHORT_SLOTS: usize = 2048;
-
-/// Packs a name of up to eight bytes into one word. Letter case does not matter.
-#[inline]
-fn fold(name: &[u8]) -> Option<u64> {
-    // Not by a copy into an array: the load of the word would have to wait for all earlier stores.
-    let word = match (name.first_chunk(), name.last_chunk()) {
-        _ if name.len() > 8 => return None,
-        (Some(head), Some(tail)) => {
-            u64::from(u32::from_le_bytes(*head)) << 32 | u64::from(u32::from_le_bytes(*tail))
-        }
-        _ => u64::from(u32::from_le_bytes([*name.first()?, *name.get(1)?, *name.last()?, 0])),
-    };
-    // This changes other characters than letters, too. But none of them becomes a letter.
-    Some(word | 0x2020_2020_2020_2020)
-}
-
-#[inline]
-fn slot(word: u64) -> usize {
-    (word.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - SHORT_SLOTS.trailing_zeros())) as usize
 }
 
 static FAMILIES: OnceLock<&[&[ServerCommand]]> = OnceLock::new();
@@ -289,10 +253,9 @@ impl Table {
     fn new(families: &[&'static [ServerCommand]]) -> Self {
         let mut table = Self {
             entries: Vec::new(),
-            by_name: HashMap::default(),
+            by_name: NameIndex::default(),
             names: Vec::new(),
             rows: Vec::new(),
-            short: Box::new([ShortName::default(); SHORT_SLOTS]),
         };
         for row in holdfast_commands::table().rows() {
             let entry = table.engine_entry(row);
@@ -300,7 +263,7 @@ impl Table {
         }
         for command in families.iter().copied().flatten() {
             let place = visible_name(command.row.name, holdfast_commands::renamed())
-                .and_then(|name| table.by_name.get(name.as_bytes()).copied());
+                .and_then(|name| table.by_name.find(name.as_bytes()));
             match (place, &command.run) {
                 // The engine runs some subcommands of the container, the server the others.
                 (Some(place), ServerRun::Container(rows)) => {
@@ -377,18 +340,7 @@ impl Table {
         let Some(name) = visible_name(entry.row.name, holdfast_commands::renamed()) else {
             return;
         };
-        let before = self.by_name.insert(name.as_bytes(), self.entries.len());
-        assert!(before.is_none(), "Invariant: one row per command, not so {name}");
-        if let Some(word) = fold(name.as_bytes())
-            && name.bytes().all(|byte| byte.is_ascii_lowercase())
-        {
-            let mut at = slot(word);
-            while self.short[at].len != 0 {
-                at = (at + 1) % SHORT_SLOTS;
-            }
-            self.short[at] =
-                ShortName { word, len: name.len() as u8, index: self.entries.len() as u16 };
-        }
+        self.by_name.insert(name, self.entries.len());
         self.entries.push(entry);
     }
 
@@ -414,27 +366,7 @@ impl Table {
     #[inline(always)]
     #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<&CommandEntry> {
-        let Some(word) = fold(name) else { return self.find_other(name) };
-        let mut at = slot(word);
-        loop {
-            let short = self.short[at];
-            if short.len == 0 {
-                return self.find_other(name);
-            }
-            if short.word == word && usize::from(short.len) == name.len() {
-                return Some(&self.entries[usize::from(short.index)]);
-            }
-            at = (at + 1) % SHORT_SLOTS;
-        }
-    }
-
-    #[cold]
-    fn find_other(&self, name: &[u8]) -> Option<&CommandEntry> {
-        let mut lower = [0; NAME_LEN_MAX];
-        let lower = lower.get_mut(..name.len())?;
-        lower.copy_from_slice(name);
-        lower.make_ascii_lowercase();
-        self.by_name.get(&*lower).map(|index| &self.entries[*index])
+        self.by_name.find(name).map(|index| &self.entries[index])
     }
 
     /// The statistics index of the command or subcommand that the arguments name, whatever their

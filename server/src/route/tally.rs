@@ -211,12 +211,19 @@ fn tracking_of(node: &Node) -> Tracking {
     if node.settings.latency_tracking() { Tracking::On } else { Tracking::Off }
 }
 
+/// Whether SLOWLOG or LATENCY wants a command that has taken this long.
+#[inline]
+#[must_use]
+pub fn is_slow(node: &Node, elapsed_us: u64) -> bool {
+    let slow = slowlog::is_slow(node.settings.slowlog_log_slower_than_us(), elapsed_us);
+    let threshold_ms = node.settings.latency_monitor_threshold_ms();
+    slow || (threshold_ms > 0 && elapsed_us >= threshold_ms * 1000)
+}
+
 /// Enters a slow command in SLOWLOG and LATENCY.
 #[inline]
 pub fn note_duration(node: &Node, client: &Client, row: &Command, args: Args<'_>, elapsed_us: u64) {
-    let slow = slowlog::is_slow(node.settings.slowlog_log_slower_than_us(), elapsed_us);
-    let threshold_ms = node.settings.latency_monitor_threshold_ms();
-    if slow || (threshold_ms > 0 && elapsed_us >= threshold_ms * 1000) {
+    if is_slow(node, elapsed_us) {
         note_slow(node, client, row, args, elapsed_us);
     }
 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-use super::files;
+use super::{FollowedDir, files};
 
 /// The lock file of a data directory.
 const DATA_LOCK: &str = "holdfast.lock";
@@ -77,9 +77,22 @@ pub fn lock_inner(dir: &Path) -> io::Result<File> {
     lock(dir, INNER_LOCK)
 }
 
+/// A directory that is gone keeps its name. `dir` of the settings is canonical already.
+fn canonical(dir: &Path) -> PathBuf {
+    fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned())
+}
+
+#[derive(Debug)]
+struct Claim {
+    /// The canonical path under which it was claimed.
+    name: PathBuf,
+    dir: FollowedDir,
+    _lock: File,
+}
+
 /// The directories that this process has claimed. They are released when it ends.
 #[derive(Debug, Default)]
-pub struct Claims(Mutex<Vec<(PathBuf, File)>>);
+pub struct Claims(Mutex<Vec<Claim>>);
 
 impl Claims {
     /// Claims the directories in which the settings keep state. Call it before reading anything
@@ -100,7 +113,8 @@ impl Claims {
         Ok(claims)
     }
 
-    /// Claims a data directory. Returns `false` if this process holds it already.
+    /// Claims a data directory. Returns `false` if this process holds it already, and then creates it
+    /// again if it was deleted.
     ///
     /// # Errors
     /// When another process holds it, or the lock file cannot be written.
@@ -109,28 +123,40 @@ impl Claims {
     }
 
     fn take_named(&self, dir: &Path, name: &str) -> io::Result<bool> {
-        let dir = fs::canonicalize(dir)?;
+        let dir = canonical(dir);
         let mut held = self.0.lock();
         // flock(2) refuses a second lock on the same file even within one process.
-        if held.iter().any(|(known, _)| *known == dir) {
-            return Ok(false);
+        let Some(claim) = held.iter_mut().find(|claim| claim.name == dir) else {
+            held.push(Claim { _lock: lock(&dir, name)?, dir: FollowedDir::open(&dir), name: dir });
+            return Ok(true);
+        };
+        // The lock on a deleted file keeps nobody out, and its directory may be gone too.
+        let path = claim.dir.path();
+        if files::is_missing(&path.join(name)) {
+            files::create_dir(&path)?;
+            *claim = Claim { _lock: lock(&path, name)?, dir: FollowedDir::open(&path), name: dir };
         }
-        let file = lock(&dir, name)?;
-        held.push((dir, file));
-        Ok(true)
+        Ok(false)
+    }
+
+    /// Where a directory is now. That differs from `dir` only if it was renamed after it was claimed.
+    #[must_use]
+    pub fn locate(&self, dir: &Path) -> PathBuf {
+        let claimed = self.0.lock().iter().find(|claim| claim.name == dir).map(|of| of.dir.clone());
+        claimed.map_or_else(|| dir.to_owned(), |claimed| claimed.path())
     }
 
     /// Whether this process holds a directory.
     #[must_use]
     pub fn holds(&self, dir: &Path) -> bool {
-        fs::canonicalize(dir).is_ok_and(|dir| self.0.lock().iter().any(|(known, _)| *known == dir))
+        let dir = canonical(dir);
+        self.0.lock().iter().any(|claim| claim.name == dir)
     }
 
     /// Releases a directory.
     pub fn release(&self, dir: &Path) {
-        if let Ok(dir) = fs::canonicalize(dir) {
-            self.0.lock().retain(|(known, _)| *known != dir);
-        }
+        let dir = canonical(dir);
+        self.0.lock().retain(|claim| claim.name != dir);
     }
 
     /// Whether this process holds any directory.

@@ -23,5 +23,5 @@ pub mod rdb;
 pub mod rewrite;
 pub mod save;
 
-pub use holdfast_os::{durations, files, reclaim};
+pub use holdfast_os::{FollowedDir, durations, files, reclaim};
 pub use persist::{Job, JobEnd, Loading, Persist, Report, Saving};

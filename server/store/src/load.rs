@@ -64,9 +64,7 @@ impl Persist {
             return Ok(());
         }
         let location = self.location();
-        files::create_dir(&location.dir).map_err(|error| {
-            io::Error::new(error.kind(), format!("{}: {error}", location.dir.display()))
-        })?;
+        files::create_dir(&location.dir)?;
         self.claim(&location)?;
         let manifest = Manifest::read(&location.dir, &location.names)?;
         let strangers =
@@ -86,7 +84,8 @@ impl Persist {
         }
         for name in strangers {
             tracing::info!("{name} was left behind by a crash and is removed");
-            fs::remove_file(location.dir.join(name))?;
+            let path = location.dir.join(name);
+            fs::remove_file(&path).map_err(files::naming(&path))?;
         }
         if let Some(manifest) = manifest.filter(|manifest| !manifest.is_empty()) {
             let total = journal::total_len(&location, &manifest)?;
@@ -177,9 +176,7 @@ impl Persist {
             Ok(meta) if meta.is_file() => {}
             Ok(_) => return Ok(false),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-            Err(error) => {
-                return Err(io::Error::new(error.kind(), format!("{}: {error}", path.display())));
-            }
+            Err(error) => return Err(files::naming(&path)(error)),
         }
         let options = ReadOptions {
             skips_modules: self.settings.rdb_skip_modules(),
@@ -194,8 +191,7 @@ impl Persist {
     /// # Errors
     /// When it is damaged or cannot be read; the text contains its path.
     pub fn load_file(&self, engine: &Engine, path: &Path, options: ReadOptions) -> io::Result<u64> {
-        let named =
-            |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        let named = files::naming(path);
         let file = File::open(path).map_err(named)?;
         let mut teller = Progress::new(self, file.metadata().map_err(named)?.len());
         let loaded = rdb::read(engine.keyspace(), file, options, |done, loaded| {

@@ -13,6 +13,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::time::UnixMillis;
 use parking_lot::Mutex;
 
+use super::FollowedDir;
 use super::claim::Claims;
 use super::durations::Durations;
 use super::journal::{Journal, Location, Names, Policy};
@@ -160,7 +161,8 @@ impl Loading {
 /// The journal's directory. It stays locked for this process until this is dropped.
 #[derive(Debug)]
 pub(super) struct Held {
-    pub(super) location: Location,
+    pub(super) dir: FollowedDir,
+    pub(super) names: Names,
     pub(super) _lock: std::fs::File,
 }
 
@@ -244,23 +246,37 @@ impl Persist {
         self.claims.take(&self.settings.dir()).map(drop)
     }
 
+    /// The data directory, also after it was renamed.
+    #[must_use]
+    pub fn dir(&self) -> PathBuf {
+        self.claims.locate(&self.settings.dir())
+    }
+
     /// Path of the RDB file.
     #[must_use]
     pub fn rdb_path(&self) -> PathBuf {
-        self.settings.dir().join(path(&self.settings.dbfilename()))
+        self.dir().join(path(&self.settings.dbfilename()))
     }
 
-    /// Where the journal's files are. This does not change while journaling is on, even if `dir`
-    /// does.
+    /// Where the journal's files are. While journaling is on, this follows their directory, and not
+    /// the setting `dir`.
     #[must_use]
     pub fn location(&self) -> Location {
-        if let Some(held) = &*self.lock.lock() {
-            return held.location.clone();
+        // The disk may be slow, so it is not asked under the lock.
+        let held = self.lock.lock().as_ref().map(|held| (held.dir.clone(), held.names.clone()));
+        if let Some((dir, names)) = held {
+            return Location { dir: dir.path(), names };
         }
         Location {
-            dir: self.settings.dir().join(path(&self.settings.appenddirname())),
+            dir: self.dir().join(path(&self.settings.appenddirname())),
             names: Names::new(&self.settings.appendfilename()),
         }
+    }
+
+    /// Where the running journal's directory was before any rename.
+    #[must_use]
+    pub fn first_journal_dir(&self) -> Option<PathBuf> {
+        self.lock.lock().as_ref().map(|held| held.dir.first_path().to_owned())
     }
 
     /// The policy of `appendfsync`.

@@ -3,8 +3,10 @@
 //! The next log is created and named in the manifest before the snapshot's cut, where the writer
 //! switches to it. Once the snapshot is on disk, the manifest names the snapshot and the new log
 //! only. Invariant: a crash at any moment leaves a manifest whose files replay to the same state.
+//! If somebody has deleted the manifest, a crash leaves a log without one, on which no server starts.
 
 use std::io;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use holdfast_engine::engine::Engine;
@@ -15,7 +17,7 @@ use super::limits::append_limits;
 use super::persist::{Held, Persist};
 use super::rdb::Written;
 use super::save::SnapshotPath;
-use super::{claim, files};
+use super::{FollowedDir, claim, files};
 
 /// How long to wait for the writer to switch to the next log when the disk is slow.
 const SWITCH_PATIENCE: Duration = Duration::from_secs(60);
@@ -39,20 +41,48 @@ fn remove_all(location: &Location, old: Manifest) {
 }
 
 impl Persist {
-    /// Replaces the journal with a snapshot of the current keys and a new log.
+    /// A file of the running journal that somebody has deleted. A rename or a rewrite during the call can
+    /// make it name one by mistake.
+    #[must_use]
+    pub fn missing_journal_file(&self) -> Option<PathBuf> {
+        let Location { dir, names } = self.location();
+        let Ok(Some(manifest)) = Manifest::read(&dir, &names) else {
+            return Some(dir.join(names.manifest())).filter(|path| files::is_missing(path));
+        };
+        let base = manifest.base.map(|number| names.base(number));
+        let logs = manifest.logs.iter().map(|number| names.log(*number));
+        base.into_iter().chain(logs).map(|name| dir.join(name)).find(|path| files::is_missing(path))
+    }
+
+    /// Creates the log that follows the next snapshot, and names it in the manifest.
+    fn add_log(&self, location: &Location) -> io::Result<LogFile> {
+        let Some(mut manifest) = Manifest::read(&location.dir, &location.names)? else {
+            // A manifest with only the new log would pass for a whole journal, so none is written yet.
+            self.claim_dir()?;
+            files::create_dir(&location.dir)?;
+            self.claim(location)?;
+            let mut number = self.journal.number() + 1;
+            // After a rewrite that failed, the writer may be about to switch to its log.
+            while location.dir.join(location.names.log(number)).exists() {
+                number += 1;
+            }
+            return LogFile::create(location, number);
+        };
+        let number = manifest.logs.iter().chain(&manifest.base).max().map_or(1, |last| last + 1);
+        let next = LogFile::create(location, number)?;
+        manifest.logs.push(number);
+        manifest.write(&location.dir, &location.names)?;
+        Ok(next)
+    }
+
+    /// Replaces the journal with a snapshot of the current keys and a new log. It needs none of the old files.
     ///
     /// # Errors
     /// I/O errors; the old journal then stays in use.
     pub fn rewrite(&self, engine: &Engine, host: &dyn Host) -> io::Result<Written> {
         let location = self.location();
-        let Some(mut manifest) = Manifest::read(&location.dir, &location.names)? else {
-            return Err(io::Error::new(io::ErrorKind::NotFound, "the journal has no manifest"));
-        };
-        let old = manifest.clone();
-        let number = manifest.logs.iter().chain(&manifest.base).max().map_or(1, |last| last + 1);
-        let next = LogFile::create(&location, number)?;
-        manifest.logs.push(number);
-        manifest.write(&location.dir, &location.names)?;
+        let next = self.add_log(&location)?;
+        let number = next.number();
         let path = location.dir.join(location.names.base(number));
         let journal = &self.journal;
         let mut next = Some(next);
@@ -73,7 +103,10 @@ impl Persist {
         let new = Manifest { base: Some(number), logs: vec![number] };
         new.write(&location.dir, &location.names)?;
         journal.set_sizes(written.len, 0);
-        remove_all(&location, old);
+        // If they cannot be listed, the next start removes them.
+        for name in new.unlisted_files(&location.dir, &location.names).unwrap_or_default() {
+            remove(&location, name);
+        }
         Ok(written)
     }
 
@@ -182,7 +215,8 @@ impl Persist {
         // flock(2) refuses a second lock even within one process, so release the old one first.
         let mut held = self.lock.lock();
         *held = None;
-        *held = Some(Held { location: location.clone(), _lock: claim::lock_inner(&location.dir)? });
+        let (dir, names) = (FollowedDir::open(&location.dir), location.names.clone());
+        *held = Some(Held { dir, names, _lock: claim::lock_inner(&location.dir)? });
         Ok(())
     }
 }

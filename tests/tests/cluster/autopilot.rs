@@ -1,6 +1,7 @@
 //! Clusters with `raft-peers`, to which no test gives a command that founds, joins or repairs.
 #![allow(clippy::unwrap_used)]
 
+mod deleted_files;
 mod forming;
 mod healing;
 mod mistakes;
@@ -30,8 +31,13 @@ fn formed(count: usize, args: &[&str]) -> (Cluster, String) {
 
 /// The answer of an admin port to `/health/ready`, with its head.
 pub(crate) fn readiness(port: u16) -> String {
+    page(port, "/health/ready")
+}
+
+/// The answer of an admin port, with its head.
+pub(crate) fn page(port: u16, route: &str) -> String {
     let mut http = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
-    http.write_all(b"GET /health/ready HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
+    http.write_all(format!("GET {route} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).unwrap();
     std::io::read_to_string(http).unwrap()
 }
 

@@ -5,6 +5,7 @@ mod hosts_file;
 mod leaving;
 mod name_server;
 mod process;
+mod stuck;
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -36,9 +37,14 @@ struct Endpoint {
 impl Endpoint {
     /// The status and the text of `/health/leader`.
     fn health(self) -> String {
+        self.get("/health/leader")
+    }
+
+    /// The status and the text of a page.
+    fn get(self, path: &str) -> String {
         let mut http = TcpStream::connect((self.clients.ip(), self.admin_port)).unwrap();
         http.set_read_timeout(Some(TIME_LIMIT)).unwrap();
-        http.write_all(b"GET /health/leader HTTP/1.0\r\n\r\n").unwrap();
+        http.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
         let mut answer = String::new();
         http.read_to_string(&mut answer).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();

@@ -1,7 +1,9 @@
 //! Clients that wait for a job or a lock.
 
 mod given_up;
+mod held_up;
 mod locks;
 mod pollers;
 mod redelivery;
+mod uncovered;
 mod waiters;

@@ -323,6 +323,48 @@ fn a_node_is_ready_once_it_has_a_leader() {
 }
 
 #[test]
+fn metrics_and_status_show_whether_pops_are_covered() {
+    let port = free_port();
+    let node = Node::new(&["--admin-port", &port.to_string(), "--redeliver-keys", "queue:*"]);
+    let admin = Admin::at(port);
+    let figures = || {
+        let (_, page) = admin.get("/metrics", &[]);
+        assert!(!page.contains("secret"), "{page}");
+        [
+            "redelivery_inactive",
+            "covered_pops_total",
+            "uncovered_blocking_pops_total",
+            "unconfirmed_jobs",
+            "returned_jobs_total",
+        ]
+        .map(|name| metric(&page, &format!("holdfast_{name}")).unwrap() as u64)
+    };
+    assert_eq!(figures(), [1, 0, 0, 0, 0]);
+    let client = &mut node.client();
+    assert!(!client.line("RAFT.CLUSTER INIT").is_any_error());
+    wait_until("the setting acts", || figures() == [0; 5]);
+
+    for line in ["RPUSH secret a", "BLPOP secret 0", "RPUSH queue:a a b c d", "LPOP queue:a"] {
+        assert!(!client.line(line).is_any_error());
+    }
+    client.line("PING");
+    // The reply of the pop is stuck behind one that nobody reads.
+    let mut worker = node.client();
+    worker.send(&["ECHO", &"x".repeat(8 << 20)]).unwrap();
+    worker.send(&["LPOP", "queue:a", "3"]).unwrap();
+    wait_until("three jobs are on their way", || figures() == [0, 2, 1, 3, 0]);
+    drop(worker);
+    wait_until("they are back", || figures() == [0, 2, 1, 0, 3]);
+    let (_, status) = admin.get("/status", &[]);
+    let status: Value = serde_json::from_str(status.split_once("\r\n\r\n").unwrap().1).unwrap();
+    let expected = json!({
+        "redelivery": "on", "inactive": false,
+        "covered_pops": 2, "uncovered_blocking_pops": 1, "unconfirmed": 0, "returned": 3,
+    });
+    assert_eq!(status["jobs"], expected);
+}
+
+#[test]
 fn a_leader_without_a_majority_is_not_ready() {
     let ports = [free_port(), free_port()];
     let nodes = ports.map(|port| Node::new(&["--admin-port", &port.to_string()]));

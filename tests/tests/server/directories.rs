@@ -7,7 +7,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use holdfast_tests::server::{Kind, Server};
+use holdfast_tests::process::Process;
+use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
 
 fn text(path: &Path) -> String {
@@ -162,6 +163,57 @@ fn files_of_state_are_the_servers_alone() {
     }
 }
 
+/// As after a start by root, whose files the service's user cannot open.
+#[test]
+fn a_start_that_may_not_open_a_file_names_it() {
+    // Root ignores the modes of files unless it gives up that right.
+    let powerless = ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"];
+    let can_give_up = Command::new(powerless[0]).args(&powerless[1..]).arg("true").output();
+    let prefix =
+        if can_give_up.is_ok_and(|of| of.status.success()) { &powerless[..] } else { &["env"] };
+    for args in [["--appendonly", "yes"], ["--save", "3600 1"], ["--raft", "yes"]] {
+        let mut server = Server::start(Kind::Ours, &args);
+        let mut c = server.client();
+        c.line("RAFT.CLUSTER INIT");
+        for line in ["LOCK.ACQUIRE lock owner 1", "SAVE", "BGREWRITEAOF"] {
+            assert!(!c.line(line).is_any_error(), "{line}");
+        }
+        wait_until("the snapshot is written", || match args[0] {
+            "--raft" => c.info("raft", "raft_snapshot_index") != "0",
+            _ => c.info("persistence", "aof_rewrites") == "1",
+        });
+        assert_eq!(server.stop(), Some(0));
+        let (mut found, mut refusals) = (Vec::new(), 0);
+        modes(server.dir(), &mut found);
+        for (path, mode) in found {
+            if fs::set_permissions(&path, fs::Permissions::from_mode(0o0)).is_err() {
+                // An earlier start has removed it.
+                continue;
+            }
+            let mut start = Process::new("a server without rights");
+            let mut command = Command::new(prefix[0]);
+            command.args(&prefix[1..]).arg(Kind::Ours.binary().unwrap()).args(args);
+            command.args(["--bind", "127.0.0.1", "--dir", &text(server.dir())]);
+            for port in ["--port", "--raft-port"] {
+                command.args([port, &free_port().to_string()]);
+            }
+            start.spawn(&mut command);
+            wait_until("it serves or ends", || {
+                !start.is_alive() || start.log().contains("Ready to accept")
+            });
+            if !start.is_alive() {
+                refusals += 1;
+                assert!(start.log().contains(&text(&path)), "{}: {}", path.display(), start.log());
+            }
+            start.kill();
+            let _ = fs::set_permissions(&path, fs::Permissions::from_mode(mode));
+        }
+        if refusals == 0 {
+            return holdfast_tests::skip::unsupported("the modes of files do not bind this user");
+        }
+    }
+}
+
 /// Otherwise a power failure could take a directory away, with all that was synced in it.
 #[test]
 fn a_new_directory_is_synced_in_its_parent_before_its_files() {
@@ -174,9 +226,9 @@ fn a_new_directory_is_synced_in_its_parent_before_its_files() {
     let modes: [(&[&str], &str); 2] =
         [(&["--appendonly", "yes"], "appendonlydir"), (&["--raft", "yes"], "raft")];
     for (args, name) in modes {
-        let mut server = holdfast_tests::process::Process::new("a traced server");
+        let mut server = Process::new("a traced server");
         let dir = server.dir().canonicalize().unwrap();
-        let [port, raft_port] = [(); 2].map(|()| holdfast_tests::server::free_port());
+        let [port, raft_port] = [(); 2].map(|()| free_port());
         let mut command = Command::new("strace");
         // With -D the server is the child, so it ends with the test.
         command.args([

@@ -117,7 +117,8 @@ impl Conditions {
         self.filters[host][host] = Filter::Open;
     }
 
-    /// Adds a host. Its links fare like those of `neighbour`; without one they work.
+    /// Adds a host. Its links fare like those of `neighbour`; without one they work. They are never narrow,
+    /// because no server could make up for that.
     pub(super) fn add_host(&mut self, neighbour: Option<usize>) {
         fn extend<T: Copy + Default>(rows: &mut Vec<Vec<T>>, like: Option<usize>) {
             rows.push(like.map_or_else(|| vec![T::default(); rows.len()], |at| rows[at].clone()));
@@ -126,12 +127,18 @@ impl Conditions {
         self.nodes.push(NodeFaults::default());
         extend(&mut self.links, neighbour);
         extend(&mut self.filters, neighbour);
+        let host = self.nodes.len() - 1;
+        for other in 0..=host {
+            self.links[host][other].is_narrow = false;
+            self.links[other][host].is_narrow = false;
+        }
     }
 
     /// Whether all connections between two hosts work.
     pub(super) fn is_linked(&self, a: usize, b: usize) -> bool {
         let passes = |from: usize, to: usize| {
-            !self.links[from][to].is_cut() && self.filters[to][from] == Filter::Open
+            let link = self.links[from][to];
+            !link.is_cut() && !link.is_narrow && self.filters[to][from] == Filter::Open
         };
         passes(a, b) && passes(b, a)
     }
@@ -146,6 +153,7 @@ impl Conditions {
             own.delay_ms = own.delay_ms.max(other.delay_ms);
             own.jitter_ms = own.jitter_ms.max(other.jitter_ms);
             own.loss_percent = own.loss_percent.max(other.loss_percent);
+            own.is_narrow |= other.is_narrow;
         }
         for (own, other) in self.filters.iter_mut().flatten().zip(other.filters.iter().flatten()) {
             *own = (*own).max(*other);
@@ -225,6 +233,15 @@ mod tests {
         assert!(star.hubs(&[0, 1], 4).is_empty(), "half is no majority");
         star.cut(|from, _| from != 1);
         assert!(star.hubs(&ALL, 5).is_empty(), "one way is not enough");
+    }
+
+    #[test]
+    fn a_narrow_link_connects_no_servers_and_spares_their_clients() {
+        let mut all = Conditions::healthy(3);
+        all.set_links(|from, to| if from == 0 || to == 0 { Link::NARROW } else { Link::UP });
+        all.add_host(Some(1));
+        assert_eq!(all.hubs(&[0, 1, 2], 3), [1, 2]);
+        assert!(all.is_linked(0, 3));
     }
 
     #[test]

@@ -89,7 +89,7 @@ pub(super) const KINDS: &[Kind] = &[
     kind("loss", Needs::Links, loss),
 ];
 
-/// Further kinds for the application, which is the only workload that requires `nft`.
+/// Further kinds for the application, which is the only workload that requires `nft`, and always has large writes.
 pub(super) const APPLICATION_KINDS: &[Kind] = &[
     kind("all disks stalled", Needs::Disks, stall_all),
     kind("one link fails one way", Needs::Links, cut_one_way),
@@ -97,6 +97,7 @@ pub(super) const APPLICATION_KINDS: &[Kind] = &[
     kind("refused ports", Needs::Links, |all, at| all.filter(at.node, Filter::RefusesCalls)),
     kind("connections go silent", Needs::Links, silence_connections),
     kind("half-open connections", Needs::Links, forget_connections),
+    kind("a wrong MTU", Needs::Links, wrong_mtu),
 ];
 
 fn stall_all(all: &mut Conditions, _: &mut Target<'_>) {
@@ -107,6 +108,12 @@ fn cut_one_way(all: &mut Conditions, at: &mut Target<'_>) {
     let other = at.other();
     let link = [(at.node, other), (other, at.node)][at.random.index(2)];
     all.cut(|from, to| (from, to) == link);
+}
+
+fn wrong_mtu(all: &mut Conditions, at: &mut Target<'_>) {
+    all.set_links(
+        |from, to| if from == at.node || to == at.node { Link::NARROW } else { Link::UP },
+    );
 }
 
 fn silence_connections(all: &mut Conditions, at: &mut Target<'_>) {
@@ -215,7 +222,7 @@ fn jitter(all: &mut Conditions, at: &mut Target<'_>) {
     all.set_links(|_, _| Link {
         delay_ms: at.random.between(0, ROUND_TRIP_MS_MAX / 2 - JITTER_MS_MAX) as u16,
         jitter_ms: at.random.between(1, JITTER_MS_MAX) as u8,
-        loss_percent: 0,
+        ..Link::UP
     });
 }
 

@@ -240,7 +240,8 @@ impl Pilot {
         );
         for (id, member) in &members {
             let must_wait = |step: &mut Step| {
-                matches!(step, Step::Lead(_, node) if node == id) && setbacks.is_paused(*id)
+                matches!(step, Step::Lead(_, node) if node == id)
+                    && (setbacks.is_paused(*id) || self.groups.peers().has_poor_link_to(*id))
             };
             let has_lost_lead = steps.extract_if(.., must_wait).count() > 0;
             let what = match facts.nodes.get(id).map(|of| of.0) {

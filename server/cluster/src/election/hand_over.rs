@@ -1,5 +1,5 @@
 //! Handing leadership to another voter: on request, when the leader's disk stalls or is full, when it reaches its
-//! majority only through relays, and when nobody can connect to it.
+//! majority only through relays, when nobody can connect to it, and when its entries reach no majority.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
@@ -7,13 +7,17 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_raft::log::pace::{Pace, is_much_faster};
-use holdfast_raft::runtime::tasks;
+use holdfast_raft::peers::stalls::Flow;
+use holdfast_raft::peers::vitals::Vitals;
+use holdfast_raft::runtime::{notices, tasks};
 use holdfast_raft::types::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep};
 
+use super::stalled::{Decision, Voter, decide};
 use crate::error::{OperationError, refused};
 use crate::peers::Peers;
+use crate::peers::stuck::LIKELY_CAUSE;
 use crate::protocol::requests::{GetReplicaHealth, ReplicaHealth};
 use crate::replica::Replica;
 use crate::replica::running::Running;
@@ -60,7 +64,9 @@ impl Succession {
         let matched = running.metrics.borrow_watched().replication.clone().unwrap_or_default();
         voters.sort_by_cached_key(|id| {
             let is_sure = self.peers.reach().vitals(*id, |vitals| vitals.is_in_doubt) != Some(true);
-            let is_fit = is_sure && self.peers.answers_probes(*id);
+            let is_fit = is_sure
+                && self.peers.answers_probes(*id)
+                && !self.peers.reach().stalls.is_stuck(*id);
             let has_data = self.peers.reach().vitals(*id, |vitals| vitals.next_index) != Some(0);
             let has_room = !self.peers.reach().full_disks.has(*id);
             std::cmp::Reverse((is_fit, has_room, has_data, matched.get(id).copied(), *id))
@@ -173,6 +179,15 @@ impl Succession {
 
     /// Hands leadership over if another voter is in a better position.
     pub(crate) fn give_way(self: &Arc<Self>, running: &Running) {
+        if self.judge_stalls(running, self.peers.resign_after()) == Decision::Resign {
+            return self.resign(running);
+        }
+        if self.is_stuck() {
+            notices::warn(format!(
+                "no write succeeds: this node leads, but its entries reach no majority, and no other node could do \
+                 better. If all members are up, several machines have the same fault. {LIKELY_CAUSE}"
+            ));
+        }
         let found = self.successor_with_disk(running).map(|id| (id, "its disk stalls"));
         let found =
             found.or_else(|| Some((self.successor_with_room(running)?, "its disk is full")));
@@ -180,7 +195,7 @@ impl Succession {
             Some((self.successor_with_links(running)?, "it reaches no majority directly"))
         });
         let found = found.or_else(|| {
-            let why = "no other node can connect to it: check its firewall and its raft-announce";
+            let why = "no other node can connect to it: check its firewall, its raft-announce and its MTU";
             Some((self.successor_within_reach(running)?, why))
         });
         let Some((id, why)) = found.filter(|_| self.replica.applied().role.get() == Role::Leading)
@@ -194,6 +209,56 @@ impl Succession {
         let node = Arc::clone(self);
         // If it fails, there is an election.
         tasks::spawn(async move { drop(node.hand_over(Some(id)).await) });
+    }
+
+    fn stalled_for(&self, to: NodeId) -> Duration {
+        self.peers.reach().stalls.of(Flow { to, group: self.replica.group() }).duration
+    }
+
+    /// What follows if a voter takes no entries once they have stalled for `limit`.
+    fn judge_stalls(&self, running: &Running, limit: Duration) -> Decision {
+        if self.peers.reach().stalls.is_empty() {
+            return Decision::Lead;
+        }
+        let blocked = self.peers.reach().stalls.blocked();
+        let can_vote =
+            |of: &Vitals| !of.is_in_doubt && Duration::from_micros(of.sync_us) < STALLED_AFTER;
+        let voter = |id| Voter {
+            id,
+            answers: running.is_answered_by(id, self.peers.lost_after()),
+            stalled_for: self.stalled_for(id),
+            is_blocked: blocked.contains(&id),
+            can_vote: self.peers.reach().vitals(id, can_vote) == Some(true),
+            unreached: self.peers.reach().vitals(id, |of| of.unreached.clone()).unwrap_or_default(),
+        };
+        let others = running.voter_ids().into_iter().filter(|id| *id != running.id);
+        decide(&others.map(voter).collect::<Vec<_>>(), limit)
+    }
+
+    /// Whether this node goes on leading, although its entries have long reached no majority.
+    pub(crate) fn is_stuck(&self) -> bool {
+        let Ok(running) = self.replica.leading() else { return false };
+        self.judge_stalls(running, self.peers.stuck_after()) == Decision::Stay
+    }
+
+    /// Leaves the leadership to an election, in which this node stands late because of its blocked links.
+    fn resign(&self, running: &Running) {
+        let term = self.replica.term();
+        if self.replica.pulses().handed_over(term).is_some() {
+            return;
+        }
+        let stalls = &self.peers.reach().stalls;
+        let voters = running.voter_ids().into_iter();
+        let stalled = voters.filter(|id| self.stalled_for(*id) >= self.peers.resign_after());
+        stalled.for_each(|id| stalls.block(id));
+        let blocked = Vec::from_iter(stalls.blocked());
+        tracing::warn!(
+            "this node gives up leadership in group {}, because the nodes {blocked:?} answer its heartbeats, but \
+             its entries do not reach them. {LIKELY_CAUSE}",
+            self.replica.group()
+        );
+        self.replica.pulses().note_hand_over(term);
+        self.replica.applied().role.advance(term, Role::Resigning);
     }
 
     /// A successor if this leader's disk is full, and a majority has room.
@@ -267,8 +332,17 @@ impl Succession {
             return None;
         }
         let voters = running.voter_ids();
-        let successor =
-            self.successors(running).into_iter().find(|id| self.reaches_majority(*id, &voters));
+        // Otherwise it would hand over in its turn, and so would all, if every machine has the same fault.
+        let is_called = |id: NodeId| {
+            let calls = |other: &NodeId| {
+                self.peers.reach().vitals(*other, |of| !of.unreached.contains(&id)) == Some(true)
+            };
+            self.peers.addresses().ids().iter().filter(|other| **other != id).any(calls)
+        };
+        let successor = self
+            .successors(running)
+            .into_iter()
+            .find(|id| self.reaches_majority(*id, &voters) && is_called(*id));
         let term = self.replica.term();
         unreached.take_if(|(known_term, _)| *known_term != term || successor.is_none());
         let (_, since) = unreached.get_or_insert((term, Instant::now()));

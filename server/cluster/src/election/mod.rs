@@ -6,6 +6,7 @@
 
 pub(crate) mod hand_over;
 pub(crate) mod rollback;
+mod stalled;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -142,9 +143,10 @@ impl Election {
     /// When this replica asks for votes, unless it hears something before. It has listened since
     /// `since`.
     fn election_due(&self, since: Instant, luck: u64) -> Instant {
-        // A replica that is loading its data would serve nobody for that time, and one without room would hand over.
+        // A replica that is loading its data would serve nobody for that time, and one without room or links would hand over.
         let is_unfit = self.replica.role() == Role::Reloading
-            || self.replica.disks().should_leave_writes_to_others();
+            || self.replica.disks().should_leave_writes_to_others()
+            || self.has_blocked_majority();
         let timeout = self.peers.election_timeout() * if is_unfit { 12 } else { 3 } / 2;
         let after_pulse =
             self.replica.pulses().last().map_or(since + at_least(timeout, luck), |pulse| {
@@ -153,6 +155,16 @@ impl Election {
                     + 2 * self.peers.round_trip_to(pulse.0.node_id)
             });
         self.ballot_over(luck).map_or(after_pulse, |after_ballot| after_ballot.max(after_pulse))
+    }
+
+    /// Whether this node's entries would need a blocked link to reach a majority.
+    fn has_blocked_majority(&self) -> bool {
+        let blocked = self.peers.reach().stalls.blocked();
+        let Some(running) = self.replica.running().filter(|_| !blocked.is_empty()) else {
+            return false;
+        };
+        let voters = running.voter_ids();
+        voters.iter().filter(|id| !blocked.contains(id)).count() <= voters.len() / 2
     }
 
     /// When the election in which this replica has last voted has had its time.

@@ -1,7 +1,7 @@
 //! The Raft groups of a node, each with consecutive hash slots. Usually there is one.
 //!
 //! `local` puts the parts of a replica together, and `enrollment` starts the first. `table` has all of them and the `map`,
-//! which `gossip` keeps up to date. `pulse` and `probe` run once for all groups.
+//! which `gossip` keeps up to date. `pulse`, `probe` and `stuck` run once for all groups.
 
 pub(crate) mod balance;
 pub(crate) mod enrollment;
@@ -14,4 +14,5 @@ pub(crate) mod pulse;
 pub(crate) mod restart;
 pub(crate) mod retry;
 pub(crate) mod rollback;
+pub(crate) mod stuck;
 pub(crate) mod table;

@@ -40,6 +40,10 @@ pub(crate) fn vitals_for(groups: &Groups, id: NodeId) -> Vitals {
     let others = peers.addresses().ids().into_iter().filter(|other| *other != running.id);
     let knows_better =
         !peers.doubt().is_raised() && peers.reach().vitals(id, |of| of.is_in_doubt) == Some(true);
+    let mut unreached = peers.reach().unreached(others.collect(), peers.probe_timeout(id));
+    if peers.reach().stalls.is_stuck(id) || home.succession.is_stuck() {
+        unreached.insert(Vitals::STUCK_ENTRIES);
+    }
     Vitals {
         mark: peers.doubt().mark(running.log.activity().next_frame()),
         remembered: peers.reach().remembered(id),
@@ -47,7 +51,7 @@ pub(crate) fn vitals_for(groups: &Groups, id: NodeId) -> Vitals {
         wall_ms: home.env().wall_ms(),
         clock: home.reading(),
         sync_us: running.log.activity().sync_time().as_micros() as u64,
-        unreached: peers.reach().unreached(others.collect(), peers.probe_timeout(id)),
+        unreached,
         next_index: if home.applied().is_loading() { 0 } else { home.applied().next_index() },
         receives: running.receiving.progress(),
         lock_waiters: groups

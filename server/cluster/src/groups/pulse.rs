@@ -26,6 +26,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use super::stuck::review_stalls;
 use super::table::Groups;
 use crate::entry::codec::Wire;
 use crate::replica::Replica;
@@ -70,6 +71,7 @@ pub(crate) async fn run(groups: Arc<Groups>) {
             groups.peers().started().elapsed().as_millis() / RESTING_HEARTBEAT.as_millis();
         let is_for_all = std::mem::replace(&mut last_resting, resting) != resting;
         let (now, mut pulses) = (Instant::now(), BTreeMap::new());
+        review_stalls(&groups);
         for raft in &groups.replicas() {
             raft.election.look_for_quorum();
             let Some(running) = raft.running().filter(|_| raft.leads()) else { continue };

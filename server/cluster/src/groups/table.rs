@@ -158,9 +158,23 @@ impl Groups {
         let map = self.map();
         let mut voting = map.routes().iter().filter(|route| route.view.voters.contains(&self.id()));
         self.home.monitor.has_caught_up()
+            && !self.has_stuck_entries()
             && map.is_complete()
             && voting
                 .all(|route| route.group.local().is_some_and(|local| local.monitor.has_caught_up()))
+    }
+
+    /// Whether entries do not get through between this node and the leader of any group, or from this leader to a majority.
+    #[must_use]
+    pub fn has_stuck_entries(&self) -> bool {
+        let peers = self.peers();
+        let leads = |id: NodeId| {
+            self.home.known().other_in(self.home.term()) == Some(id)
+                || self.map().routes().iter().any(|route| route.view.leader == id)
+        };
+        peers.reach().stalls.blocked().into_iter().any(|id| leads(id) && peers.answers_probes(id))
+            || !peers.stuck_senders().is_empty()
+            || self.home.succession.is_stuck()
     }
 
     /// Whether this node has a replica of every group in which it votes, as far as it can know.

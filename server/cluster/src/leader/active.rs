@@ -147,8 +147,7 @@ impl Leader {
         work: impl FnOnce(&mut SpeculativeExecution<'_>),
     ) -> Result<SpeculativeResult, Refusal> {
         let Self { env, applied, tenure, .. } = self;
-        let now_us = env.monotonic_us();
-        let now = applied.clock.stamp(now_us).ok_or(Refusal::NotLeader)?;
+        let now = applied.clock.stamp(env.monotonic_us()).ok_or(Refusal::NotLeader)?;
         let number = ticket.map(|ticket| ticket.number);
         let batch = tenure.begin(now, number).ok_or(Refusal::NotLeader)?;
         // After the batch has begun, so that a revocation either is seen here or waits for it.
@@ -159,12 +158,8 @@ impl Leader {
             return Err(Refusal::NotLeader);
         }
         let foreign = number.filter(|number| !self.tickets.is_open(*number));
-        let mut ahead = SpeculativeExecution::new(
-            (env, applied, &self.snapshots),
-            (tenure, batch),
-            foreign,
-            now_us,
-        );
+        let mut ahead =
+            SpeculativeExecution::new((env, applied, &self.snapshots), (tenure, batch), foreign);
         work(&mut ahead);
         Ok(ahead.end())
     }

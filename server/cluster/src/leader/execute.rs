@@ -174,7 +174,6 @@ pub(crate) struct SpeculativeExecution<'a> {
     answered: usize,
     /// Whether it is the command of a waiter, and runs within another batch.
     is_waiter: bool,
-    began_us: u64,
 }
 
 impl<'a> SpeculativeExecution<'a> {
@@ -182,7 +181,6 @@ impl<'a> SpeculativeExecution<'a> {
         (node, applied, snapshots): (&'a Environment, &'a Applied, &'a Arc<Store>),
         (tenure, batch): (&'a Tenure, Running),
         ticket: Option<u64>,
-        began_us: u64,
     ) -> Self {
         let log = Recorder { applied, tenure, batch, pending: Mutex::default() };
         let effects = Effects::new(node.wanted_events());
@@ -195,7 +193,6 @@ impl<'a> SpeculativeExecution<'a> {
             ran: SpeculativeResult::default(),
             answered: 0,
             is_waiter: false,
-            began_us,
         }
     }
 
@@ -240,7 +237,7 @@ impl<'a> SpeculativeExecution<'a> {
         serve: Serve<'_>,
     ) {
         let (node, applied, tenure) = (self.node, self.log.applied, self.log.tenure);
-        let mut now_us = self.began_us;
+        let mut now_us = node.stopwatch_us();
         let seed = tenure.seed;
         let protocol = applied.protocol();
         let mut work = LongWork::new(now_us);
@@ -255,7 +252,7 @@ impl<'a> SpeculativeExecution<'a> {
             work.go_on(now_us);
             if now_us > ticked_us + 1000 {
                 ticked_us = now_us;
-                applied.clock.now(now_us).map(|now| tenure.advance(now));
+                applied.clock.now(node.monotonic_us()).map(|now| tenure.advance(now));
             }
             let instruction_limit = node.settings.instruction_limit();
             let header =
@@ -279,7 +276,7 @@ impl<'a> SpeculativeExecution<'a> {
             node.free_garbage(&mut self.effects);
             if !ready.is_empty() {
                 self.ran.ready.extend(serve(ready));
-                now_us = node.monotonic_us();
+                now_us = node.stopwatch_us();
             }
             if is_last {
                 let last = self.ran.outcomes.last().cloned();
@@ -478,7 +475,7 @@ impl<'a> SpeculativeExecution<'a> {
                 // DeferredEffects until the record has its place, so that all members see tags in one order.
                 let mut once = applied
                     .try_once()
-                    .unwrap_or_else(|| engine.keyspace().stalls().run(|| applied.once()));
+                    .unwrap_or_else(|| engine.keyspace().stalls().wait(|| applied.once()));
                 let outcome = run.once(&mut once, (client, number), args, context);
                 if let Outcome::Reply { reply, .. } = &outcome {
                     let (client, reply) = (Bytes::copy_from_slice(client), reply.clone());

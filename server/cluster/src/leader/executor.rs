@@ -284,6 +284,15 @@ impl Executor {
         is_parked || self.access.tenure().is_some_and(|tenure| tenure.runs(ticket))
     }
 
+    /// Whether the batch with this ticket is a long one that works, and does not wait for another command.
+    pub(crate) fn works_long(&self, ticket: u64) -> bool {
+        let running = self.access.tenure().and_then(|tenure| tenure.running(ticket));
+        running.is_some_and(|(began, thread)| {
+            self.replica.clock().ms_since(began) >= LONG_BATCH_MS
+                && !self.replica.engine().keyspace().stalls().is_waiting(thread)
+        })
+    }
+
     /// Lets the leader's own `work` run on its data, if it has a tenure.
     pub(super) async fn run_own(
         &self,

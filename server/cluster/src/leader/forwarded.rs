@@ -177,7 +177,7 @@ impl Forwarded {
     }
 
     /// Whether a batch with this ticket is late only because this node is busy, so that its member must not give it up.
-    /// It does not say so at once, because a member suspects the batches that were running when their leader died.
+    /// It does not say so at once, because a member of 0.7.0 suspects the batches that were running when their leader died.
     pub(crate) fn is_queued_for_long(&self, ticket: u64) -> bool {
         let long = self.leader.replica().peers().wait_timeout() / 2;
         locked(&self.state).queued.get(&ticket).is_some_and(|queued| queued.since.elapsed() > long)

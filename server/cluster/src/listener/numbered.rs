@@ -27,6 +27,7 @@ use crate::protocol::message::Response;
 use crate::protocol::read_point::GetReadPoint;
 use crate::protocol::requests::{
     Evict, GetLastRecord, GetReceipts, GetWriteOutcome, IsSaving, Query, ReportDeliveries,
+    WorksLong,
 };
 use crate::protocol::rpc::{RpcError, respond};
 
@@ -56,6 +57,7 @@ pub(super) async fn answer(
         GetWriteOutcome { number, term, from } => {
             recorded_answers(&own.leader, Ticket { number, term }, from).await?
         },
+        WorksLong { ticket } => own.leader.executor().works_long(ticket),
         GetReceipts { ticket } => own.applied().receipts().of_ticket(ticket),
         GetLastRecord { term } => own.applied().receipts().last_record_of(term),
         ReportDeliveries { confirmed, failed, pending } => {

@@ -127,7 +127,7 @@ pub(crate) async fn serve_member(
     if hello.purpose != Purpose::Trunk {
         return serve_replica(cluster, &hello, connection).await;
     }
-    let trunk = Trunk::new(version);
+    let trunk = Trunk::new(version, connection.gauge.clone());
     let opened = |purpose, group, channel| {
         if judge(cluster, &hello).is_err() {
             // The node was removed. The handshake of its next connection tells it so.

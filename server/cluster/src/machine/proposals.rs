@@ -123,7 +123,7 @@ impl<'a> ProposalApplier<'a> {
         declined: &mut Option<RetryReason>,
     ) -> io::Result<Option<Outcome>> {
         let run = &mut self.run;
-        self.work.go_on(if self.answers { run.ended_us } else { run.node.monotonic_us() });
+        self.work.go_on(if self.answers { run.ended_us } else { run.node.stopwatch_us() });
         if let Some(guard) = self.guard {
             guard.begin_item(self.id.index, number);
         }

@@ -13,6 +13,7 @@ use holdfast_raft::runtime::threads::LongWork;
 use holdfast_raft::types::LogId;
 
 use super::digest::Digest;
+use super::prefetch::{PREFETCHED, prefetch_records};
 use super::readers::serve_readers;
 use super::run::{GroupState, Run};
 use crate::entry::batch::{Decoder, Header, Proposal, Sender};
@@ -72,10 +73,13 @@ impl RecordApplier<'_> {
         match tenure {
             Some(tenure) => self.send_held(tenure, last),
             None => {
-                for (number, record) in (before + 1..).zip(&all) {
-                    self.work.go_on(self.node.monotonic_us());
+                for (nth, record) in all.iter().enumerate() {
+                    if nth.is_multiple_of(PREFETCHED) {
+                        prefetch_records(self.node.engine().keyspace(), &all[nth..]);
+                    }
+                    self.work.go_on(self.node.stopwatch_us());
                     let applied = self.apply_record((id, header), record);
-                    applied.map_err(|error| unusable(id, number, error))?;
+                    applied.map_err(|error| unusable(id, before + 1 + nth as u64, error))?;
                     self.node.free_garbage(self.effects);
                 }
             }

@@ -253,7 +253,7 @@ impl<'a> Run<'a> {
     /// Microseconds since a proposal began. Reads the clock only if somebody waits for the outcome.
     pub(crate) fn took_since(&mut self, began_us: u64) -> u64 {
         if self.answers {
-            self.ended_us = self.node.monotonic_us();
+            self.ended_us = self.node.stopwatch_us();
         }
         self.ended_us.saturating_sub(began_us)
     }

@@ -101,7 +101,7 @@ impl<C: Types<R = Vec<Outcome>>> RaftStateMachine<C> for StateMachine {
     where
         S: Stream<Item = Result<EntryResponder<C>, io::Error>> + Unpin + OptionalSend,
     {
-        self.work = LongWork::new(self.node.monotonic_us());
+        self.work = LongWork::new(self.node.stopwatch_us());
         let mut ahead = ReadAhead::default();
         while let Some((entry, responder)) = entries.try_next().await? {
             let entry = match &self.log {

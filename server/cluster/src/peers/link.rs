@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::io;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -14,10 +14,12 @@ use foldhash::HashMap;
 use futures_util::future::BoxFuture;
 use holdfast_engine::effects::Wait;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::peers::reach::Reach;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::transport::frame::{self, Connection, FrameReader, FrameWriter};
-use holdfast_raft::transport::message as msg;
+use holdfast_raft::transport::{message as msg, watch};
+use holdfast_raft::types::NodeId;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
@@ -55,6 +57,13 @@ struct Shared {
     state: Mutex<State>,
     is_closed: AtomicBool,
     closing: Notify,
+    broken: OnceLock<Broken>,
+}
+
+/// Says that a link was closed for its silence, although its member answers probes.
+struct Broken {
+    reach: Arc<Reach>,
+    node: NodeId,
 }
 
 impl Shared {
@@ -101,7 +110,7 @@ impl Shared {
         waiting.collect::<BTreeMap<_, _>>().into_values().for_each(Waker::wake);
     }
 
-    async fn read(&self, mut reader: FrameReader) -> io::Result<()> {
+    async fn read(&self, reader: &mut FrameReader) -> io::Result<()> {
         while let Some((kind, bytes)) = reader.next().await? {
             if kind != msg::ANSWER {
                 return Err(io::Error::new(
@@ -160,14 +169,14 @@ pub(crate) struct Link {
 
 impl Link {
     /// Starts to carry requests over an authenticated connection.
-    pub(crate) fn begin(Connection { reader, writer, .. }: Connection) -> Arc<Self> {
+    pub(crate) fn begin(Connection { mut reader, writer, gauge, .. }: Connection) -> Arc<Self> {
         let link = Arc::<Self>::default();
         let shared = Arc::clone(&link.shared);
         tasks::spawn(async move {
             let result = tokio::select! {
                 biased;
                 () = shared.closing.notified() => Ok(()),
-                result = shared.read(reader) => result,
+                result = shared.read(&mut reader) => result,
                 result = shared.write(writer) => result,
             };
             if let Err(error) = result {
@@ -176,6 +185,12 @@ impl Link {
             shared.is_closed.store(true, Release);
             locked(&shared.state).unsent.clear();
             shared.wake_all();
+            // The reader keeps the socket open meanwhile. Its end would wait behind the same bytes anyway.
+            if let Some(Broken { reach, node }) = shared.broken.get()
+                && watch::is_stalled(&gauge).await
+            {
+                reach.stalls.suspect(*node);
+            }
         });
         link
     }
@@ -195,6 +210,13 @@ impl Link {
     pub(crate) fn close(&self) {
         self.shared.is_closed.store(true, Release);
         self.shared.closing.notify_one();
+    }
+
+    /// Closes it, and suspects the link to its member if its bytes are not being acknowledged. The commands of a
+    /// follower's clients become no entries then, so the leader cannot notice that.
+    pub(super) fn close_as_broken(&self, reach: &Arc<Reach>, node: NodeId) {
+        self.shared.broken.get_or_init(|| Broken { reach: Arc::clone(reach), node });
+        self.close();
     }
 
     /// Sends a request, with `rest` appended to the bytes that end it.

@@ -4,6 +4,7 @@ pub(crate) mod forwarded;
 pub(crate) mod link;
 pub(crate) mod links;
 pub mod outages;
+pub(crate) mod stuck;
 pub(crate) mod timers;
 
 use std::io;
@@ -277,7 +278,7 @@ impl Peers {
     /// hangs or is cut off, its connections are kept for the requests that wait on them, until the probes find a better one.
     pub(crate) fn close_if_broken(&self, node: NodeId, link: &Link, heard: u64) {
         if link.heard() == heard && self.answers_probes(node) {
-            link.close();
+            link.close_as_broken(&self.reach, node);
         }
     }
 

@@ -67,6 +67,18 @@ impl Peers {
         LOST_AFTER.max(self.election_timeout()) + 2 * self.longest_round_trip()
     }
 
+    /// A leader resigns once no majority has taken a byte of its entries for this long. A member that has only fallen
+    /// silent counts as lost well before, and an append has had a second connection.
+    pub(crate) fn resign_after(&self) -> Duration {
+        2 * self.lost_after()
+    }
+
+    /// A member that has taken no byte of its entries for this long is not ready. If the fault is the leader's, that has
+    /// resigned well before, so its followers keep their clients.
+    pub(crate) fn stuck_after(&self) -> Duration {
+        2 * self.resign_after()
+    }
+
     /// `raft-wait-timeout`: how long a client's command may wait for the cluster.
     pub(crate) fn wait_timeout(&self) -> Duration {
         self.settings.wait_timeout()

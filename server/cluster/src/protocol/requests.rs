@@ -74,6 +74,8 @@ numbered_requests! {
     /// For the leader: what has become of the jobs that the sender's clients have popped. It may be repeated, and is
     /// answered once the confirmations are committed. The `pending` ones are still on their way.
     50 => ReportDeliveries { confirmed: Vec<DeliveryId>, failed: Vec<DeliveryId>, pending: Vec<DeliveryId> } -> ();
+    /// For the leader: whether the batch with this ticket is late by its own work, and not because it waits for others.
+    51 => WorksLong { ticket: u64 } -> bool;
 }
 
 /// For whom a batch runs.

@@ -1,5 +1,6 @@
 //! A node's copy of one group: its log and its state machine. Knows no client, and no other group.
 
+pub mod deletion;
 pub(crate) mod disks;
 pub(crate) mod known_leader;
 mod pacing;

@@ -82,7 +82,7 @@ impl Confirmation {
         // In this role it has applied its first entry. A voter that is left alone elects itself in spite of its promise.
         self.applied.role.of(leader) == Some(Role::Leading)
             && !voters.are_changing()
-            && voters.ids().any(|id| id == leader.node_id)
+            && voters.contains(leader.node_id)
             && self.network.promises.is_leased(leader, &voters)
     }
 

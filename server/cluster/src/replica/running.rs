@@ -149,6 +149,20 @@ impl Running {
         seen.last_quorum_acked.as_ref().map_or(Duration::MAX, |at| at.elapsed())
     }
 
+    /// Whether a member has answered a heartbeat that this leader has sent within `time`.
+    pub(crate) fn is_answered_by(&self, id: NodeId, time: Duration) -> bool {
+        let seen = self.metrics.borrow_watched();
+        let sent = seen.heartbeat.as_ref().and_then(|all| all.get(&id)?.as_ref());
+        sent.is_some_and(|sent| openraft::Instant::elapsed(&**sent) < time)
+    }
+
+    /// Whether a member lacks entries of this leader.
+    pub(crate) fn has_entries_for(&self, id: NodeId) -> bool {
+        let seen = self.metrics.borrow_watched();
+        let matched = seen.replication.as_ref().and_then(|all| all.get(&id));
+        matched.is_some_and(|matched| matched.map(|entry| entry.index) < seen.last_log_index)
+    }
+
     /// The voters, and the addresses of all members.
     pub(crate) fn voters(&self) -> (BTreeSet<NodeId>, BTreeMap<NodeId, Member>) {
         let seen = self.metrics.borrow_watched();

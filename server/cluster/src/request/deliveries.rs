@@ -120,6 +120,12 @@ impl Deliveries {
         }
     }
 
+    /// Whether some delivery has not ended yet.
+    #[must_use]
+    pub fn any_pending(&self) -> bool {
+        !locked(&self.state).pending.is_empty()
+    }
+
     /// Whether a leader has acknowledged all deliveries that have ended.
     #[must_use]
     pub fn are_reported(&self) -> bool {

@@ -104,8 +104,8 @@ pub(crate) struct SequenceSender {
     sent_len: usize,
     /// Started only once a reply is late, so that an ordinary batch costs no timer.
     watchdog: Option<BoxFuture<'static, ()>>,
-    /// Whether the leader has said that a batch was still running.
-    runs_long: Arc<AtomicBool>,
+    /// Whether the leader has said that a batch was late by its own work, which may be what ends that leader.
+    works_long: Arc<AtomicBool>,
 }
 
 impl SequenceSender {
@@ -120,7 +120,7 @@ impl SequenceSender {
             sent: VecDeque::new(),
             sent_len: 0,
             watchdog: None,
-            runs_long: Arc::default(),
+            works_long: Arc::default(),
         }
     }
 
@@ -271,7 +271,7 @@ impl SequenceSender {
                 // A lone batch may have waited for a leader before it was sent, and the alarm takes no longer than this.
                 let since = since.max(Instant::now().checked_sub(LONG_RUN).unwrap_or(since));
                 let watch =
-                    || watchdog(&self.client, remote, since, self.sent_len, &self.runs_long);
+                    || watchdog(&self.client, remote, since, self.sent_len, &self.works_long);
                 ready!(self.watchdog.get_or_insert_with(watch).poll_unpin(context));
                 None
             }
@@ -298,7 +298,7 @@ impl SequenceSender {
             line.finish();
             remote.issued.forget_below(self.answered);
             let now = *self.answered_at.insert(Instant::now());
-            self.runs_long.store(false, Relaxed);
+            self.works_long.store(false, Relaxed);
             self.client.peers.forwarded().note(count, now - at, true);
         }
         self.sent.pop_front();
@@ -434,7 +434,7 @@ impl SequenceSender {
         let is_alive = link.is_alive() && self.client.peers.answers_probes(leader);
         recovery.has_lost_leader = self.client.known.term() > issued.ticket().term && !is_alive;
         loss.looks_like_crash = self.client.peers.reach().aborts.any_since(arrived)
-            || !link.is_alive() && self.runs_long.load(Relaxed);
+            || !link.is_alive() && self.works_long.load(Relaxed);
         if is_alive {
             _ = timeout_at(deadline, self.await_long_replies(&mut recovery.results)).await;
         }

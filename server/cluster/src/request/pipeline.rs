@@ -346,9 +346,8 @@ impl Pipeline {
         }
         let items = self.backlog.items_until_block(passed);
         let count = items.count();
-        let run = |read_state| {
-            reader.run(read_state, SlotRange::ALL, position.demand(0, Access::Read), items.bytes())
-        };
+        let demand = position.demand(0, Access::Read);
+        let run = |read_state| reader.run(read_state, SlotRange::ALL, demand, items.bytes(), count);
         let read_state =
             if reader.must_park(items.bytes()) { Err(Refusal::MustRunAlone) } else { read_state };
         let reads = match read_state.map(|read_state| reader.try_finish(run(read_state))) {

@@ -5,7 +5,9 @@
 //! It is also tried again if one of them is locked while it runs, because it may then see a part of the
 //! transaction.
 
+mod decoded;
 pub(crate) mod index;
+mod slots;
 mod watch;
 
 use std::future::poll_fn;
@@ -26,13 +28,14 @@ use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::{LongWork, park_while, run_copy};
 use tokio::time::{Instant, timeout};
 
+use self::decoded::Read;
 use self::index::{Barrier, Lease, ReadIndexSource, ReadLocation, ReadState};
+use self::slots::SlotCheck;
 use super::client::LeaderClient;
-use super::job::runs_without_log;
 use super::session::{Access, Demand};
 use crate::election::Election;
 use crate::entry::action::{Action, Answer};
-use crate::entry::batch::{DecodedBatch, Decoder, Item, Items, Proposal};
+use crate::entry::batch::{DecodedBatch, Decoder, Items, Proposal};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Outcome, REPLIES_LEN_MAX, Refusal, RetryReason};
 use crate::leader::{LeaderHandle, expiry};
@@ -40,7 +43,6 @@ use crate::protocol::requests::{Executed, Query};
 use crate::replica::Replica;
 use crate::replica::rounds::SharedRounds;
 use crate::state::disturbances::DataVersion;
-use crate::state::ledger::{Ledger, Needs};
 
 /// A read that may be stale waits at most this long for the writes of its own client.
 const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
@@ -62,7 +64,7 @@ pub(crate) struct LocalReads {
     last_seen: u64,
 }
 
-fn names_due_key(engine: &Engine, read: &Item<'_>, now: UnixMillis) -> bool {
+fn names_due_key(engine: &Engine, read: Read<'_, '_>, now: UnixMillis) -> bool {
     let mut is_due = read.watches().iter().any(|watch| engine.is_due(watch.db, &watch.key, now));
     for Step { db, row, args } in read.steps(engine.table()) {
         row.each_named_key(args, |key| is_due |= engine.is_due(db, key, now));
@@ -113,13 +115,8 @@ impl Reader {
         let now = self.replica.read_barrier().await?;
         self.wait_for_shards(&items).await;
         self.watch_for_member(&items, now);
-        match self
-            .settle(
-                self.run(ReadLocation::Here(now).into(), slots, Access::Read.into(), &items),
-                &items,
-            )
-            .await?
-        {
+        let here = self.run(ReadLocation::Here(now).into(), slots, Access::Read.into(), &items, 1);
+        match self.settle(here, &items).await? {
             LocalReads { needs_leader: true, .. } => Err(Refusal::NotLeader),
             LocalReads { outcomes, .. } => Ok(Executed { next: 0, outcomes }),
         }
@@ -136,7 +133,8 @@ impl Reader {
         if read_state.point != ReadLocation::AtLeader {
             self.wait_for_shards(items.bytes()).await;
         }
-        Ok(self.finish(self.run(read_state, slots, demand, items.bytes()), slots, items).await?.0)
+        let here = self.run(read_state, slots, demand, items.bytes(), items.count());
+        Ok(self.finish(here, slots, items).await?.0)
     }
 
     /// Lets linearizable reads that have arrived by now wait for their read point.
@@ -210,14 +208,16 @@ impl Reader {
     }
 
     /// Runs reads on a replica that is believed to own `slots`, up to the first one that needs the leader.
+    /// It reserves room for `count` outcomes.
     pub(crate) fn run(
         &self,
         state: ReadState,
         slots: SlotRange,
         demand: Demand,
         items: &[u8],
+        count: usize,
     ) -> LocalReads {
-        run_copy(items.len(), || self.run_each(state, slots, demand, items))
+        run_copy(items.len(), || self.run_each(state, slots, demand, items, count))
     }
 
     fn run_each(
@@ -226,6 +226,7 @@ impl Reader {
         slots: SlotRange,
         demand: Demand,
         items: &[u8],
+        count: usize,
     ) -> LocalReads {
         let replica = &*self.replica;
         let (applied, engine) = (replica.applied(), replica.engine());
@@ -234,7 +235,7 @@ impl Reader {
         let term =
             applied.last_leader().map(|leader| leader.term).filter(|term| *term == replica.term());
         let mut here = LocalReads {
-            outcomes: Vec::with_capacity(1),
+            outcomes: Vec::with_capacity(count),
             needs_leader: false,
             needs_majority: false,
             term,
@@ -245,50 +246,43 @@ impl Reader {
         let ReadLocation::Here(now) = point else {
             return LocalReads { needs_leader: true, ..here };
         };
-        let colocation = engine.keyspace().colocation();
+        let env = replica.env();
+        let mut slot_check = SlotCheck::new(replica, slots);
         let mut decoder = Decoder::over(items);
-        let mut work = None;
+        // Each read begins when the one before it ends, so the clock is read only once for each.
+        let mut began_us = env.stopwatch_us();
+        let mut work = LongWork::new(began_us);
         let mut replies_len = 0;
         let mut checks_token = false;
         while replies_len < demand.replies_len_max
-            && let Ok(Some(read)) = Item::next(&mut decoder)
+            && let Ok(Some(proposal)) = decoder.next()
         {
-            if !decoder.rest().is_empty() {
-                let now_us = replica.env().monotonic_us();
-                work.get_or_insert(LongWork::new(now_us)).go_on(now_us);
-            }
-            let mut needs = Needs::default();
-            let mut command = None;
-            for step in read.steps(engine.table()) {
-                needs.add_command(step.row, step.args, &colocation);
-                command = Some(step).filter(|step| {
-                    read.proposal == Proposal::Command && runs_without_log(step.row, read.sender)
-                });
-            }
-            read.watches().iter().for_each(|watch| needs.add_key(&watch.key, &colocation));
-            // Taken before the locks are looked at, so that no lock falls between the two.
-            let mark = applied.disturbances.mark_of(&needs);
+            let read = Read { proposal: &proposal, decoder: &decoder };
+            let command = read.command(engine.table());
             // A later read of a pipeline must not see older data than one that is tried again.
-            let is_held_up = mark.is_none()
+            let is_held_up = !slot_check.admit(read)
                 || replies_len > REPLIES_LEN_MAX && !replica.is_partial()
-                || matches!(here.outcomes.last(), Some(Outcome::NotExecuted(_)))
-                || is_locked_out(&read, &needs, &applied.ledger());
+                || matches!(here.outcomes.last(), Some(Outcome::NotExecuted(_)));
             let now = now.max(if is_stale { applied.settled_time() } else { applied.now() });
             // Taken before the read, so that it sees all records up to the floor.
             let is_final = now <= applied.floor();
-            let (outcome, lookups) = match read.proposal {
+            let (mut outcome, lookups) = match (&proposal, command) {
                 _ if is_held_up => (Outcome::NotExecuted(RetryReason::Locked), Lookups::default()),
-                Proposal::Across { action, .. } => {
-                    let was_due = names_due_key(engine, &read, now);
-                    let answer = question(engine, action, &read, now)
+                (Proposal::Across { action, .. }, _) => {
+                    let was_due = names_due_key(engine, read, now);
+                    let answer = question(engine, action, read, now)
                         .map_or_else(Outcome::from, Outcome::from);
-                    let overdue = was_due || names_due_key(engine, &read, now);
+                    let overdue = was_due || names_due_key(engine, read, now);
                     (answer, Lookups { overdue, ..Lookups::default() })
                 }
-                _ if command.is_some() => replica.env().read(engine, &decoder, now),
+                (_, Some(row)) => env.read(engine, row, &decoder, now),
                 _ => (NO_READ.into(), Lookups::default()),
             };
-            replies_len += command.as_ref().map_or(0, |_| outcome.weight());
+            let ended_us = env.stopwatch_us();
+            if let (Some(_), Outcome::Reply { reply, took_us, .. }) = (command, &mut outcome) {
+                replies_len += reply.weight();
+                *took_us = ended_us.saturating_sub(began_us);
+            }
             // Invariant: only the leader acts on time. It may have renewed what is due here.
             let is_early = lookups.overdue && !is_final;
             if !is_stale && (is_early || lookups.unreplicated) {
@@ -306,18 +300,16 @@ impl Reader {
             }
             let seen = command.map_or(ANY_RECORD, |_| lookups.last_record);
             here.last_seen = here.last_seen.max(seen);
-            let has_slots =
-                replica.slots() == slots || !needs.all && applied.ledger().has_grown_from(slots);
-            let is_moved = !has_slots
-                || !needs.are_within(slots)
-                || engine.keyspace().colocation() != colocation;
-            here.outcomes.push(match outcome {
-                _ if is_moved => Outcome::NotExecuted(RetryReason::Moved),
-                _ if applied.disturbances.mark_of(&needs) != mark => {
-                    Outcome::NotExecuted(RetryReason::Locked)
-                }
-                outcome => outcome,
-            });
+            if let Some(reason) = slot_check.retry_reason() {
+                outcome = Outcome::NotExecuted(reason);
+            }
+            here.outcomes.push(outcome);
+            began_us = ended_us;
+            if work.is_due(ended_us) && !decoder.rest().is_empty() {
+                work.go_on(ended_us);
+                // The next read must not look slow for that pause.
+                began_us = env.stopwatch_us();
+            }
         }
         // The lease must have outlasted the reads.
         here.needs_majority = lease == Lease::Own && (checks_token || !replica.has_lease());
@@ -375,7 +367,7 @@ pub(crate) fn answer_of(answer: Result<Outcome, Refusal>) -> Result<Answer, Comm
 fn question(
     engine: &Engine,
     action: &[u8],
-    read: &Item<'_>,
+    read: Read<'_, '_>,
     now: UnixMillis,
 ) -> Result<Answer, CommandError> {
     match (Action::decoded(action), read.steps(engine.table()).next(), read.watches().first()) {
@@ -401,16 +393,6 @@ fn question(
         }
         _ => Err(NO_READ),
     }
-}
-
-fn is_locked_out(read: &Item<'_>, needs: &Needs, ledger: &Ledger) -> bool {
-    let own = || {
-        let Proposal::Across { action, .. } = read.proposal else { return None };
-        let Ok(Action::Copy { reservation, .. }) = Action::decoded(action) else { return None };
-        ledger.prepared.get(&reservation?)
-    };
-    ledger.holds_up(needs)
-        && !own().is_some_and(|own| needs.slots.iter().all(|slot| own.locks.slots.contains(slot)))
 }
 
 /// The read that asks for the version of a key.

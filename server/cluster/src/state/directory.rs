@@ -147,7 +147,7 @@ impl Places {
     pub(crate) fn all(&self) -> io::Result<Vec<Place>> {
         let mut all = Vec::new();
         if self.0.is_dir() {
-            for entry in fs::read_dir(&self.0)? {
+            for entry in fs::read_dir(&self.0).map_err(files::naming(&self.0))? {
                 if let Some(group) = entry?.file_name().to_str().and_then(|id| id.parse().ok()) {
                     all.extend(self.read(group)?);
                 }
@@ -161,7 +161,7 @@ impl Places {
         let path = self.path(group);
         let bytes = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read?,
+            read => read.map_err(files::naming(&path))?,
         };
         match <(Place, u32)>::decoded(&bytes) {
             Ok((place, sum)) if sum == crc32fast::hash(&place.encoded()) => Ok(Some(place)),

@@ -24,6 +24,8 @@ pub struct Disturbances {
     /// Odd while the replica has dropped its data for a snapshot.
     replacements: AtomicU64,
     locks_of_all: AtomicU32,
+    /// How often any slots were locked.
+    locks_of_any: AtomicU64,
     locks: Box<[AtomicU32]>,
 }
 
@@ -32,6 +34,7 @@ impl Default for Disturbances {
         Self {
             replacements: AtomicU64::default(),
             locks_of_all: AtomicU32::default(),
+            locks_of_any: AtomicU64::default(),
             locks: (0..COUNTERS).map(|_| AtomicU32::default()).collect(),
         }
     }
@@ -53,6 +56,13 @@ impl Disturbances {
         Some(DataVersion { locks: locks.map(|count| u64::from(count.load(SeqCst))).sum(), ..mark })
     }
 
+    /// The mark of reads of any slots.
+    #[inline]
+    pub(crate) fn mark_of_all(&self) -> Option<DataVersion> {
+        let mark = self.mark()?;
+        Some(DataVersion { locks: self.locks_of_any.load(SeqCst), ..mark })
+    }
+
     fn counters<'a>(&'a self, needs: &'a Needs) -> impl Iterator<Item = &'a AtomicU32> {
         needs.slots.iter().map(|slot| &self.locks[usize::from(*slot) % COUNTERS])
     }
@@ -60,6 +70,7 @@ impl Disturbances {
     /// Invariant: called while the ledger is locked to enter the locks. So a read either finds them
     /// there, or has taken its first mark before.
     pub(crate) fn note_locks(&self, locks: &Needs) {
+        self.locks_of_any.fetch_add(1, SeqCst);
         for count in self.counters(locks).chain(locks.all.then_some(&self.locks_of_all)) {
             count.fetch_add(1, SeqCst);
         }
@@ -97,6 +108,16 @@ mod tests {
         assert_eq!(before[2], after[2]);
         disturbances.note_locks(&Needs { all: true, ..Needs::default() });
         assert_ne!(disturbances.mark_of(&reads[2]), after[2]);
+    }
+
+    #[test]
+    fn any_lock_disturbs_reads_that_do_not_know_their_slots() {
+        let disturbances = Disturbances::default();
+        let before = disturbances.mark_of_all();
+        disturbances.note_locks(&needs(&[1]));
+        assert_ne!(disturbances.mark_of_all(), before);
+        disturbances.begin_replacement();
+        assert_eq!(disturbances.mark_of_all(), None);
     }
 
     #[test]

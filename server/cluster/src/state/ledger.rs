@@ -137,6 +137,11 @@ impl Ledger {
             || self.programs.hold.as_ref().is_some_and(|hold| hold.has_any(&needs.slots))
     }
 
+    /// Whether nothing has locked any slot.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.prepared.is_empty() && self.programs.hold.is_none()
+    }
+
     /// Whether a merge that is not over has added to exactly these slots.
     pub(crate) fn has_grown_from(&self, slots: SlotRange) -> bool {
         !slots.is_empty() && self.programs.hold.as_ref().is_some_and(|hold| hold.former == slots)
@@ -169,8 +174,7 @@ impl Ledger {
 
     /// Checks that an action can have its slots to itself.
     pub(crate) fn claim(&mut self, needs: &Needs, now: UnixMillis) -> Result<(), RetryReason> {
-        let is_idle = self.prepared.is_empty() && self.programs.hold.is_none();
-        let is_free = if needs.all { is_idle } else { !self.holds_up(needs) };
+        let is_free = if needs.all { self.is_idle() } else { !self.holds_up(needs) };
         if needs.all {
             self.reserved_until_ms = if is_free { 0 } else { now.0.saturating_add(RESERVED_MS) };
         }

@@ -10,6 +10,8 @@ use holdfast_store::files;
 const FOUNDING: &str = "founding";
 /// Has the files of the node's last membership.
 const SET_ASIDE: &str = "set-aside";
+/// Exists once the files of the running member have been found deleted, and has the data that it has saved then.
+const RESCUED: &str = "rescued";
 /// Exists once the directory has been found to be the copy of a member that runs.
 const COPY: &str = "copy";
 
@@ -56,7 +58,29 @@ pub(crate) fn resume_founding(dir: &Path) -> io::Result<bool> {
 /// Whether the node has been a member. It then brings no data, and never founds a cluster.
 #[must_use]
 pub fn is_returning(dir: &Path) -> bool {
-    dir.join(SET_ASIDE).is_dir()
+    dir.join(SET_ASIDE).is_dir() || rescued(dir).is_dir()
+}
+
+/// The folder for the data of a member whose files were deleted. While it exists, the node founds no cluster.
+#[must_use]
+pub fn rescued(dir: &Path) -> PathBuf {
+    dir.join(RESCUED)
+}
+
+/// Takes that folder out of use, because the node is a member with all its files again. Returns where it is now,
+/// unless it was empty. It replaces that of an earlier time.
+///
+/// # Errors
+/// I/O errors.
+pub fn set_rescued_aside(dir: &Path) -> io::Result<Option<PathBuf>> {
+    if fs::remove_dir(rescued(dir)).is_ok() {
+        return files::sync_dir(dir).map(|()| None);
+    }
+    let place = dir.join(SET_ASIDE).join(RESCUED);
+    files::create_dir(&dir.join(SET_ASIDE))?;
+    remove(&place)?;
+    fs::rename(rescued(dir), &place)?;
+    files::sync_dir(dir).map(|()| Some(place))
 }
 
 /// Empties the directory of a member that does not run. Returns where its files are now. They replace those of an

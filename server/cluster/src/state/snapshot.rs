@@ -24,7 +24,7 @@ use holdfast_raft::types::{LeaderId, LogId, Membership, SnapshotMeta, Types};
 use holdfast_raft::wire::{self, Malformed, Reader};
 use holdfast_store::durations::Durations;
 use holdfast_store::files::{self, InSteps};
-use holdfast_store::reclaim;
+use holdfast_store::{FollowedDir, reclaim};
 use openraft::storage::{RaftSnapshotBuilder, Snapshot};
 use tokio::sync::{oneshot, watch};
 
@@ -51,7 +51,7 @@ const POSITION_LEN_MAX: u32 = 1 << 20;
 /// The directory of snapshots. The default has none, for a restore, which writes no snapshot.
 #[derive(Default)]
 pub(crate) struct Store {
-    dir: PathBuf,
+    dir: FollowedDir,
     /// How long changes had to pause for snapshots: when one begins, and when one replaces the
     /// data.
     pub(crate) pauses: Durations,
@@ -59,8 +59,8 @@ pub(crate) struct Store {
     beside: bool,
     /// The length of the current snapshot.
     len: AtomicU64,
-    /// The number of records that it includes, once it has been written or loaded.
-    records: AtomicU64,
+    /// Its last index and the number of records that it includes, once it has been written or loaded.
+    end: Mutex<(u64, u64)>,
     /// How many first snapshots of new groups must be written before there may be another one here.
     pins: watch::Sender<usize>,
     /// Shared with each snapshot that has begun and is not yet the current one.
@@ -237,13 +237,13 @@ impl Store {
     /// As [`Store::open`]. Unless `beside` is set, snapshots are written on the calling thread.
     pub(crate) fn open_with(dir: &Path, beside: bool) -> io::Result<Arc<Self>> {
         files::create_dir(dir)?;
-        for entry in fs::read_dir(dir)? {
+        for entry in fs::read_dir(dir).map_err(files::naming(dir))? {
             let path = entry?.path();
             if path.extension().is_some_and(|extension| extension == "part") {
-                fs::remove_file(path)?;
+                fs::remove_file(&path).map_err(files::naming(&path))?;
             }
         }
-        let store = Self { dir: dir.to_owned(), beside, ..Self::default() };
+        let store = Self { dir: FollowedDir::open(dir), beside, ..Self::default() };
         if let Some(path) = store.newest()? {
             store.len.store(fs::metadata(path)?.len(), Relaxed);
         }
@@ -268,10 +268,25 @@ impl Store {
         let _ = self.pins.subscribe().wait_for(|pins| *pins == 0).await;
     }
 
+    /// Where its directory is now.
+    pub(crate) fn dir(&self) -> PathBuf {
+        self.dir.path()
+    }
+
+    /// Whether somebody has deleted the directory or the current snapshot. A rename or a new snapshot
+    /// during the call can make it say so by mistake.
+    pub(crate) fn is_deleted(&self) -> bool {
+        let had_one = self.current_len() > 0;
+        match self.newest() {
+            Ok(newest) => had_one && newest.is_none(),
+            Err(_) => files::is_missing(&self.dir()),
+        }
+    }
+
     /// The path of a file that is being written.
     #[must_use]
     pub(crate) fn part(&self, name: &str) -> PathBuf {
-        self.dir.join(format!("{name}.part"))
+        self.dir().join(format!("{name}.part"))
     }
 
     /// The current snapshot's length; 0 if there is none.
@@ -280,8 +295,9 @@ impl Store {
         self.len.load(Relaxed)
     }
 
-    pub(crate) fn current_records(&self) -> u64 {
-        self.records.load(Relaxed)
+    /// The current snapshot's last index and number of records. They change before Raft knows of a new one.
+    pub(crate) fn current_end(&self) -> (u64, u64) {
+        *self.end.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The time since the current snapshot was written; `None` if there is none.
@@ -298,13 +314,16 @@ impl Store {
     /// Opens the current snapshot, which a newer one may replace at any time.
     fn open_newest(&self) -> io::Result<Option<(File, PathBuf)>> {
         let _names = self.names();
-        self.newest()?.map(|path| Ok((File::open(&path)?, path))).transpose()
+        self.newest()?
+            .map(|path| Ok((File::open(&path).map_err(files::naming(&path))?, path)))
+            .transpose()
     }
 
     /// The newest snapshot's file.
     fn newest(&self) -> io::Result<Option<PathBuf>> {
         let mut found = Vec::new();
-        for entry in fs::read_dir(&self.dir)? {
+        let dir = self.dir();
+        for entry in fs::read_dir(&dir).map_err(files::naming(&dir))? {
             let path = entry?.path();
             if path.extension().is_some_and(|extension| extension == "snap") {
                 found.push(path);
@@ -405,7 +424,7 @@ impl Store {
 
     /// The name of the snapshot at a position.
     fn path_of(&self, position: &Position) -> PathBuf {
-        self.dir.join(format!("{:020}.snap", position.last.map_or(0, |last| last.index + 1)))
+        self.dir().join(format!("{:020}.snap", position.last.map_or(0, |last| last.index + 1)))
     }
 
     /// Makes a complete file the current snapshot, and removes the older ones.
@@ -417,9 +436,9 @@ impl Store {
             let _names = self.names();
             fs::rename(path, &name)?;
         }
-        File::open(&self.dir)?.sync_all()?;
+        files::sync_dir(&self.dir())?;
         let names = self.names();
-        for entry in fs::read_dir(&self.dir)? {
+        for entry in fs::read_dir(self.dir())? {
             let other = entry?.path();
             // A newer one may have been installed while this one was written.
             if other < name && other.extension().is_some_and(|extension| extension == "snap") {
@@ -428,7 +447,8 @@ impl Store {
         }
         drop(names);
         self.len.store(len, Relaxed);
-        self.records.store(position.records, Relaxed);
+        let end = (position.last.map_or(0, |last| last.index), position.records);
+        *self.end.lock().unwrap_or_else(PoisonError::into_inner) = end;
         Ok(SnapshotFile { path: name, len })
     }
 
@@ -467,6 +487,15 @@ impl Store {
     ) -> io::Result<Option<Loaded>> {
         let store = Arc::clone(self);
         tasks::blocking(move || {
+            // The data in memory may be the only copy, so it must stay.
+            let names = store.names();
+            if store.is_deleted() {
+                return Err(io::Error::other(format!(
+                    "the files in {} are gone",
+                    store.dir().display()
+                )));
+            }
+            drop(names);
             make_room();
             let Some((file, path)) = store.open_newest()? else { return Ok(None) };
             read_file((file, &path), node.engine(), |_| Ok(())).map(Some)

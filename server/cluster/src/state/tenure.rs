@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use holdfast_alloc::buffers::{Buffer, Charge};
@@ -53,6 +54,8 @@ pub(crate) struct Running {
     /// None of its commands has an earlier time.
     began: UnixMillis,
     ticket: Option<u64>,
+    /// The thread that runs it, if it has a ticket.
+    thread: Option<ThreadId>,
 }
 
 /// See [`Tenure::claim`].
@@ -207,12 +210,13 @@ impl Tenure {
 
     /// Admits a batch at the time `now`; `None` if the tenure is closed.
     pub(crate) fn begin(&self, now: UnixMillis, ticket: Option<u64>) -> Option<Running> {
+        let thread = ticket.map(|_| thread::current().id());
         let mut outbox = self.outbox();
         if !self.is_open() {
             return None;
         }
         outbox.batches += 1;
-        let running = Running { id: outbox.batches, began: self.advance(now), ticket };
+        let running = Running { id: outbox.batches, began: self.advance(now), ticket, thread };
         outbox.running.push(running);
         Some(running)
     }
@@ -229,9 +233,15 @@ impl Tenure {
         self.outbox().running.first().map(|batch| batch.began)
     }
 
+    /// When the batch with this ticket began, and on which thread, if it is running.
+    pub(crate) fn running(&self, ticket: u64) -> Option<(UnixMillis, ThreadId)> {
+        let batch = *self.outbox().running.iter().find(|batch| batch.ticket == Some(ticket))?;
+        Some((batch.began, batch.thread?))
+    }
+
     /// Whether the batch with this ticket is running.
     pub(crate) fn runs(&self, ticket: u64) -> bool {
-        self.outbox().running.iter().any(|batch| batch.ticket == Some(ticket))
+        self.running(ticket).is_some()
     }
 
     /// Takes the place of the next record, and returns its number.

@@ -88,8 +88,11 @@ impl Schedule {
             return Some(Purpose::Compaction);
         }
         let applied = replica.applied();
-        let entries = applied.next_index().saturating_sub(self.seen_snapshot.max(self.began_at));
-        let records = applied.records().saturating_sub(running.snapshots.current_records());
+        // Both counts must begin at the same snapshot, or else pipelines would pass for lone writes.
+        let (saved_index, saved_records) = running.snapshots.current_end();
+        let since = saved_index.max(self.seen_snapshot).max(self.began_at);
+        let entries = applied.next_index().saturating_sub(since);
+        let records = applied.records().saturating_sub(saved_records);
         let interval = interval_entries(replica.peers().options().snapshot_log_len, snapshot_len);
         if entries <= interval || records >= BATCHED_RECORDS * entries || applied.is_restarting() {
             return None;

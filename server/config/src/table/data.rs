@@ -8,7 +8,8 @@ use crate::value::Value;
 const DAY_S: i128 = 86_400;
 const NO_RDB: &str = "loading and saving are never slowed down";
 const NO_AOF: &str = "the journal is not Redis's append-only file";
-const NO_LAZY_FREE: &str = "large values are always freed in the background";
+const NO_LAZY_FREE: &str =
+    "large values are freed in the background, unless that falls behind at maxmemory";
 
 const POLICIES: Words = &[
     ("volatile-lru", 0),

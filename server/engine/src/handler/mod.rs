@@ -8,6 +8,7 @@
 mod acl;
 mod arguments;
 mod find_keys;
+mod names;
 pub mod options;
 mod row;
 mod table;
@@ -17,8 +18,9 @@ pub use arguments::{
     Channels, KeyUse, LeaseUse, Merge, Passwords, Pinned, ReadsUnnamed, Retell, Retold, ScriptName,
     Spread, Stepper, Stepwise, UseOfKey, Waits,
 };
+pub use names::{NAME_LEN_MAX, NameIndex};
 pub use row::{
     Command, Handler, NamedDatabases, ReadHandler, Runner, ScriptError, ScriptHandler, WaitHandler,
     WriteHandler,
 };
-pub use table::{CommandTable, NAME_LEN_MAX, Renamed, visible_name};
+pub use table::{CommandTable, Renamed, visible_name};

@@ -1,14 +1,8 @@
 //! Finds rows by name.
 
-use std::collections::hash_map::Entry;
-
+use super::names::NameIndex;
 use super::row::{Command, Handler};
-use crate::collections::FixedMap;
 use crate::command::Args;
-
-/// Longest command name. Longer names are unknown without a look-up. It leaves room for the random
-/// names that people set with `rename-command`.
-pub const NAME_LEN_MAX: usize = 64;
 
 /// The new names of renamed commands, in lower case; `None` for a removed command.
 pub type Renamed = Vec<(&'static str, Option<&'static str>)>;
@@ -17,7 +11,7 @@ pub type Renamed = Vec<(&'static str, Option<&'static str>)>;
 #[derive(Debug)]
 pub struct CommandTable {
     rows: Vec<&'static Command>,
-    by_name: FixedMap<&'static [u8], &'static Command>,
+    by_name: NameIndex,
 }
 
 impl CommandTable {
@@ -32,14 +26,12 @@ impl CommandTable {
         renamed: &Renamed,
     ) -> Self {
         let mut rows = Vec::new();
-        let mut by_name = FixedMap::default();
+        let mut by_name = NameIndex::default();
         for row in families.into_iter().flat_map(|family| family.iter()) {
+            if let Some(name) = visible_name(row.name, renamed) {
+                by_name.insert(name, rows.len());
+            }
             rows.push(row);
-            let Some(name) = visible_name(row.name, renamed) else { continue };
-            match by_name.entry(name.as_bytes()) {
-                Entry::Occupied(_) => panic!("Invariant: one row per command, not so {name}"),
-                Entry::Vacant(place) => place.insert(row),
-            };
         }
         Self { rows, by_name }
     }
@@ -54,14 +46,11 @@ impl CommandTable {
     #[inline]
     #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<&'static Command> {
-        let mut lower = [0; NAME_LEN_MAX];
-        let lower = lower.get_mut(..name.len())?;
-        lower.copy_from_slice(name);
-        lower.make_ascii_lowercase();
-        self.by_name.get(&*lower).copied()
+        self.by_name.find(name).map(|index| self.rows[index])
     }
 
     /// The row that runs these arguments. For a container that is the row of its subcommand.
+    #[inline]
     #[must_use]
     pub fn row_of(&self, args: Args<'_>) -> Option<&'static Command> {
         let row = self.find(args.first()?)?;

@@ -333,7 +333,7 @@ impl Keyspace {
                 return end;
             }
         }
-        self.stalls().run(|| {
+        self.stalls().wait(|| {
             loop {
                 if let Some(end) = step() {
                     return end;

@@ -7,7 +7,7 @@ use std::io;
 use std::os::fd::RawFd;
 use std::time::Duration;
 
-use crate::tcp::{Keepalive, Silence};
+use crate::tcp::{Delivery, Keepalive, Silence};
 
 /// Returns `None` if the descriptor is no TCP socket.
 fn tcp_info(socket: RawFd) -> Option<libc::tcp_info> {
@@ -49,6 +49,16 @@ pub fn tcp_unacknowledged_len(socket: RawFd) -> Option<u64> {
     // SAFETY: the kernel writes one `int`.
     let status = unsafe { libc::ioctl(socket, libc::TIOCOUTQ, &raw mut len) };
     u64::try_from(len).ok().filter(|_| status == 0)
+}
+
+/// Returns `None` if the descriptor is no TCP socket.
+#[must_use]
+pub fn tcp_delivery(socket: RawFd) -> Option<Delivery> {
+    let info = tcp_info(socket)?;
+    // A packet that this machine drops is not in flight. Kernels before 5.4 leave the window at zero.
+    let is_held_here = info.tcpi_snd_wnd > 0 && tcp_unacknowledged_len(socket)? > 0;
+    let is_waiting = info.tcpi_unacked > 0 || is_held_here;
+    Some(Delivery { acknowledged_len: info.tcpi_bytes_acked, is_waiting })
 }
 
 /// Changes the schedule of a socket that has keep-alives. One that is silent for long enough already is probed at once.

@@ -34,7 +34,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
@@ -44,7 +44,7 @@ use self::found::Purged;
 pub(crate) use activity::Activity;
 pub use error::LogError;
 use holdfast_os::durations::Durations;
-use holdfast_os::files;
+use holdfast_os::{FollowedDir, files};
 pub use index::fit_cache_to;
 use index::{Greatest, Index, Segments, locked};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -69,6 +69,7 @@ const OFFLINE_PATIENCE: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct LogStore {
     number: LogNumber,
+    dir: FollowedDir,
     segments: Arc<Mutex<Segments>>,
     index: Arc<Mutex<Index>>,
     purged: Arc<Mutex<Purged>>,
@@ -100,8 +101,9 @@ impl LogStore {
         if let Some(torn) = found.torn.take() {
             tracing::warn!("dropped from the Raft log: {torn}");
         }
-        let room = Arc::new(Room::new(dir));
-        let spares = spares::Spares::start(dir, Arc::clone(&room)).map_err(io)?;
+        let followed = FollowedDir::open(dir);
+        let room = Arc::new(Room::new(&followed));
+        let spares = spares::Spares::start(&followed, Arc::clone(&room)).map_err(io)?;
         let mut greatest = BTreeMap::new();
         let mut files = BTreeMap::new();
         for (number, (file, last)) in found.segments {
@@ -122,7 +124,7 @@ impl LogStore {
             .create(true)
             .truncate(false)
             .open(dir.join("tail"))
-            .map_err(io)?;
+            .map_err(|error| LogError::Io(dir.join("tail"), error))?;
         let (mut states, mut logs) = (BTreeMap::new(), BTreeMap::new());
         for (number, recover::Log { mut state, extents }) in found.logs {
             state.last = extents.last().or(state.last);
@@ -172,6 +174,7 @@ impl LogStore {
         let (written, purged) = Default::default();
         Ok(Self {
             number: 0,
+            dir: followed,
             segments,
             index,
             purged,
@@ -244,6 +247,16 @@ impl LogStore {
     #[must_use]
     pub fn segments(&self) -> (u64, u64) {
         (locked(&self.segments).files.len() as u64, segment::full_len())
+    }
+
+    /// A segment that the log still needs, and that somebody has deleted. A rename or a purge during
+    /// the call can make it name one by mistake.
+    #[must_use]
+    pub fn missing_segment(&self) -> Option<PathBuf> {
+        let numbers: Vec<u64> = locked(&self.segments).files.keys().copied().collect();
+        let dir = self.dir.path();
+        let mut paths = numbers.into_iter().map(|number| segment::path(&dir, number));
+        paths.find(|path| files::is_missing(path))
     }
 
     /// Whether it has never held a vote or an entry.

@@ -66,7 +66,6 @@ impl Retired {
 /// The retired segments of one log.
 #[derive(Debug)]
 pub(super) struct Pool {
-    dir: PathBuf,
     /// Those that this process still reads.
     in_use: Vec<Retired>,
     ready: VecDeque<Retired>,
@@ -83,7 +82,7 @@ impl Pool {
             Some(Retired { path, file: Arc::new(file) })
         };
         let in_use = left.filter_map(open).collect();
-        Self { dir: dir.to_owned(), in_use, ready: VecDeque::new(), changed: Instant::now() }
+        Self { in_use, ready: VecDeque::new(), changed: Instant::now() }
     }
 
     /// Their room on the disk, in bytes.
@@ -120,10 +119,10 @@ impl Pool {
     }
 
     /// Makes one of them the spare, which the caller must sync; `None` if a new file is needed.
-    pub(super) fn take_spare(&mut self) -> Option<File> {
+    pub(super) fn take_spare(&mut self, dir: &Path) -> Option<File> {
         let segment = self.ready.pop_front()?;
         self.changed = Instant::now();
-        if segment.is_reusable() && segment.become_spare(&self.dir).is_ok() {
+        if segment.is_reusable() && segment.become_spare(dir).is_ok() {
             return Arc::into_inner(segment.file);
         }
         segment.free();
@@ -156,6 +155,6 @@ mod tests {
         assert!(count() <= SURPLUS_MAX + 2, "{}", count());
         pool.update(std::iter::empty(), SEGMENT_LEN);
         assert_eq!(count(), 1);
-        assert!(pool.take_spare().is_none());
+        assert!(pool.take_spare(dir.path()).is_none());
     }
 }

@@ -6,9 +6,10 @@
 
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use holdfast_os::FollowedDir;
 
 use super::segment::{self, SEGMENT_LEN};
 
@@ -29,7 +30,7 @@ pub(super) fn lacks_room(error: &io::Error) -> bool {
 /// Shared by the logs of all groups.
 #[derive(Debug)]
 pub struct Room {
-    dir: PathBuf,
+    dir: FollowedDir,
     /// As last measured; `u64::MAX` if the file system does not tell.
     free_bytes: AtomicU64,
     /// Whether the last allocation of a segment has failed.
@@ -39,9 +40,9 @@ pub struct Room {
 }
 
 impl Room {
-    pub(super) fn new(dir: &Path) -> Self {
+    pub(super) fn new(dir: &FollowedDir) -> Self {
         Self {
-            dir: dir.to_owned(),
+            dir: dir.clone(),
             free_bytes: AtomicU64::new(u64::MAX),
             is_refused: AtomicBool::new(false),
             has_reserve: AtomicBool::new(false),
@@ -75,23 +76,24 @@ impl Room {
     /// filled the disk would take it.
     pub fn release_reserve(&self) {
         if self.is_full() || self.unused_bytes().is_some_and(is_full) {
-            let _ = fs::remove_file(self.dir.join("reserve"));
+            let _ = fs::remove_file(self.dir.path().join("reserve"));
             self.has_reserve.store(false, Relaxed);
         }
     }
 
     fn unused_bytes(&self) -> Option<u64> {
-        let disk = rustix::fs::statvfs(&self.dir).ok().filter(|disk| disk.f_blocks > 0)?;
+        let disk = rustix::fs::statvfs(self.dir.path()).ok().filter(|disk| disk.f_blocks > 0)?;
         Some(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
     /// Measures the disk, and takes the reserve if it can spare it. Returns whether a segment should fit.
     pub(super) fn measure(&self) -> bool {
-        let spare = fs::metadata(segment::spare_path(&self.dir)).map_or(0, |spare| spare.len());
+        let dir = self.dir.path();
+        let spare = fs::metadata(segment::spare_path(&dir)).map_or(0, |spare| spare.len());
         let free = self.unused_bytes().map_or(u64::MAX, |unused| unused.saturating_add(spare));
         self.free_bytes.store(free, Relaxed);
         if !self.has_reserve.load(Relaxed) && self.free_bytes() >= 3 * SEGMENT_LEN {
-            let file = segment::create(&self.dir.join("reserve"));
+            let file = segment::create(&dir.join("reserve"));
             let taken = file.and_then(|file| segment::reserve(&file, RESERVE_LEN));
             self.has_reserve.store(taken.is_ok(), Relaxed);
         }

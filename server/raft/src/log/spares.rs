@@ -4,10 +4,12 @@ use std::cell::Cell;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
+
+use holdfast_os::FollowedDir;
 
 use super::retired::{self, Pool, Retired};
 use super::room::{Room, lacks_room};
@@ -18,10 +20,12 @@ use crate::runtime::tasks;
 const MEASURE_EVERY: Duration = Duration::from_millis(200);
 
 /// Reuses or allocates a file of a segment's length, which reads as zeros.
-fn prepare(path: &Path, room: &Room, pool: &mut Pool) -> io::Result<File> {
-    let allocated = match pool.take_spare() {
+fn prepare(dir: &Path, room: &Room, pool: &mut Pool) -> io::Result<File> {
+    let allocated = match pool.take_spare(dir) {
         Some(reused) => Ok(reused),
-        None => create(path).and_then(|file| reserve(&file, SEGMENT_LEN).map(|()| file)),
+        None => {
+            create(&spare_path(dir)).and_then(|file| reserve(&file, SEGMENT_LEN).map(|()| file))
+        }
     };
     room.note_allocation(&allocated);
     let file = allocated?;
@@ -31,7 +35,7 @@ fn prepare(path: &Path, room: &Room, pool: &mut Pool) -> io::Result<File> {
 
 /// Runs until the log is dropped. An order stays open while the disk is full.
 fn run(
-    dir: &Path,
+    dir: &FollowedDir,
     room: &Room,
     mut pool: Pool,
     retired: &mpsc::Receiver<Retired>,
@@ -49,10 +53,11 @@ fn run(
         pool.update(retired.try_iter(), room.free_bytes());
         room.note_retired(pool.len());
         if room.measure() && is_ordered {
-            let spare = prepare(&spare_path(dir), room, &mut pool);
+            let dir = dir.path();
+            let spare = prepare(&dir, room, &mut pool);
             if spare.is_err() {
                 // The file would take room that others need.
-                let _ = fs::remove_file(spare_path(dir));
+                let _ = fs::remove_file(spare_path(&dir));
             }
             if !spare.as_ref().is_err_and(lacks_room) {
                 is_ordered = false;
@@ -63,7 +68,7 @@ fn run(
             (false, true) => tracing::error!(
                 "the Raft log in {} has no room on its disk: No space left for the next segment of {} MiB. It \
                  uses its reserve until you free some space",
-                dir.display(),
+                dir.path().display(),
                 SEGMENT_LEN >> 20
             ),
             (true, false) => tracing::warn!("the disk of the Raft log has room again"),
@@ -75,7 +80,7 @@ fn run(
 /// The writer's handle on the thread.
 #[derive(Debug)]
 pub(super) struct Spares {
-    dir: PathBuf,
+    dir: FollowedDir,
     orders: mpsc::SyncSender<()>,
     ready: mpsc::Receiver<io::Result<File>>,
     retired: mpsc::Sender<Retired>,
@@ -84,23 +89,23 @@ pub(super) struct Spares {
 
 impl Spares {
     /// Starts the thread, except in a simulation, which must not depend on the real disk.
-    pub(super) fn start(dir: &Path, room: Arc<Room>) -> io::Result<Self> {
+    pub(super) fn start(dir: &FollowedDir, room: Arc<Room>) -> io::Result<Self> {
         let (orders, ordered) = mpsc::sync_channel(1);
         let (made, ready) = mpsc::sync_channel(1);
         let (retired, to_reuse) = mpsc::channel();
         if !tasks::is_simulated() {
             room.measure();
-            let pool = Pool::open(dir);
-            let dir = dir.to_owned();
+            let pool = Pool::open(&dir.path());
+            let dir = dir.clone();
             let thread = std::thread::Builder::new().name("raft-log-spare".into());
             thread.spawn(move || run(&dir, &room, pool, &to_reuse, &ordered, &made))?;
         }
-        Ok(Self { dir: dir.to_owned(), orders, ready, retired, is_ordered: Cell::new(false) })
+        Ok(Self { dir: dir.clone(), orders, ready, retired, is_ordered: Cell::new(false) })
     }
 
     /// Takes a segment out of the log, and keeps its file for a later one.
     pub(super) fn retire(&self, first_frame: u64, file: Arc<File>) -> io::Result<()> {
-        let old = path(&self.dir, first_frame);
+        let old = path(&self.dir.path(), first_frame);
         let path = old.with_extension(retired::EXTENSION);
         fs::rename(old, &path)?;
         // A simulation has no thread to send it to.
@@ -117,10 +122,11 @@ impl Spares {
 
     /// Creates a segment with its header, synced. Uses the spare file if it is ready.
     pub(super) fn open(&self, first_frame: u64) -> io::Result<File> {
-        let path = path(&self.dir, first_frame);
+        let dir = self.dir.path();
+        let path = path(&dir, first_frame);
         let file = match self.ready.try_recv().inspect(|_| self.is_ordered.set(false)) {
             Ok(Ok(spare)) => {
-                fs::rename(spare_path(&self.dir), &path)?;
+                fs::rename(spare_path(&dir), &path)?;
                 spare
             }
             // Ignores an error of the spare: on a full disk the next lines fail too, and report it.
@@ -132,7 +138,7 @@ impl Spares {
         };
         file.write_all_at(&header(first_frame), 0)?;
         file.sync_all()?;
-        sync_dir(&self.dir)?;
+        sync_dir(&dir)?;
         Ok(file)
     }
 }

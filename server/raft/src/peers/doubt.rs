@@ -72,7 +72,7 @@ impl Doubt {
                 // A member must start on a full disk, too. The next start tries again.
                 let _ = self.save_sure();
             }
-            Err(error) => return Err(error),
+            Err(error) => return Err(files::naming(&self.path)(error)),
         }
         Ok(())
     }

@@ -52,7 +52,7 @@ impl Identity {
         let text = match fs::read_to_string(path(dir)) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
+            Err(error) => return Err(files::naming(&path(dir))(error)),
         };
         Self::parse(&text).map(Some).ok_or_else(|| {
             io::Error::new(

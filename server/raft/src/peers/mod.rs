@@ -12,6 +12,7 @@ pub mod promises;
 pub mod pulses;
 pub mod reach;
 pub mod seat;
+pub mod stalls;
 pub mod versions;
 pub mod vitals;
 pub mod voters;

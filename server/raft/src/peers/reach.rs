@@ -19,6 +19,7 @@ use super::backoff::Backoff;
 use super::breaker::Breaker;
 use super::full_disks::FullDisks;
 use super::seat::Seat;
+use super::stalls::Stalls;
 use super::vitals::{Mark, Vitals};
 use crate::types::NodeId;
 
@@ -92,6 +93,8 @@ pub struct Reach {
     pub full_disks: FullDisks,
     /// Whether this process may connect to them as its member.
     pub seat: Seat,
+    /// Which of them this node's entries do not reach.
+    pub stalls: Stalls,
 }
 
 impl Reach {
@@ -171,11 +174,12 @@ impl Reach {
         peer.direct.map(|(at, since)| at - since)
     }
 
-    /// Those of `nodes` whose direct links have a gap.
+    /// Those of `nodes` whose direct links have a gap, or are blocked.
     pub fn unreached(&self, nodes: Vec<NodeId>, gap: Duration) -> BTreeSet<NodeId> {
+        let blocked = self.stalls.blocked();
         let peers = self.peers();
         let is_reached = |id: &NodeId| peers.get(id).is_some_and(|peer| peer.answers_directly(gap));
-        nodes.into_iter().filter(|id| !is_reached(id)).collect()
+        nodes.into_iter().filter(|id| !is_reached(id) || blocked.contains(id)).collect()
     }
 
     /// The nodes that this one reaches directly, and that say the same of `id`.
@@ -299,5 +303,6 @@ impl Reach {
     pub fn forget(&self, id: NodeId) {
         self.peers().remove(&id);
         self.aborts.forget(id);
+        self.stalls.clear(id);
     }
 }

@@ -28,7 +28,7 @@ pub struct Vitals {
     pub clock: Option<Reading>,
     /// How long its syncs take at present, including one that has not ended.
     pub sync_us: u64,
-    /// The nodes that it does not reach directly.
+    /// The nodes that it does not reach directly, or not with entries. See also [`Vitals::STUCK_ENTRIES`].
     pub unreached: BTreeSet<NodeId>,
     /// The index after the last entry that it has applied in group 0; 0 while it has dropped its data.
     pub next_index: u64,
@@ -44,6 +44,18 @@ pub struct Vitals {
     pub backed_up_ms: i64,
     /// Its address for members, if the receiver is in doubt: an older copy may not know it.
     pub addr: Option<String>,
+}
+
+impl Vitals {
+    /// Among [`Vitals::unreached`], this says that the sender leads, and that its entries do not reach the receiver, or
+    /// no majority. It is the id of no node, so earlier releases ignore it.
+    pub const STUCK_ENTRIES: NodeId = 0;
+
+    /// Whether the sender says so.
+    #[must_use]
+    pub fn has_stuck_entries(&self) -> bool {
+        self.unreached.contains(&Self::STUCK_ENTRIES)
+    }
 }
 
 /// What a leader's clock has shown, at the latest when this was sent.

@@ -20,10 +20,17 @@ impl Voters {
         self.configurations().flatten().copied()
     }
 
+    /// Whether a node votes in any configuration.
+    pub fn contains(&self, id: NodeId) -> bool {
+        self.configurations().any(|voters| voters.contains(&id))
+    }
+
     fn configurations(&self) -> impl Iterator<Item = &BTreeSet<NodeId>> {
-        [&self.latest, &self.committed]
-            .into_iter()
-            .flat_map(|of| of.membership().get_joint_config())
+        // Every read by the lease passes here, and the two are nearly always the same.
+        let is_same = Arc::ptr_eq(&self.latest, &self.committed);
+        let committed =
+            if is_same { &[][..] } else { self.committed.membership().get_joint_config() };
+        self.latest.membership().get_joint_config().iter().chain(committed)
     }
 
     /// Whether a change of members is under way.

@@ -11,6 +11,8 @@ use std::sync::OnceLock;
 use futures_util::future::BoxFuture;
 use tokio::runtime::{Builder, Handle};
 
+use super::threads::ThreadReserve;
+
 static RUNTIME: OnceLock<Handle> = OnceLock::new();
 
 thread_local! {
@@ -27,6 +29,8 @@ pub fn start(workers: Handle) -> io::Result<()> {
     let handle = runtime.handle().clone();
     std::thread::Builder::new().name("liveness".into()).spawn(move || {
         WORKERS.with(|cell| _ = cell.set(workers));
+        // Names are resolved on its threads for blocking work.
+        let _reserve = ThreadReserve::start(runtime.handle());
         runtime.block_on(std::future::pending::<()>());
     })?;
     let _ = RUNTIME.set(handle);

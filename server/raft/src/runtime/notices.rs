@@ -3,6 +3,7 @@
 //! Members retry several times a second, so a lasting fault would otherwise fill the log.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -25,8 +26,13 @@ fn is_due(told: &mut HashMap<String, Instant>, text: &str, now: Instant) -> bool
 
 /// Logs a warning, unless it was logged within the last minute.
 pub fn warn(text: String) {
+    warn_about(&text, &text);
+}
+
+/// Logs a warning, unless one with this topic was logged within the last minute.
+pub fn warn_about(topic: &str, text: impl Display) {
     let mut told = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
-    let is_due = is_due(told.get_or_insert_default(), &text, Instant::now());
+    let is_due = is_due(told.get_or_insert_default(), topic, Instant::now());
     drop(told);
     if is_due {
         tracing::warn!("{text}");

@@ -1,7 +1,11 @@
 //! Work that takes long on a thread that other clients' tasks share. The server uses this, too; it is
 //! here because this is the lowest package that runs tasks.
 
+use std::convert::Infallible;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
+
+use tokio::runtime::Handle;
 
 /// Copying this many bytes takes less time than handing tasks over to another thread. A task that
 /// moves more through a socket lets other tasks run after each part of this length, because the
@@ -22,7 +26,7 @@ pub fn run_copy<T>(len: usize, work: impl FnOnce() -> T) -> T {
 
 /// Whether this may be a worker thread, whose tasks other threads can take over.
 fn is_worker() -> bool {
-    tokio::runtime::Handle::try_current()
+    Handle::try_current()
         .is_ok_and(|handle| handle.runtime_flavor() == tokio::runtime::RuntimeFlavor::MultiThread)
 }
 
@@ -31,6 +35,36 @@ fn is_worker() -> bool {
 pub fn hold_thread(duration: Duration) {
     if is_worker() {
         tokio::task::block_in_place(|| std::thread::sleep(duration));
+    }
+}
+
+/// Keeps a runtime working while the system lets no further thread start, until this is dropped.
+///
+/// tokio queues blocking work that gets no new thread only if it has another such thread. Otherwise it
+/// panics, which ends the caller's task for good. So one thread never ends. It also sends an empty job now and
+/// then, which keeps a second one ready for real work, or starts one as soon as that is possible again.
+#[derive(Debug)]
+pub struct ThreadReserve {
+    _until_dropped: mpsc::Sender<Infallible>,
+}
+
+impl ThreadReserve {
+    /// tokio ends a thread that has had no work for twice as long.
+    const JOB_EVERY: Duration = Duration::from_secs(5);
+
+    /// Takes its threads from `runtime`.
+    #[must_use]
+    pub fn start(runtime: &Handle) -> Self {
+        let (sender, dropped) = mpsc::channel();
+        runtime.spawn_blocking(move || {
+            loop {
+                tokio::task::spawn_blocking(|| {});
+                if dropped.recv_timeout(Self::JOB_EVERY) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
+            }
+        });
+        Self { _until_dropped: sender }
     }
 }
 
@@ -56,10 +90,17 @@ impl LongWork {
         Self { began_us: now_us, offer_at_us: now_us + Self::PATIENCE_US }
     }
 
+    /// Whether [`Self::go_on`] would pause.
+    #[inline]
+    #[must_use]
+    pub fn is_due(&self, now_us: u64) -> bool {
+        now_us > self.offer_at_us
+    }
+
     /// To be called between two steps. Offers the other tasks to another thread if that is due.
     #[inline]
     pub fn go_on(&mut self, now_us: u64) {
-        if now_us > self.offer_at_us {
+        if self.is_due(now_us) {
             // It is unknown whether another thread took the tasks, and on a busy machine it may
             // come too late. So they are offered again, each time for longer.
             let took_us = now_us - self.began_us;

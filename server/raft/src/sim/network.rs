@@ -4,8 +4,10 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use holdfast_os::Delivery;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -20,6 +22,9 @@ const PACKETS_MAX: usize = 256;
 /// A packet is long from this many bytes on, which no probe has.
 const LONG_LEN: usize = 1000;
 
+/// The longest packet that a narrow way carries.
+const NARROW_LEN_MAX: usize = 1450;
+
 /// The longest silence of a connection while [`Network::is_late`] is set.
 pub const LATE_MAX: Duration = Duration::from_secs(10);
 
@@ -30,6 +35,10 @@ pub struct Network {
     pub listeners: BTreeMap<NodeId, mpsc::UnboundedSender<Socket>>,
     /// Pairs of sender and receiver.
     pub cut: BTreeSet<(NodeId, NodeId)>,
+    /// Ways that drop large packets, as with a wrong MTU. What follows one on its connection waits behind it.
+    pub narrow: BTreeSet<(NodeId, NodeId)>,
+    /// The bytes that each connection on a slow way carries in a second.
+    pub rates: BTreeMap<(NodeId, NodeId), u64>,
     /// Ways whose packets wait, and arrive as soon as they are no longer stalled.
     pub stalled: BTreeSet<(NodeId, NodeId)>,
     /// How much longer a long packet waits after a stall. So one connection is still silent while the
@@ -57,6 +66,38 @@ pub fn with<T>(work: impl FnOnce(&mut Network) -> T) -> T {
         static NETWORK: RefCell<Network> = RefCell::default();
     }
     NETWORK.with_borrow_mut(work)
+}
+
+/// What the sender's kernel knows about one direction of a connection.
+#[derive(Debug, Clone, Default)]
+pub struct Meter(Arc<Mutex<Delivery>>);
+
+impl Meter {
+    pub(crate) fn read(&self) -> Delivery {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_sent(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_waiting = true;
+    }
+
+    fn note_acknowledged(&self, len: usize) {
+        let mut delivery = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        delivery.acknowledged_len += len as u64;
+        delivery.is_waiting = false;
+    }
+}
+
+/// What the length of a packet adds to its time. While it is too long for its way, it is sent again at growing intervals.
+async fn squeeze_through(way: (NodeId, NodeId), len: usize) {
+    let mut retry_ms = 200;
+    while len > NARROW_LEN_MAX && with(|network| network.narrow.contains(&way)) {
+        sleep(Duration::from_millis(retry_ms)).await;
+        retry_ms *= 2;
+    }
+    if let Some(rate) = with(|network| network.rates.get(&way).copied()) {
+        sleep(Duration::from_micros(len as u64 * 1_000_000 / rate)).await;
+    }
 }
 
 /// The time of one packet. While its way is cut, it is sent again at growing intervals.
@@ -130,19 +171,23 @@ pub async fn connect(addr: &str) -> io::Result<Socket> {
     }
     let ((near, near_end), (far, far_end)) =
         (tokio::io::duplex(BUFFER_LEN), tokio::io::duplex(BUFFER_LEN));
-    with(|network| network.listeners.get(&to)?.send(Socket::Simulated(far)).ok())
-        .ok_or(io::ErrorKind::ConnectionRefused)?;
+    let (near_meter, far_meter) = <(Meter, Meter)>::default();
+    with(|network| {
+        network.listeners.get(&to)?.send(Socket::Simulated(far, far_meter.clone())).ok()
+    })
+    .ok_or(io::ErrorKind::ConnectionRefused)?;
     let (near_end, far_end) = (tokio::io::split(near_end), tokio::io::split(far_end));
-    let forth = carry(near_end.0, far_end.1, (from, to));
-    let back = carry(far_end.0, near_end.1, (to, from));
+    let forth = carry(near_end.0, far_end.1, (from, to), near_meter.clone());
+    let back = carry(far_end.0, near_end.1, (to, from), far_meter);
     drop(executor::on(OUTSIDE, futures_util::future::try_join(forth, back)));
-    Ok(Socket::Simulated(near))
+    Ok(Socket::Simulated(near, near_meter))
 }
 
 async fn carry(
     mut from: ReadHalf<DuplexStream>,
     mut to: WriteHalf<DuplexStream>,
     way: (NodeId, NodeId),
+    meter: Meter,
 ) -> io::Result<()> {
     let (send, mut under_way) = mpsc::channel(PACKETS_MAX);
     let has_sender_failed = power_watch(way.0);
@@ -157,6 +202,8 @@ async fn carry(
                 *sent = (sent.0 + 1, sent.1 + len as u64);
                 (len >= LONG_LEN && network.stalled.contains(&way)).then_some(network.backoff)
             });
+            meter.note_sent();
+            squeeze_through(way, len).await;
             travel(way).await;
             if let Some(backoff) = backoff.filter(|backoff| !backoff.is_zero()) {
                 sleep(backoff).await;
@@ -173,6 +220,7 @@ async fn carry(
             if with(|network| network.is_flaky) && below(300) == 0 {
                 return Err(io::Error::from(io::ErrorKind::ConnectionReset));
             }
+            meter.note_acknowledged(len);
             let _ = send.send((Instant::now() + delay(way), packet)).await;
         }
     };

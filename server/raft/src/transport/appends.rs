@@ -2,12 +2,12 @@
 //!
 //! A stream of appends keeps several requests in flight and returns the answers in order. It
 //! connects only when it has a request: openraft reopens streams to dead peers again and again, and
-//! would spin if each failed at once. A missing answer ends the stream after 2 s, or later if large
-//! entries are on their way; otherwise a peer that was cut off silently would block it for ever.
+//! would spin if each failed at once. A missing answer ends the stream once no byte has been acknowledged for
+//! 2 s, or later if large entries are on their way; otherwise a peer that was cut off silently would block it for ever.
 
 use std::collections::VecDeque;
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
@@ -21,10 +21,11 @@ use super::frame::{COPIED_LEN_MAX, Connection};
 use super::message as msg;
 use super::peer::{Peer, broken, unexpected, unreachable};
 use super::trunks::Traffic;
+use super::watch::Watch;
 use crate::types::{LogId, Types};
 use crate::{extra_time, wire};
 
-/// An append without an answer for this long ends the stream. A slow disk answers within this time.
+/// An append without an answer or progress for this long ends the stream. A slow disk answers within this time.
 /// Large entries have [`extra_time`].
 pub const ACK_DEADLINE: Duration = Duration::from_secs(2);
 /// A commit is announced by itself after this time, if the entry that should carry it has not come.
@@ -41,8 +42,10 @@ struct Pending {
     /// When it was sent, if it tells how far away the member is: it has no entries to be synced,
     /// and no other append before it is unanswered.
     sent: Option<Instant>,
-    /// When its answer is late.
-    deadline: Instant,
+    /// When its last byte was written.
+    written: Instant,
+    /// For how long it may wait without progress.
+    limit: Duration,
 }
 
 /// The state of a stream of appends.
@@ -55,7 +58,9 @@ pub(super) struct Appends<'s, S: Stream> {
     pending: VecDeque<Pending>,
     /// A request that only announces a commit, and when it must be sent.
     held: Option<(S::Item, Instant)>,
-    /// For the earlier of that time and the first deadline. Moving it costs less than a new one.
+    /// Follows the oldest unanswered append.
+    watch: Watch,
+    /// For the earlier of that time and the next look. Moving it costs less than a new one.
     timer: Pin<Box<Sleep>>,
     /// The last entry that this stream has sent and the member has acknowledged.
     acknowledged: Option<LogId>,
@@ -66,7 +71,7 @@ enum Next<C: Types> {
     Request(Option<AppendEntriesRequest<C>>),
     Response(io::Result<Option<(u8, bytes::BytesMut)>>),
     Due,
-    Late,
+    Look,
 }
 
 impl<'s, C: Types, S> Appends<'s, S>
@@ -81,6 +86,7 @@ where
             input_ended: false,
             pending: VecDeque::new(),
             held: None,
+            watch: Watch::new(Instant::now()),
             timer: Box::pin(tokio::time::sleep(ACK_DEADLINE)),
             acknowledged: None,
             over: false,
@@ -123,20 +129,27 @@ where
         let len: usize = request.entries.iter().map(wire::entry_len).sum();
         // The appends before this one take their time, too.
         let under_way = len + self.pending_len();
-        let deadline = Instant::now() + ACK_DEADLINE + extra_time(under_way);
-        let writer = &mut connection.writer;
-        let sent = async {
+        let limit = ACK_DEADLINE + extra_time(under_way);
+        let Connection { writer, gauge, .. } = connection;
+        let mut sent = pin!(async {
             if len > COPIED_LEN_MAX {
                 return Box::pin(writer.send_parts(msg::APPEND, &msg::append_parts(request))).await;
             }
             writer.send(msg::APPEND, |out| msg::put_append(out, request)).await
-        };
-        tokio::time::timeout_at(deadline, sent)
-            .await
-            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
+        });
+        let mut watch = Watch::new(Instant::now());
+        loop {
+            if let Ok(sent) = tokio::time::timeout_at(watch.next_look(limit), &mut sent).await {
+                break sent?;
+            }
+            watch.look(self.peer.stall_log(), gauge, under_way);
+            if watch.is_overdue(limit) {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+        }
+        let written = Instant::now();
         let is_bare = request.entries.is_empty() && self.pending.is_empty();
-        let sent = is_bare.then(Instant::now);
-        self.pending.push_back(Pending { len, sent, deadline });
+        self.pending.push_back(Pending { len, sent: is_bare.then_some(written), written, limit });
         Ok(())
     }
 
@@ -182,6 +195,19 @@ where
         }
     }
 
+    /// Looks whether the unanswered appends move. Fails if the oldest is overdue.
+    fn look(&mut self) -> Result<(), RPCError<C>> {
+        let waiting_len = self.pending_len();
+        let (Some(connection), Some(oldest)) = (&self.connection, self.pending.front()) else {
+            return Ok(());
+        };
+        self.watch.look(self.peer.stall_log(), &connection.gauge, waiting_len);
+        if self.watch.is_overdue(oldest.limit) {
+            return Err(unreachable(&io::ErrorKind::TimedOut.into()));
+        }
+        Ok(())
+    }
+
     /// Notes the answer to the oldest unanswered append. Returns whether it tells openraft anything: the answer to a
     /// mere commit repeats the one before, and would cost a turn of the core with all its metrics.
     fn note_answer(&mut self, answer: &AppendResult<C>) -> bool {
@@ -189,6 +215,9 @@ where
         let Peer { network, target, traffic, .. } = &*self.peer;
         if let Some(sent) = sent {
             network.round_trips.note(*target, sent.elapsed());
+        }
+        if len > 0 {
+            self.peer.stall_log().end();
         }
         // A heartbeat names an entry that the member has acknowledged. In other groups than 0 a
         // learner may have discarded its replica since.
@@ -221,9 +250,12 @@ where
             }
             let takes_requests = self.has_room();
             let Some(Connection { reader, .. }) = &mut self.connection else { return Ok(None) };
-            let late = self.pending.front().map(|sent| sent.deadline);
+            let look = self.pending.front().map(|oldest| {
+                self.watch.follow(oldest.written);
+                self.watch.next_look(oldest.limit)
+            });
             let due = self.held.as_ref().map(|(_, due)| *due);
-            let first = due.into_iter().chain(late).min();
+            let first = due.into_iter().chain(look).min();
             if let Some(first) = first.filter(|first| *first != self.timer.deadline()) {
                 self.timer.as_mut().reset(first);
             }
@@ -231,7 +263,7 @@ where
                 biased;
                 answer = reader.next(), if !self.pending.is_empty() => Next::Response(answer),
                 request = self.input.next(), if takes_requests => Next::Request(request),
-                () = &mut self.timer, if first.is_some() => if first == due { Next::Due } else { Next::Late },
+                () = &mut self.timer, if first.is_some() => if first == due { Next::Due } else { Next::Look },
             };
             match next {
                 Next::Request(request) => self.take(request).await?,
@@ -251,7 +283,7 @@ where
                         self.send_next(&request).await?;
                     }
                 }
-                Next::Late => return Err(unreachable(&io::ErrorKind::TimedOut.into())),
+                Next::Look => self.look()?,
             }
         }
     }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::Instant;
 
+use super::gauge::Gauge;
 use super::handshake::Purpose;
 use crate::types::GroupId;
 use crate::wire::{self, Malformed, Reader};
@@ -80,7 +81,14 @@ struct State {
     unsent: Vec<u8>,
     taken: usize,
     /// When a channel was opened, if nothing has arrived since.
-    asked: Option<Instant>,
+    asked: Option<Checkpoint>,
+}
+
+/// A time, and the bytes of the trunk that were acknowledged by then.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Checkpoint {
+    at: Instant,
+    acknowledged_len: u64,
 }
 
 /// One side of a trunk. Only the side that has connected opens channels.
@@ -90,16 +98,17 @@ pub struct Trunk {
     has_unsent: Notify,
     ended: Notify,
     room: Semaphore,
+    gauge: Gauge,
     /// The version of the protocol that both sides use.
     pub version: u8,
 }
 
 impl Trunk {
-    /// A trunk without channels, in this version of the protocol.
-    pub fn new(version: u8) -> Arc<Self> {
+    /// A trunk without channels, in this version of the protocol, over the socket of this gauge.
+    pub fn new(version: u8, gauge: Gauge) -> Arc<Self> {
         let (has_unsent, ended) = (Notify::new(), Notify::new());
         let room = Semaphore::new(UNSENT_LEN_MAX);
-        Arc::new(Self { state: Mutex::default(), has_unsent, ended, room, version })
+        Arc::new(Self { state: Mutex::default(), has_unsent, ended, room, gauge, version })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -126,7 +135,7 @@ impl Trunk {
         let mut channel = {
             let mut state = self.state();
             state.last_id += 1;
-            state.asked.get_or_insert_with(Instant::now);
+            state.asked.get_or_insert_with(|| self.checkpoint());
             let id = state.last_id;
             self.push(&mut state, id, Piece::Open(purpose, group));
             self.enter(&mut state, id)
@@ -135,9 +144,28 @@ impl Trunk {
     }
 
     /// Whether it has not ended, and the other side has not been silent for `patience` since a
-    /// channel was opened.
+    /// channel was opened. On a slow link, the answer may wait for longer behind the bytes of other channels.
     pub fn is_alive(&self, patience: Duration) -> bool {
-        !self.room.is_closed() && self.state().asked.is_none_or(|at| at.elapsed() < patience)
+        let mut state = self.state();
+        if state.asked.is_some_and(|asked| asked.at.elapsed() >= patience && self.has_moved(asked))
+        {
+            state.asked = Some(self.checkpoint());
+        }
+        !self.room.is_closed() && state.asked.is_none_or(|asked| asked.at.elapsed() < patience)
+    }
+
+    /// The gauge of its socket, which is closed once the trunk has ended.
+    pub(super) fn gauge(&self) -> Gauge {
+        if self.room.is_closed() { Gauge::Missing } else { self.gauge.clone() }
+    }
+
+    pub(super) fn checkpoint(&self) -> Checkpoint {
+        Checkpoint { at: Instant::now(), acknowledged_len: self.gauge().acknowledged_len() }
+    }
+
+    /// Whether it has carried a whole piece since then. Less may be the last bytes before a link has failed.
+    pub(super) fn has_moved(&self, since: Checkpoint) -> bool {
+        self.gauge().acknowledged_len() >= since.acknowledged_len + PIECE_LEN_MAX as u64
     }
 
     /// Ends it, and all its channels.
@@ -194,6 +222,10 @@ impl Trunk {
 }
 
 impl Outgoing {
+    pub(super) fn gauge(&self) -> Gauge {
+        self.trunk.gauge()
+    }
+
     /// Tells the other side that the channel is served.
     pub fn accept(&self) {
         self.trunk.push(&mut self.trunk.state(), self.id, Piece::Bytes(&[]));
@@ -246,7 +278,7 @@ mod tests {
 
     #[test]
     fn a_short_write_overtakes_a_long_one_which_stays_whole() {
-        let (near, far) = (Trunk::new(1), Trunk::new(1));
+        let (near, far) = (Trunk::new(1, Gauge::Missing), Trunk::new(1, Gauge::Missing));
         let ((long, mut long_end), (short, mut short_end)) =
             (connect(&near, &far), connect(&near, &far));
         let bytes: Vec<u8> = (0..10 * UNSENT_LEN_MAX).map(|nth| (nth % 251) as u8).collect();
@@ -266,7 +298,7 @@ mod tests {
 
     #[test]
     fn a_channel_ends_alone_and_a_trunk_ends_all() {
-        let (near, far) = (Trunk::new(1), Trunk::new(1));
+        let (near, far) = (Trunk::new(1, Gauge::Missing), Trunk::new(1, Gauge::Missing));
         let ((one, one_end), (other, _other_end)) = (connect(&near, &far), connect(&near, &far));
         let works = |channel: &Channel| {
             let written = channel.1.write_all(b"x").now_or_never().unwrap();

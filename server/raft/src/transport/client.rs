@@ -1,6 +1,9 @@
 //! openraft's network: sends requests to other members.
 
+use std::fs::File;
 use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -19,10 +22,13 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
 use super::appends::Appends;
+use super::frame::Connection;
 use super::handshake::Purpose;
 use super::message as msg;
 use super::peer::{Network, Peer, broken, unexpected, unreachable};
 use super::trunks::Traffic;
+use super::watch;
+use crate::runtime::notices;
 use crate::snapshot::SnapshotFile;
 use crate::types::Types;
 use crate::types::{LeaderId, Member, Membership, NodeId, Vote};
@@ -119,7 +125,9 @@ impl<C: Types> RaftNetworkV2<C> for Peer {
             biased;
             closed = &mut cancel => Err(StreamingError::Closed(closed)),
             sent = self.send_snapshot(vote, snapshot) => sent.map_err(|error| {
-                tracing::warn!("sending a snapshot to node {} failed: {error}", self.target);
+                // openraft tries again five times a second, for as long as the member is down.
+                let topic = format!("sending a snapshot to node {} failed", self.target);
+                notices::warn_about(&topic, format_args!("{topic}: {error}"));
                 if error.to_string().contains(crate::snapshot::CORRUPT) {
                     self.network.has_bad_snapshot.store(true, std::sync::atomic::Ordering::Relaxed);
                 }
@@ -165,7 +173,6 @@ impl Peer {
         vote: Vote,
         snapshot: Snapshot,
     ) -> io::Result<SnapshotResponse<C>> {
-        use std::os::unix::fs::FileExt;
         let file = snapshot.snapshot.open()?;
         let len = file.metadata()?.len();
         let mut sum = [0; 4];
@@ -181,9 +188,27 @@ impl Peer {
         if kind != msg::SNAPSHOT_FROM {
             return Err(failure(kind, &bytes));
         }
-        let run = self.run();
-        let mut at = wire::Reader::new(&bytes).u64("offset")?.min(len);
+        let at = wire::Reader::new(&bytes).u64("offset")?.min(len);
         tracing::info!("sending a snapshot of {len} bytes to node {} from {at} on", self.target);
+        let gauge = connection.gauge.clone();
+        let response = tokio::select! {
+            biased;
+            response = self.send_rest(&mut connection, &file, at..len, turn) => response?,
+            never = watch::snapshot(self.stall_log(), &gauge, (len - at) as usize) => match never {},
+        };
+        self.stall_log().end();
+        Ok(response)
+    }
+
+    /// Sends the bytes of a snapshot that the member lacks, and waits until it has installed it.
+    async fn send_rest<C: Types>(
+        &self,
+        connection: &mut Connection,
+        file: &File,
+        Range { start: mut at, end: len }: Range<u64>,
+        mut turn: Option<SemaphorePermit<'_>>,
+    ) -> io::Result<SnapshotResponse<C>> {
+        let run = self.run();
         let mut told = Instant::now();
         let mut buffer = vec![0; len.min(SNAPSHOT_STEP as u64) as usize];
         let _charge = Buffer::Snapshot.charge(buffer.len());

@@ -11,6 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::channel::{Channel, Incoming, Outgoing};
+use super::gauge::Gauge;
 use super::handshake::{self, Hello, Purpose, Secret};
 use super::links::{self, Direction, Link};
 use super::socket::{Encryption, Socket};
@@ -74,12 +75,15 @@ pub struct Connection {
     pub writer: FrameWriter,
     /// The version of the protocol that both sides use.
     pub version: u8,
+    /// For the socket, which a channel shares with the others of its trunk.
+    pub gauge: Gauge,
 }
 
 impl Connection {
     /// A connection over a stream whose handshake is done, which has agreed on `version`.
     #[must_use]
     pub fn new(socket: Socket, version: u8) -> Self {
+        let gauge = socket.gauge();
         let (read, write) = match socket {
             Socket::Plain(stream) => {
                 let (read, write) = stream.into_split();
@@ -90,19 +94,20 @@ impl Connection {
                 (Reading::Tls(read), Writing::Tls(write))
             }
         };
-        Self::of_halves(read, write, version)
+        Self::of_halves(read, write, version, gauge)
     }
 
     /// A connection over a channel of a trunk.
     pub fn over((incoming, outgoing): Channel, version: u8) -> Self {
-        Self::of_halves(Reading::Channel(incoming), Writing::Channel(outgoing), version)
+        let gauge = outgoing.gauge();
+        Self::of_halves(Reading::Channel(incoming), Writing::Channel(outgoing), version, gauge)
     }
 
     pub(super) fn is_channel(&self) -> bool {
         matches!(self.reader.half, Reading::Channel(_))
     }
 
-    fn of_halves(read: Reading, write: Writing, version: u8) -> Self {
+    fn of_halves(read: Reading, write: Writing, version: u8, gauge: Gauge) -> Self {
         let (buffer, breaker) = (BytesMut::new(), Arc::<Breaker>::default());
         Self {
             reader: FrameReader {
@@ -119,6 +124,7 @@ impl Connection {
                 breaker,
             },
             version,
+            gauge,
         }
     }
 

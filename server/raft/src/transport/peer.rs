@@ -11,9 +11,11 @@ use super::frame::Connection;
 use super::handshake::{Hello, Purpose};
 use super::message as msg;
 use super::trunks::{Traffic, Trunks};
+use super::watch::{self, StallLog};
 use crate::peers::addresses::{Addresses, RoundTrips};
 use crate::peers::promises::Promises;
 use crate::peers::reach::Reach;
+use crate::peers::stalls::Flow;
 use crate::peers::versions::{OURS, Spoken};
 use crate::types::Types;
 use crate::types::{GroupId, Member, NodeId};
@@ -87,6 +89,11 @@ pub(super) fn unexpected(kind: u8) -> io::Error {
 }
 
 impl Peer {
+    pub(super) fn stall_log(&self) -> StallLog<'_> {
+        let flow = Flow { to: self.target, group: self.network.group };
+        StallLog { stalls: &self.network.reach.stalls, flow }
+    }
+
     pub(super) async fn open(&self, purpose: Purpose) -> io::Result<Connection> {
         let hello = Hello {
             purpose,
@@ -101,7 +108,12 @@ impl Peer {
         // openraft keeps a peer when only its address changes.
         let moved = self.network.addresses.of(self.target);
         let addr = moved.as_deref().unwrap_or(&self.addr);
-        let connection = Box::pin(trunks.open(addr, &hello, traffic)).await?;
+        let open = Box::pin(trunks.open(addr, &hello, traffic));
+        let connection = if traffic == Traffic::Entries || purpose == Purpose::Snapshot {
+            watch::opening(self.stall_log(), || trunks.gauge_of_entries(self.target), open).await?
+        } else {
+            open.await?
+        };
         spoken.note(self.target, connection.version);
         Ok(connection)
     }

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -17,6 +17,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::gauge::Gauge;
 use super::handshake::HANDSHAKE_TIMEOUT;
 use super::names;
 use crate::runtime::liveness;
@@ -61,7 +62,7 @@ pub enum Socket {
     Tls(Box<TlsStream<TcpStream>>),
     /// In the simulation.
     #[cfg(any(test, feature = "simulation"))]
-    Simulated(tokio::io::DuplexStream),
+    Simulated(tokio::io::DuplexStream, crate::sim::network::Meter),
 }
 
 fn refused(text: String) -> io::Error {
@@ -183,7 +184,7 @@ impl Socket {
             Self::Plain(stream) => stream,
             Self::Tls(stream) => stream.get_mut().0,
             #[cfg(any(test, feature = "simulation"))]
-            Self::Simulated(_) => return Ok(()),
+            Self::Simulated(..) => return Ok(()),
         };
         let _entered = runtime.enter();
         *tcp = TcpStream::from_std(tcp.as_fd().try_clone_to_owned()?.into())?;
@@ -202,8 +203,16 @@ impl Socket {
                 TlsStream::Server(stream) => stream.into_inner().0,
             }),
             #[cfg(any(test, feature = "simulation"))]
-            Self::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
+            Self::Simulated(..) => Err(io::ErrorKind::Unsupported.into()),
         }
+    }
+
+    pub(super) fn gauge(&self) -> Gauge {
+        #[cfg(any(test, feature = "simulation"))]
+        if let Self::Simulated(_, meter) = self {
+            return Gauge::Simulated(meter.clone());
+        }
+        self.tcp().map_or(Gauge::Missing, |tcp| Gauge::Tcp(tcp.as_raw_fd()))
     }
 
     fn tcp(&self) -> io::Result<&TcpStream> {
@@ -211,7 +220,7 @@ impl Socket {
             Self::Plain(stream) => Ok(stream),
             Self::Tls(stream) => Ok(stream.get_ref().0),
             #[cfg(any(test, feature = "simulation"))]
-            Self::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
+            Self::Simulated(..) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 }
@@ -226,7 +235,7 @@ impl AsyncRead for Socket {
             Self::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
             Self::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
             #[cfg(any(test, feature = "simulation"))]
-            Self::Simulated(stream) => Pin::new(stream).poll_read(context, buffer),
+            Self::Simulated(stream, _) => Pin::new(stream).poll_read(context, buffer),
         }
     }
 }
@@ -241,7 +250,7 @@ impl AsyncWrite for Socket {
             Self::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
             Self::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
             #[cfg(any(test, feature = "simulation"))]
-            Self::Simulated(stream) => Pin::new(stream).poll_write(context, bytes),
+            Self::Simulated(stream, _) => Pin::new(stream).poll_write(context, bytes),
         }
     }
 
@@ -250,7 +259,7 @@ impl AsyncWrite for Socket {
             Self::Plain(stream) => Pin::new(stream).poll_flush(context),
             Self::Tls(stream) => Pin::new(stream).poll_flush(context),
             #[cfg(any(test, feature = "simulation"))]
-            Self::Simulated(stream) => Pin::new(stream).poll_flush(context),
+            Self::Simulated(stream, _) => Pin::new(stream).poll_flush(context),
         }
     }
 
@@ -259,7 +268,7 @@ impl AsyncWrite for Socket {
             Self::Plain(stream) => Pin::new(stream).poll_shutdown(context),
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
             #[cfg(any(test, feature = "simulation"))]
-            Self::Simulated(stream) => Pin::new(stream).poll_shutdown(context),
+            Self::Simulated(stream, _) => Pin::new(stream).poll_shutdown(context),
         }
     }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,6 +14,7 @@ use tokio::sync::Semaphore;
 
 use super::channel::{Channel, Trunk};
 use super::frame::{Connection, FrameWriter};
+use super::gauge::Gauge;
 use super::handshake::{HANDSHAKE_TIMEOUT, Hello, NO_GROUP, Purpose, Secret};
 use super::message as msg;
 use super::relay;
@@ -101,13 +103,27 @@ impl Trunks {
         // With a limit, because all groups take turns to try a node that does not answer.
         let trunk = self.trunk(addr, hello, traffic);
         let trunk = tokio::time::timeout(2 * HANDSHAKE_TIMEOUT, trunk).await??;
-        let opened = trunk.open(hello.purpose, hello.group);
-        let channel = tokio::time::timeout(traffic.patience(), opened).await?;
+        let mut opened = pin!(trunk.open(hello.purpose, hello.group));
+        let channel = loop {
+            let before = trunk.checkpoint();
+            match tokio::time::timeout(traffic.patience(), &mut opened).await {
+                // The request waits behind the entries of other groups.
+                Err(_) if traffic == Traffic::Entries && trunk.has_moved(before) => {}
+                opened => break opened?,
+            }
+        };
         Ok(Connection::over(channel.ok_or_else(|| io::Error::other(NO_GROUP))?, trunk.version))
     }
 
-    /// Opens a connection on the way that reaches the node at present.
-    async fn connect(&self, addr: &str, hello: &Hello) -> io::Result<Connection> {
+    /// The gauge of the trunk for entries to a node, if that is open.
+    pub(super) fn gauge_of_entries(&self, node: NodeId) -> Option<Gauge> {
+        let place = self.place(node, Traffic::Entries);
+        let trunk = place.try_lock().ok()?;
+        trunk.as_ref().map(|trunk| trunk.gauge())
+    }
+
+    /// Opens a connection of its own, on the way that reaches the node at present.
+    pub async fn connect(&self, addr: &str, hello: &Hello) -> io::Result<Connection> {
         if self.reach.seat.is_in_question() {
             tokio::time::timeout(SEAT_TIMEOUT, self.reach.seat.confirmed()).await?;
         }
@@ -172,7 +188,7 @@ impl Trunks {
             }
             _ => self.connect(addr, &hello).await?,
         };
-        let trunk = Trunk::new(connection.version);
+        let trunk = Trunk::new(connection.version, connection.gauge.clone());
         let carried = Arc::clone(&trunk);
         let task = async move {
             if let Err(error) = carry(&carried, connection, |_, _, _| {}).await {

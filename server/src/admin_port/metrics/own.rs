@@ -1,10 +1,11 @@
-//! Metrics of locks, latencies, syncs, the clock and the disk.
+//! Metrics of locks, popped jobs, latencies, syncs, the clock and the disk.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::Reply;
 
 use super::family::{Families, Sample};
+use crate::admin::jobs::JobStats;
 use crate::backup;
 use crate::node::{Node, steady_us};
 use crate::observe::histogram::Histogram;
@@ -24,6 +25,7 @@ pub(super) fn collect(node: &Node, out: &mut Families) {
     settings_and_slow_log(node, out);
     spikes(node, out);
     locks(node, out);
+    jobs(node, out);
     let journal = &node.persist.journal;
     out.add(
         "holdfast_journal_fsync_duration_seconds",
@@ -40,6 +42,11 @@ pub(super) fn collect(node: &Node, out: &mut Families) {
         "Panics of threads and tasks since the start",
         panics::count(),
     );
+    out.gauge(
+        "holdfast_files_deleted",
+        "Whether files that the next start needs are gone",
+        f64::from(node.deleted_files.get().is_some()),
+    );
     if let Some(backup) = backup::state(node) {
         let age_s = backup.age_s.unwrap_or(node.clock.monotonic_us() as f64 / 1e6);
         out.gauge(
@@ -49,7 +56,7 @@ pub(super) fn collect(node: &Node, out: &mut Families) {
         );
         out.gauge(
             "holdfast_backup_failing",
-            "1 while the backup has an error, such as a fork",
+            "Whether the backup has an error, such as a fork",
             f64::from(backup.error.is_some()),
         );
         out.gauge(
@@ -162,6 +169,35 @@ fn locks(node: &Node, out: &mut Families) {
         "holdfast_lock_quarantine_left_seconds",
         "Time until locks are granted again after a restart",
         node.quarantine.left_ms(steady_us()) as f64 / 1000.0,
+    );
+}
+
+fn jobs(node: &Node, out: &mut Families) {
+    let stats = JobStats::of(node);
+    out.gauge(
+        "holdfast_redelivery_inactive",
+        "Whether redeliver-keys is set but cannot act",
+        f64::from(stats.is_inactive),
+    );
+    out.counter(
+        "holdfast_covered_pops_total",
+        "Pops by clients of this node that redeliver-keys has covered",
+        stats.covered_pops,
+    );
+    out.counter(
+        "holdfast_uncovered_blocking_pops_total",
+        "Blocking pops by clients of this node that took something and were not covered",
+        stats.uncovered_blocking_pops,
+    );
+    out.gauge(
+        "holdfast_unconfirmed_jobs",
+        "Popped jobs whose delivery is not confirmed yet, on all nodes",
+        stats.unconfirmed as f64,
+    );
+    out.counter(
+        "holdfast_returned_jobs_total",
+        "Unconfirmed jobs that the cluster has put back, on all nodes",
+        stats.returned,
     );
 }
 

@@ -96,6 +96,11 @@ pub(super) fn collect(node: &Node, raft: &LocalGroup, out: &mut Families) {
         "Settings on which the members must agree, and do not",
         agreement::differences(node).len() as f64,
     );
+    out.gauge(
+        "holdfast_raft_stuck_links",
+        "Links of this node that carry heartbeats, but no entries",
+        raft.peers().stuck_links().len() as f64,
+    );
     members(&status, out);
     if let Some(all) = node.cluster() {
         groups(all, out);

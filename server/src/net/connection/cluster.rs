@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_cluster::{Cluster, Refusal};
+use holdfast_engine::popped::is_pop;
 use holdfast_engine::{CommandError, Reply};
 
 use self::facts::{CROSS_SLOT, Examined, Examiner};
@@ -43,11 +44,13 @@ use crate::session::{Kill, Session};
 /// What a command waits for.
 pub(super) enum Wait {
     /// Something that servers without a cluster wait for, too.
-    For(Waiting),
+    For(Box<Waiting>),
     /// Something that only a cluster needs.
     Cluster(Prerequisite),
     /// A node that joins must check the login before a command of this kind reaches the cluster.
     LoginReview(Kind),
+    /// The end of the connection, because the node stops. The command never runs.
+    End,
 }
 
 /// Runs a connection's commands in a cluster.
@@ -74,7 +77,7 @@ fn run_here(parts: Parts<'_>, entry: &'static CommandEntry, args: &[&[u8]]) -> S
     let Parts { node, session, scratch, output } = parts;
     match route::run(node, session, entry, args, scratch, output) {
         Flow::Done => Submitted::Done,
-        Flow::Wait(waiting) => Submitted::Wait(Wait::For(*waiting)),
+        Flow::Wait(waiting) => Submitted::Wait(Wait::For(waiting)),
     }
 }
 
@@ -113,7 +116,7 @@ impl ReplicatedExecutor {
         }
     }
 
-    /// Checks a command, plans it, and carries the plan out.
+    /// Checks a command, and takes it if it passes.
     fn take(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Wait> {
         let node = parts.node;
         let state = self.state(node);
@@ -124,22 +127,45 @@ impl ReplicatedExecutor {
             Ok(entry) => entry,
             Err(error) => return self.reject(parts, &state, args, error),
         };
+        // A node that stops hands out no further job, but serves other commands for a moment: see `lifecycle::drain`.
+        if is_pop(entry.row.name) && parts.session.queue.is_none() && node.is_stopping() {
+            return Submitted::Wait(Wait::End);
+        }
+        // For the two frequent kinds, the compiler leaves out the steps that concern only others.
+        match cluster::classify(node, parts.session, entry, args) {
+            Kind::Read => self.take_admitted(parts, &state, Kind::Read, entry, args),
+            Kind::Write => self.take_admitted(parts, &state, Kind::Write, entry, args),
+            kind => self.take_admitted(parts, &state, kind, entry, args),
+        }
+    }
+
+    /// Plans a command, and carries the plan out.
+    #[inline(always)]
+    fn take_admitted(
+        &mut self,
+        parts: Parts<'_>,
+        state: &State,
+        kind: Kind,
+        entry: &'static CommandEntry,
+        args: &[&[u8]],
+    ) -> Submitted<Wait> {
+        let node = parts.node;
         let queue = &mut self.in_flight.queue;
         let examiner =
-            Examiner { node, cluster: &self.cluster, session: parts.session, queue, state: &state };
-        let command = examiner.examine(entry, args);
+            Examiner { node, cluster: &self.cluster, session: parts.session, queue, state };
+        let (facts, command) = examiner.examine(kind, entry, args);
         if logins::need_review(node)
-            && (command.kind != Kind::Local || cluster::shared::proposes(node, entry, args))
+            && (kind != Kind::Local || cluster::shared::proposes(node, entry, args))
         {
-            return Submitted::Wait(Wait::LoginReview(command.kind));
+            return Submitted::Wait(Wait::LoginReview(kind));
         }
-        let Plan { action, batch } = plan(&state, command.kind, &command.facts);
+        let Plan { action, batch } = plan(state, kind, &facts);
         if let Some(way) = batch {
             queue.set_batch_way(way);
         }
         match action {
-            Action::Join(kind) => self.join(parts, &state, kind, &command),
-            Action::RunHere if command.kind == Kind::Local => self.run_local(parts, entry, args),
+            Action::Join(kind) => self.join(parts, state, kind, &command),
+            Action::RunHere if kind == Kind::Local => self.run_local(parts, entry, args),
             Action::RunHere => run_here(parts, entry, args),
             Action::RunAndQueueReply => {
                 let reply = route::run::reply_of(node, parts.session, entry, args, parts.scratch);
@@ -152,7 +178,7 @@ impl ReplicatedExecutor {
             }
             Action::Refuse => {
                 let error = command.refusal.expect("Invariant: a refused command has an error");
-                self.defer(refuse_and_keep_transaction_state(parts.session, command.kind, error));
+                self.defer(refuse_and_keep_transaction_state(parts.session, kind, error));
                 self.after(Next::Reply)
             }
             Action::Redirect => {
@@ -162,7 +188,7 @@ impl ReplicatedExecutor {
                 Submitted::Done
             }
             Action::Wait(prerequisite) => {
-                if command.kind != Kind::Local {
+                if kind != Kind::Local {
                     show_as_last_command(parts.session, entry);
                 }
                 Submitted::Wait(Wait::Cluster(prerequisite))
@@ -212,6 +238,7 @@ impl ReplicatedExecutor {
     }
 
     /// Adds a command to the batch that is being built.
+    #[inline(always)]
     fn join(
         &mut self,
         parts: Parts<'_>,
@@ -346,12 +373,20 @@ impl Lane for ReplicatedExecutor {
     ) -> Result<(), End> {
         let (cluster, raft) = (&self.cluster, self.cluster.home());
         match wait {
-            Wait::For(Waiting::Replicas { wanted, timeout }) => {
-                connection.wait_for_followers(cluster, wanted, timeout).await
-            }
-            Wait::For(waiting) => connection.wait(waiting, command).await,
+            Wait::For(waiting) => match *waiting {
+                Waiting::Replicas { wanted, timeout } => {
+                    connection.wait_for_followers(cluster, wanted, timeout).await
+                }
+                waiting => connection.wait(waiting, command).await,
+            },
             Wait::LoginReview(kind) => {
                 Box::pin(wait_for_login_review(connection, kind, command)).await
+            }
+            Wait::End => {
+                while !connection.is_ending() {
+                    connection.wait_until(None).await?;
+                }
+                Ok(())
             }
             Wait::Cluster(Prerequisite::Unpause) => connection.wait(Waiting::Pause, command).await,
             Wait::Cluster(Prerequisite::Versions) => connection.watch(cluster, command).await,

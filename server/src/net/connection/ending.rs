@@ -9,7 +9,6 @@ use super::jobs::{ACKNOWLEDGEMENT_TIME, Sign};
 use super::presence::{Delay, Stage, Verdict};
 use super::state::{Connection, End, READ_LEN};
 use crate::net::stream::Peer;
-use crate::node::Shutdown;
 use crate::session::Kill;
 
 /// The last bytes reach a client, and its next ones arrive here, within this time.
@@ -33,7 +32,7 @@ impl Connection {
                     _ => self.linger().await,
                 }
             }
-            Ok(()) if *self.node.shutdown_signal().borrow() != Shutdown::No => self.linger().await,
+            Ok(()) if self.node.is_stopping() => self.linger().await,
             Ok(()) | Err(End::Gone) => {}
             Err(End::Left) => _ = self.flush().await,
             Err(End::Reset) => return self.reset().await,
@@ -65,6 +64,7 @@ impl Connection {
                 _ if is_evicted && began.elapsed() > ACKNOWLEDGEMENT_TIME => Sign::Reset,
                 Peer::Gone => Sign::Reset,
                 Peer::Ended => Sign::Close,
+                Peer::Present if self.has_client_gone_on() => Sign::Command,
                 Peer::Present => Sign::Silence,
             };
             self.jobs.review(sign, &self.stream, &self.output);
@@ -73,6 +73,12 @@ impl Connection {
             }
             sleep(began.elapsed().clamp(POLL_INTERVAL, PAUSE)).await;
         }
+    }
+
+    /// Whether the client has sent a command that has ended the connection, such as QUIT, or one that will not be read.
+    /// It waits for the close then, and must not do so for the time that a silent client gets.
+    fn has_client_gone_on(&self) -> bool {
+        self.session.closing && !self.is_ending() || self.stream.unread_len() > 0
     }
 
     /// Ends the output, and discards input until the client pauses or closes. Closing a socket with

@@ -14,10 +14,13 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use crate::net::Stream;
 
-/// Celery needs this moment to record a task on its other connection.
-const RECORDING_TIME: Duration = Duration::from_millis(50);
+/// Celery records a task on another connection, and a busy machine or a CPU limit can hold it up first. A node that stops
+/// waits this long too.
+const RECORDING_TIME: Duration = Duration::from_secs(1);
 /// Unless there is a fault, a machine acknowledges what it gets within this time.
 pub(super) const ACKNOWLEDGEMENT_TIME: Duration = Duration::from_secs(1);
+/// No event announces an acknowledgement, so the socket is asked this often for a late one.
+const ACKNOWLEDGEMENT_POLL: Duration = Duration::from_millis(50);
 
 /// How far a reply has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +72,6 @@ struct JobReply {
 #[derive(Default)]
 pub(super) struct JobReplies {
     replies: VecDeque<JobReply>,
-    /// No event announces an acknowledgement.
     timer: Option<Pin<Box<Sleep>>>,
     has_client_closed: bool,
 }
@@ -89,8 +91,12 @@ impl JobReplies {
     /// Ends the deliveries that time has decided, and has the task woken for the others. Call it after each write.
     pub(super) fn poll(&mut self, context: &mut Context<'_>, stream: &Stream, output: &Output) {
         self.note_written(output);
-        while !self.is_empty() {
-            let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(RECORDING_TIME)));
+        while let Some(oldest) = self.replies.front() {
+            let timer = self.timer.get_or_insert_with(|| {
+                let left =
+                    oldest.written_at.and_then(|at| RECORDING_TIME.checked_sub(at.elapsed()));
+                Box::pin(sleep(left.unwrap_or(ACKNOWLEDGEMENT_POLL)))
+            });
             if timer.as_mut().poll(context).is_pending() {
                 return;
             }
@@ -150,9 +156,9 @@ mod tests {
             (Unacknowledged(ms(999)), [None, None, None, Some(Presumed)]),
             (Unacknowledged(ms(1000)), [None, None, None, Some(Failed)]),
             (Crossed, [None, None, None, Some(Failed)]),
-            (Acknowledged(ms(49)), [None, Some(Confirmed), Some(Presumed), Some(Presumed)]),
+            (Acknowledged(ms(999)), [None, Some(Confirmed), Some(Presumed), Some(Presumed)]),
             (
-                Acknowledged(ms(50)),
+                Acknowledged(ms(1000)),
                 [Some(Presumed), Some(Confirmed), Some(Presumed), Some(Presumed)],
             ),
         ];

@@ -3,7 +3,6 @@
 
 use holdfast_engine::command::Group;
 use holdfast_engine::handler::{Command, Handler};
-use holdfast_engine::keyspace::Keyspace;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::equal;
 use holdfast_resp::Commands;
@@ -21,8 +20,11 @@ const FIRST_FIELD: usize = 2;
 const FIRST_KEY_OF_SCRIPT: usize = 3;
 
 /// The index of the argument that is worth prefetching.
-fn key_index(row: &Command) -> Option<usize> {
+fn key_index(node: &Node, row: &Command) -> Option<usize> {
     match row.handler {
+        Handler::Read(_) => row.single_key(),
+        // It may run on another node. The leader prefetches for it.
+        _ if node.groups.get().is_some() => None,
         Handler::Script(_) => Some(FIRST_KEY_OF_SCRIPT),
         _ => row.single_key(),
     }
@@ -30,11 +32,11 @@ fn key_index(row: &Command) -> Option<usize> {
 
 /// The key of the first command and its group, if the middle and the last command have that key, too.
 /// Then probably all have.
-fn only_key<'a>(commands: &Commands<'a>) -> Option<(&'a [u8], Group)> {
+fn only_key<'a>(node: &Node, commands: &Commands<'a>) -> Option<(&'a [u8], Group)> {
     let key_at = |nth: usize| {
         let args = commands.get(nth)?;
         let row = table().find(args[0])?.row;
-        Some((*args.get(key_index(row)?)?, row.group))
+        Some((*args.get(key_index(node, row)?)?, row.group))
     };
     let first = key_at(0)?;
     let is_same = |nth| key_at(nth).is_some_and(|(key, _)| equal(key, first.0));
@@ -43,14 +45,14 @@ fn only_key<'a>(commands: &Commands<'a>) -> Option<(&'a [u8], Group)> {
 
 /// Prefetches what the commands will probably read. Changes nothing.
 pub fn prefetch(node: &Node, session: &Session, commands: &Commands<'_>) {
-    if node.groups.get().is_some() {
-        // The commands run later, and perhaps on another node.
+    if node.groups.get().is_some_and(|cluster| cluster.several_groups().is_some()) {
+        // Each group has a keyspace of its own, and this node may lack it.
         return;
     }
     let keyspace = node.replica.engine.keyspace();
     // A wrong guess of where an element is only wastes its prefetch.
-    let (key, element_of): (_, fn(usize) -> usize) = match only_key(commands) {
-        None => return prefetch_keys(keyspace, session.db, commands),
+    let (key, element_of): (_, fn(usize) -> usize) = match only_key(node, commands) {
+        None => return prefetch_keys(node, session.db, commands),
         Some((key, Group::Hash)) => (key, |_| FIRST_FIELD),
         Some((key, Group::Set | Group::SortedSet)) => (key, |len| len - 1),
         Some(_) => return,
@@ -64,7 +66,8 @@ pub fn prefetch(node: &Node, session: &Session, commands: &Commands<'_>) {
 }
 
 /// Prefetches the first key of each command.
-fn prefetch_keys(keyspace: &Keyspace, db: DbIndex, commands: &Commands<'_>) {
+fn prefetch_keys(node: &Node, db: DbIndex, commands: &Commands<'_>) {
+    let keyspace = node.replica.engine.keyspace();
     let mut hashes = [0; GROUP];
     let mut len = 0;
     let mut has_collections = false;
@@ -82,7 +85,7 @@ fn prefetch_keys(keyspace: &Keyspace, db: DbIndex, commands: &Commands<'_>) {
             last = (name, None);
             if let Some(row) = table().find(name).map(|entry| entry.row) {
                 has_collections |= matches!(row.group, Group::Hash | Group::Set | Group::SortedSet);
-                last.1 = key_index(row);
+                last.1 = key_index(node, row);
             }
         }
         let Some(key) = last.1.and_then(|index| args.get(index)) else { continue };
@@ -94,5 +97,7 @@ fn prefetch_keys(keyspace: &Keyspace, db: DbIndex, commands: &Commands<'_>) {
             len = 0;
         }
     }
-    fetch(&hashes[..len], has_collections);
+    if len > 0 {
+        fetch(&hashes[..len], has_collections);
+    }
 }

@@ -132,6 +132,7 @@ impl Connection {
                 self.scratch.tally.record(&self.node, entry.id, 0, reply.is_error());
                 self.scratch.tally.expect_requests(holdfast_resp::request_len(&args));
                 deliver::note_grant(&node, &self.session.client, (entry.row, &args), db, &reply);
+                deliver::note_uncovered_pop(&node, entry.row, db, &reply);
                 self.reply_to(entry, &args, &reply);
             }
         }
@@ -176,7 +177,7 @@ impl Connection {
     }
 
     /// Returns the number of bytes written.
-    fn write_reply(&mut self, reply: &Reply) -> usize {
+    pub(super) fn write_reply(&mut self, reply: &Reply) -> usize {
         if self.has_dropped_reply {
             return 0;
         }

@@ -19,7 +19,7 @@ use holdfast_engine::CommandError;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::{Audience, Effects, EventClass, Straying};
 use holdfast_engine::engine::Engine;
-use holdfast_engine::handler::Handler;
+use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::host::Host;
 use holdfast_engine::keyspace::{Candidate, Lookups};
 use holdfast_engine::script::Sha;
@@ -75,6 +75,7 @@ impl Member {
             waiters: Arc::clone(&node.replica.blocked),
             pause: Arc::clone(&node.pause),
             settings: (&node.config).into(),
+            counter: Some(Arc::clone(&node.clock)),
             host: Arc::new(Self { node: Arc::clone(node), users: BoundUsers::default() }),
         })
     }
@@ -174,14 +175,18 @@ impl holdfast_cluster::host::Host for Member {
         }
     }
 
-    fn read(&self, engine: &Engine, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, Lookups) {
-        let args = &decoder.args[..];
-        let (node, Some(raft), Ok(entry)) =
-            (&self.node, self.node.replica.raft(), table().resolve(args))
-        else {
+    fn read(
+        &self,
+        engine: &Engine,
+        row: &'static Command,
+        decoder: &Decoder<'_>,
+        now: UnixMillis,
+    ) -> (Outcome, Lookups) {
+        let (node, args) = (&self.node, &decoder.args[..]);
+        let Some(raft) = node.replica.raft() else {
             return (CommandError::from(Refusal::NoQuorum).into(), Lookups::default());
         };
-        if cluster::lacks_script(node, entry, args) {
+        if cluster::lacks_script(node, row, args) {
             // Each group has a cache of its own.
             match Sha::parse(args[1])
                 .and_then(|sha| node.groups.get()?.home().engine().scripts().find(&sha))
@@ -205,27 +210,34 @@ impl holdfast_cluster::host::Host for Member {
         let context = context::new(decoder.db, now, decoder.touch);
         let mut effects = Effects::new(deliver::wanted_events(node));
         effects.straying = Straying::Allowed;
-        let began_us = node.clock.monotonic_us();
         let live = Live::new(node).by(caller).tracked(tracked.as_ref());
-        let read = engine.run(entry.row, args, context, &live, &mut effects);
-        let took_us = node.clock.monotonic_us().saturating_sub(began_us);
-        if effects.straying == Straying::Happened {
-            return (Outcome::NotExecuted(RetryReason::Strayed), Lookups::default());
-        }
-        if let Some(wait) = effects.wait.take() {
-            return (Outcome::Wait(wait), read.lookups);
-        }
-        if decoder.touch == Touch::Counts && read.lookups.hits > 0 {
-            crate::route::memory::uses::note(node, decoder.db, entry.row, args);
-        }
-        if read.lookups.misses > 0 && matches!(entry.row.handler, Handler::Read(_)) {
-            deliver::note_misses(node, decoder.db, entry.row, args, &mut effects);
-        }
-        if !effects.is_quiet() {
-            deliver::deliver(node, &mut effects, None);
-        }
-        let (hits, misses) = (read.lookups.hits, read.lookups.misses);
-        (Outcome::Reply { reply: read.reply, hits, misses, took_us }, read.lookups)
+        let read = engine.run_then(
+            (row, args),
+            context,
+            &live,
+            &mut effects,
+            |reply, lookups, effects| {
+                if effects.straying == Straying::Happened {
+                    return (Outcome::NotExecuted(RetryReason::Strayed), Lookups::default());
+                }
+                if let Some(wait) = effects.wait.take() {
+                    return (Outcome::Wait(wait), lookups);
+                }
+                let Lookups { hits, misses, .. } = lookups;
+                if decoder.touch == Touch::Counts && hits > 0 {
+                    memory::uses::note(node, decoder.db, row, args);
+                }
+                if misses > 0 && matches!(row.handler, Handler::Read(_)) {
+                    deliver::note_misses(node, decoder.db, row, args, effects);
+                }
+                if !effects.is_quiet() {
+                    deliver::deliver(node, effects, None);
+                }
+                (Outcome::Reply { reply: reply.take(), hits, misses, took_us: 0 }, lookups)
+            },
+        );
+        effects.end();
+        read
     }
 
     fn memory(&self) -> Memory {

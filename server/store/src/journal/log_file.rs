@@ -58,7 +58,7 @@ impl LogFile {
     /// # Errors
     /// I/O errors of the operating system.
     pub fn resume(path: &Path, number: u64, len: u64, next: u64) -> io::Result<Self> {
-        let mut file = OpenOptions::new().write(true).open(path)?;
+        let mut file = OpenOptions::new().write(true).open(path).map_err(files::naming(path))?;
         let mut len = len;
         if len < FILE_HEADER_LEN as u64 {
             file.set_len(0)?;

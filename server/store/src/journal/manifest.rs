@@ -83,7 +83,7 @@ impl Manifest {
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
+            Err(error) => return Err(files::naming(&path)(error)),
         };
         Self::parse(&text).map(Some).map_err(|reason| {
             io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()))
@@ -105,8 +105,9 @@ impl Manifest {
         let named: Vec<String> = (self.base.iter().map(|number| names.base(*number)))
             .chain(self.logs.iter().map(|number| names.log(*number)))
             .collect();
-        let found =
-            fs::read_dir(dir)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+        let found = fs::read_dir(dir)
+            .map_err(files::naming(dir))?
+            .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         Ok(found.filter(|name| names.is_ours(name) && !named.contains(name)).collect())
     }
 

@@ -90,9 +90,7 @@ fn invalid(reason: String) -> io::Error {
 pub(crate) fn total_len(location: &Location, manifest: &Manifest) -> io::Result<u64> {
     let len = |name: String| {
         let path = location.dir.join(name);
-        std::fs::metadata(&path)
-            .map(|meta| meta.len())
-            .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+        std::fs::metadata(&path).map(|meta| meta.len()).map_err(files::naming(&path))
     };
     let base = manifest.base.map(|number| len(location.names.base(number))).transpose()?;
     let logs: io::Result<u64> =
@@ -185,8 +183,7 @@ pub fn replay(
 }
 
 fn open(path: &std::path::Path) -> io::Result<File> {
-    File::open(path)
-        .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+    File::open(path).map_err(files::naming(path))
 }
 
 /// Cuts off a torn tail for good, or returns an error without `truncate`.
@@ -205,7 +202,7 @@ fn drop_tail(path: &std::path::Path, good: u64, truncate: bool) -> io::Result<()
         path.display(),
         len - good
     );
-    let file = File::options().write(true).open(path)?;
+    let file = File::options().write(true).open(path).map_err(files::naming(path))?;
     file.set_len(good)?;
     file.sync_all()?;
     files::sync_dir(&files::dir_of(path))

@@ -29,6 +29,7 @@ use holdfast_engine::host::{Grant, GrantKind};
 use parking_lot::Mutex;
 
 use crate::claim::Claims;
+use crate::files;
 
 /// Number of tokens reserved with one write: at a million grants per second, one write per second.
 const RESERVED_AHEAD: u64 = 1 << 20;
@@ -146,7 +147,7 @@ impl Quarantine {
         held_ms: i64,
         now_us: u64,
     ) -> io::Result<(i64, u64)> {
-        let state = file::read(dir).map_err(|error| told(&file::path(dir), &error))?;
+        let state = file::read(dir).map_err(files::naming(&file::path(dir)))?;
         let (existed, tokens) = (state.is_some(), state.as_ref().map_or(0, |state| state.tokens));
         let (any_ms, names) = match (policy, recovery, state) {
             (Policy::No, ..) | (Policy::Auto, _, None) => (0, Names::new()),
@@ -193,6 +194,25 @@ impl Quarantine {
                 "another server has granted locks in this directory since this one started: \
                  give each server a 'dir' of its own",
             ));
+        }
+        Ok(())
+    }
+
+    /// The data directory, also after it was renamed.
+    fn dir(&self, writer: &Writer) -> PathBuf {
+        self.claims.get().map_or_else(|| writer.dir.clone(), |claims| claims.locate(&writer.dir))
+    }
+
+    /// Writes the file again if somebody has deleted it. Otherwise a crash would forget the bounds that
+    /// grants rely on.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn replace_deleted_file(&self) -> io::Result<()> {
+        let mut writer = self.writer.lock();
+        let is_in_use = writer.has_written && !self.is_closing.load(Acquire);
+        if is_in_use && files::is_missing(&file::path(&self.dir(&writer))) {
+            self.rewrite(&mut writer)?;
         }
         Ok(())
     }
@@ -312,8 +332,9 @@ impl Quarantine {
     ) -> io::Result<()> {
         let (held, forgotten) = (writer.held.clone(), writer.forgotten.clone());
         let state = State { stop, lifetime_ms, tokens, held, forgotten };
-        let written = self.claim(writer).and_then(|()| file::write(&writer.dir, &state));
-        written.map_err(|error| told(&file::path(&writer.dir), &error))?;
+        self.claim(writer)?;
+        let dir = self.dir(writer);
+        file::write(&dir, &state).map_err(files::naming(&file::path(&dir)))?;
         writer.has_written = true;
         self.lifetime_ms.store(lifetime_ms, Release);
         self.tokens.store(tokens, Release);
@@ -445,10 +466,6 @@ impl Quarantine {
             tracing::warn!("the clean stop was not recorded for the locks: {error}");
         }
     }
-}
-
-fn told(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 #[cfg(test)]

@@ -162,7 +162,13 @@ fn a_cluster_keeps_one_chain_through_elections_splits_and_merges() {
     load.end(cluster.nodes[2].addr());
     wait_until_backed_up(&mut client);
     assert_eq!(succeeded(&run(&["--list-backups", &url])).lines().count(), 1);
-    assert_eq!(restored(&[&url]).client().line("DBSIZE").int(), client.line("DBSIZE").int());
+    assert_eq!(
+        restored(&[&url]).client().line("DBSIZE").int(),
+        client.line("DBSIZE").int(),
+        "the last order ended before {}, and {}",
+        moments[3],
+        succeeded(&run(&["--verify-backup", &url]))
+    );
     for moment in moments {
         let server = restored(&[&url, "--until", &moment]);
         let values = server.client().line("MGET a b c").texts();

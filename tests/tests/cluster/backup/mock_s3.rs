@@ -13,6 +13,8 @@ type Fault = Box<dyn FnMut(&mut String) -> Option<Refusal> + Send>;
 pub(super) enum Refusal {
     Status(u16, &'static str),
     Silence,
+    /// The right answer, without its last byte.
+    Stall,
 }
 
 #[derive(Default)]
@@ -68,17 +70,23 @@ fn serve(stream: &mut BufReader<TcpStream>, state: &Mutex<State>) -> Option<()> 
     stream.read_exact(&mut body).ok()?;
     let mut state = state.lock().unwrap();
     state.requests.push(head.clone());
-    let (status, body) = match state.fault.as_mut().and_then(|fault| fault(&mut head)) {
+    let refusal = state.fault.as_mut().and_then(|fault| fault(&mut head));
+    let withheld_len = usize::from(matches!(refusal, Some(Refusal::Stall)));
+    let (status, body) = match refusal {
         Some(Refusal::Silence) => return Some(()),
         Some(Refusal::Status(status, text)) => (status, text.into()),
-        None => state.answer(&head, body),
+        None | Some(Refusal::Stall) => state.answer(&head, body),
     };
     drop(state);
     let headers = format!(
         "HTTP/1.1 {status} Mock\r\nETag: \"1\"\r\nLast-Modified: Thu, 01 Jan 2026 00:00:00 GMT\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
-    let body = if head.starts_with("head") { &[] } else { &body[..] };
+    let body = if head.starts_with("head") {
+        &[]
+    } else {
+        &body[..body.len().saturating_sub(withheld_len)]
+    };
     stream.get_mut().write_all(&[headers.as_bytes(), body].concat()).ok()
 }
 

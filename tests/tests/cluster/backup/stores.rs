@@ -161,3 +161,45 @@ fn a_follower_shows_that_the_backup_is_gone() {
     store.set_fault(|_| None);
     wait_until("the backup works again", || is_healthy("backup"));
 }
+
+#[test]
+fn a_segment_that_a_new_leader_downloads_does_not_count_as_data() {
+    const LEN: i64 = 9_000_000;
+    const DRIFT_MAX: i64 = 2 << 20;
+    let store = MockS3::start();
+    let cluster =
+        Cluster::form((0..2).map(|_| Node::within(&environment(&store, &[]), &args(&store))));
+    let (mut leader, mut follower) = (cluster.nodes[0].client(), cluster.nodes[1].client());
+    wait_until_backed_up(&mut leader);
+    // The large segment stays the last one, and its download never ends.
+    let mut large: Option<String> = None;
+    store.set_fault(move |head| {
+        let len = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        match &large {
+            Some(_) if head.starts_with("put") => return Some(Refusal::Status(503, "")),
+            Some(path) if head.starts_with(&format!("get {path} ")) => return Some(Refusal::Stall),
+            None if len > Some(LEN) => large = head.split(' ').nth(1).map(str::to_owned),
+            _ => {}
+        }
+        None
+    });
+    assert!(leader.cmd(&["SET", "large", &"v".repeat(LEN as usize)]).is_ok());
+    wait_until("the store has it", || {
+        store.state().objects.values().any(|object| object.len() > LEN as usize)
+    });
+    assert_eq!(follower.line("STRLEN large").int(), LEN);
+    let mut memory = || {
+        let info = follower.line("INFO memory").text();
+        let field = |name| -> i64 {
+            info.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap()
+        };
+        (field("used_memory:") - field("mem_not_counted_for_evict:"), field("mem_backup_buffer:"))
+    };
+    let (before, _) = memory();
+    assert!(cluster.nodes[0].operate("RAFT.TRANSFER_LEADER").text().starts_with("OK"));
+    wait_until("the download is charged to the backup", || {
+        let (counted, of_backup) = memory();
+        assert!(counted < before + DRIFT_MAX, "{counted} bytes count, and {before} did before");
+        of_backup > LEN
+    });
+}

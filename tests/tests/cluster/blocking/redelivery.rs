@@ -60,14 +60,6 @@ fn content(client: &mut Client) -> Vec<String> {
         .concat()
 }
 
-/// A client whose replies to these commands are stuck behind one that it does not read.
-fn stuck(node: &Node, lines: &[&str]) -> Client {
-    let mut client = node.client();
-    client.send(&["ECHO", &"x".repeat(8 << 20)]).unwrap();
-    lines.iter().for_each(|line| client.send(&line.split(' ').collect::<Vec<_>>()).unwrap());
-    client
-}
-
 #[test]
 fn every_pop_has_its_usual_reply_and_is_confirmed_however_its_client_goes_on() {
     let plain = Server::start(Kind::Ours, &[]);
@@ -117,7 +109,7 @@ fn jobs_that_a_dead_node_has_not_delivered_return_once_and_are_in_every_backup()
         "EXEC",
         "EVAL redis.call('lpop','queue:inner') 0",
     ];
-    let _worker = stuck(&cluster.nodes[leader], &[&uncovered[..], &POPS].concat());
+    let _worker = cluster.nodes[leader].stuck_client(&[&uncovered[..], &POPS].concat());
     wait_for_counts(client, [20, 0]);
     assert_eq!(client.line("DBSIZE").int(), 3);
 
@@ -163,7 +155,7 @@ fn a_slow_reader_keeps_its_jobs_through_a_transfer_a_pause_and_the_stop_of_its_n
     let heir = &cluster.nodes[(old + 1) % 3];
     let client = &mut heir.client();
     fill(client);
-    let mut worker = stuck(&cluster.nodes[old], &POPS);
+    let mut worker = cluster.nodes[old].stuck_client(&POPS);
     wait_for_counts(client, [20, 0]);
     assert!(!client.line(&format!("RAFT.TRANSFER_LEADER {}", heir.id())).is_any_error());
     assert!(client.line("CLIENT PAUSE 60000 WRITE").is_ok());
@@ -180,9 +172,9 @@ fn the_jobs_of_a_client_that_leaves_follow_their_database() {
     let all = fill(client);
     client.line("SELECT 1");
     fill(client);
-    let swapped = stuck(&cluster.nodes[1], &POPS);
+    let swapped = cluster.nodes[1].stuck_client(&POPS);
     let flushed =
-        stuck(&cluster.nodes[0], &["SELECT 1", "LPOP queue:list 99", "ZPOPMIN queue:set 99"]);
+        cluster.nodes[0].stuck_client(&["SELECT 1", "LPOP queue:list 99", "ZPOPMIN queue:set 99"]);
     wait_for_counts(client, [43, 0]);
     assert!(client.line("FLUSHDB").is_ok() && client.line("SWAPDB 0 1").is_ok());
     drop((swapped, flushed));
@@ -197,7 +189,7 @@ fn a_cut_over_waits_for_the_unconfirmed_jobs() {
     let mut cluster = Cluster::new(1, SETTING);
     let client = &mut cluster.client();
     let all = fill(client);
-    let worker = stuck(&cluster.nodes[0], &POPS);
+    let worker = cluster.nodes[0].stuck_client(&POPS);
     wait_for_counts(client, [20, 0]);
     let target = Server::start(Kind::Ours, &[]);
     let [from, to] = [cluster.nodes[0].addr(), target.addr()].map(|addr| addr.to_string());
@@ -224,7 +216,7 @@ fn the_operator_is_told_where_it_cannot_act() {
     let mut cluster = Cluster::new(1, SETTING);
     let client = &mut cluster.client();
     let all = fill(client);
-    let _worker = stuck(&cluster.nodes[0], &POPS);
+    let _worker = cluster.nodes[0].stuck_client(&POPS);
     wait_for_counts(client, [20, 0]);
     assert!(!client.line("RAFT.GROUP SPLIT 0").is_any_error());
     assert_eq!(content(client), all);

@@ -231,18 +231,20 @@ fn defragmentation_returns_the_pages_between_values_of_every_type() {
         redis.call('xadd', 'stream' .. #v, '*', 'f', v) end";
     let server =
         Server::start(Kind::Ours, &["--maxmemory", "100mb", "--enable-debug-command", "yes"]);
-    let client = &mut server.client();
+    let (client, empty) = (&mut server.client(), server.rss_bytes());
+    // Both bounds count from the empty server, because a periodic purge may shrink the full one at any time.
+    let grown_mib = || server.rss_bytes().saturating_sub(empty) >> 20;
     for (len, count) in [("1000", "6000"), ("5000", "1500")] {
         assert!(client.cmd(&["EVAL", FILLS, "0", len, count]).is_nil());
     }
     assert!(
         ["SELECT 1", "FLUSHDB SYNC", "MEMORY PURGE"].iter().all(|line| client.line(line).is_ok())
     );
-    let (digest, before) = (client.line("DEBUG DIGEST").text(), server.rss_bytes() as usize);
+    let digest = client.line("DEBUG DIGEST").text();
+    assert!(grown_mib() > 45, "{} MiB", grown_mib());
     assert!(client.line("CONFIG SET activedefrag yes active-defrag-max-scan-fields 50").is_ok());
     wait_until_within(Duration::from_secs(30), "the pages are returned", || {
-        (server.rss_bytes() as usize) < before - 50 * MIB
-            && number(client, "active_defrag_hits") > 1000
+        grown_mib() < 25 && number(client, "active_defrag_hits") > 1000
     });
     assert_eq!(client.line("DEBUG DIGEST").text(), digest);
 }

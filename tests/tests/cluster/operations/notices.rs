@@ -6,6 +6,7 @@ use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::wait::wait_until;
 
 /// Waits until a node has logged `text`. Then gives the members time for more attempts, and checks
 /// that it was not logged at each of them.
@@ -49,6 +50,20 @@ fn a_member_that_was_removed_while_it_was_down_says_so() {
     cluster.nodes[place].start();
     let text = format!("node {id} was removed from this cluster: stop it, or delete its Raft");
     logged_once(&cluster.nodes[place], &text);
+}
+
+#[test]
+fn a_member_that_is_down_and_needs_a_snapshot_is_logged_once() {
+    let mut cluster = Cluster::new(3, &["--raft-snapshot-log-size", "1mb"]);
+    let leader = cluster.leader();
+    cluster.nodes[(leader + 1) % 3].kill();
+    let (text, value) = ("sending a snapshot to node", "x".repeat(100_000));
+    let mut client = cluster.nodes[leader].client();
+    wait_until("the log no longer has what it lacks", || {
+        client.cmd(&["SET", "k", &value]);
+        cluster.nodes[leader].log().contains(text)
+    });
+    logged_once(&cluster.nodes[leader], text);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::feeds::{events, next_events, run};
 use holdfast_tests::load::Load;
 use holdfast_tests::skip;
-use holdfast_tests::wait::{wait_until, wait_until_blocked};
+use holdfast_tests::wait::{wait_until, wait_until_blocked, wait_until_within};
 use holdfast_tests::wire::Reply;
 
 /// What a member logs about one of the first release.
@@ -37,7 +37,8 @@ pub(crate) fn previous_release() -> Option<PathBuf> {
     release_in("HOLDFAST_PREVIOUS_SERVER_BIN")
 }
 
-/// The last release in which a copy of a member's disk does not look for its original.
+/// The last release in which a copy of a member's disk does not look for its original. It also
+/// lacks `redeliver-keys`.
 pub(crate) fn release_0_5() -> Option<PathBuf> {
     release_in("HOLDFAST_0_5_SERVER_BIN")
 }
@@ -183,19 +184,48 @@ fn members_are_upgraded_one_by_one_under_writes() {
 }
 
 #[test]
-fn redelivery_begins_once_the_last_member_is_upgraded() {
+fn unconfirmed_jobs_outlast_an_upgrade() {
     let Some(previous) = previous_release() else { return };
-    let mut cluster = Cluster::at(&places(previous), &[]);
+    let mut cluster = Cluster::at(&places(previous), &["--redeliver-keys", "jobs"]);
+    upgrade(&mut cluster.nodes[0]);
+    // Each release returns a job that the other has failed to deliver.
+    for (leader, failing) in [(2, 0), (0, 1)] {
+        make_leader(&mut cluster, leader);
+        let client = &mut cluster.client();
+        wait_until("the setting acts", || client.info("stats", "redelivery") == "on");
+        pop_everywhere(&mut cluster);
+        wait_until("those are confirmed", || client.info("stats", "unconfirmed_jobs") == "0");
+        assert_eq!(client.line("LPUSH jobs kept").int(), 1);
+        let _worker = cluster.nodes[failing].stuck_client(&["RPOP jobs"]);
+        wait_until("the job is kept", || client.info("stats", "unconfirmed_jobs") == "1");
+        cluster.nodes[failing].kill();
+        cluster.nodes[failing].use_program(None);
+        cluster.nodes[failing].start();
+        wait_until_within(Duration::from_secs(30), "the job returns", || {
+            client.info("stats", "unconfirmed_jobs") == "0"
+        });
+        assert_eq!(client.line("RPOP jobs 9").texts(), ["kept"]);
+    }
+    upgrade(&mut cluster.nodes[2]);
+    pop_everywhere(&mut cluster);
+    assert_eq!(cluster.client().info("stats", "returned_jobs"), "2");
+}
+
+fn pop_everywhere(cluster: &mut Cluster) {
+    for client in &mut cluster.nodes.iter().map(Node::client).collect::<Vec<_>>() {
+        assert_eq!(client.line("LPUSH jobs job").int(), 1);
+        assert_eq!(client.line("BRPOP jobs 0").texts(), ["jobs", "job"]);
+    }
+    cluster.assert_alike();
+}
+
+#[test]
+fn redelivery_begins_once_the_last_member_is_upgraded() {
+    let Some(older) = release_0_5() else { return };
+    let mut cluster = Cluster::at(&places(older), &[]);
     let upgrade_with_setting = |node: &mut Node| {
         node.set_args(&["--redeliver-keys", "jobs"]);
         upgrade(node);
-    };
-    let pop_everywhere = |cluster: &mut Cluster| {
-        for client in &mut cluster.nodes.iter().map(Node::client).collect::<Vec<_>>() {
-            assert_eq!(client.line("LPUSH jobs job").int(), 1);
-            assert_eq!(client.line("BRPOP jobs 0").texts(), ["jobs", "job"]);
-        }
-        cluster.assert_alike();
     };
     cluster.nodes[..2].iter_mut().for_each(upgrade_with_setting);
     for leader in [2, 0] {

@@ -151,6 +151,29 @@ fn the_hub_of_a_star_serves_although_its_log_is_behind() {
 }
 
 #[test]
+fn a_large_value_is_sent_once_to_a_follower_behind_a_slow_link() {
+    const LEN: usize = 10_000_000;
+    let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
+    let leader = rig.cluster.leader();
+    let slow = (leader + 1) % 3;
+    if let Err(why) = rig.net().unwrap().limit_rate(slow, 20) {
+        return skip::unsupported(&format!("a slow link: {why}"));
+    }
+    assert!(rig.cluster.nodes[leader].client().cmd(&["SET", "k", &"x".repeat(LEN)]).is_ok());
+    rig.cluster.catch_up();
+    let received = || {
+        let bytes = rig.cluster.nodes[slow].client().info("stats", "total_net_repl_input_bytes");
+        bytes.parse::<usize>().unwrap()
+    };
+    // INFO shows the total of the last periodic sample, which may lack the end of the value.
+    let outdated = received();
+    wait_until("the traffic is sampled again", || received() > outdated);
+    let bytes = received();
+    assert_eq!(bytes / LEN, 1, "{bytes} bytes");
+    assert!(rig.cluster.nodes.iter().all(|node| !node.log().contains("MTU")));
+}
+
+#[test]
 fn distant_members_elect_a_leader() {
     for (round_trip_ms, groups) in [(20, 1), (150, 4)] {
         let Some(mut rig) = Rig::in_namespaces(3, groups, &Place::default()) else { return };

@@ -235,6 +235,45 @@ fn a_long_command_whose_leader_is_killed_goes_to_no_other() {
 }
 
 #[test]
+fn writes_that_wait_behind_a_long_command_outlive_their_leader() {
+    let undeclared = "redis.call('INCR', KEYS[1]) return redis.call('RPUSH', 'held', 'v')";
+    let writes: [&[&str]; 3] = [
+        &["RPUSH", "held", "v"],
+        &["EVAL", undeclared, "1", "calls"],
+        &["RAFT.ONCE", "me", "1", "RPUSH", "held", "v"],
+    ];
+    // The leader lets the first ones wait on threads, and the others as tasks.
+    for count in [3, 18] {
+        let mut cluster = Cluster::new(3, &["--busy-reply-threshold", "60000"]);
+        let leader = cluster.leader();
+        let follower = |nth: usize| cluster.nodes[(leader + 1 + nth % 2) % 3].client();
+        let mut runner = cluster.nodes[leader].client();
+        let script = "redis.log(redis.LOG_WARNING, 'it runs') while true do end";
+        runner.send(&["EVAL", script, "1", "held"]).unwrap();
+        wait_until("the script holds its key", || cluster.nodes[leader].log().contains("it runs"));
+        let mut waiting: Vec<Client> = (0..count).map(follower).collect();
+        for (nth, client) in waiting.iter_mut().enumerate() {
+            let mut write = writes[nth % 3].to_vec();
+            let name = format!("client{nth}");
+            write.iter_mut().filter(|arg| **arg == "me").for_each(|arg| *arg = &name);
+            client.send(&write).unwrap();
+        }
+        // This client closes at once, so it could not learn of a refusal.
+        follower(0).send(writes[0]).unwrap();
+        // In this time the followers ask twice what has become of their writes.
+        assert!(matches!(waiting[0].receive(Duration::from_millis(1200)), Received::Nothing));
+        let mut reader = follower(0);
+        cluster.nodes[leader].kill();
+        for (nth, client) in waiting.iter_mut().enumerate() {
+            let reply = client.read();
+            assert!(!reply.is_any_error(), "{:?} of {count}: {reply:?}", writes[nth % 3]);
+        }
+        wait_until("all have run", || reader.line("LLEN held").int() > count as i64);
+        assert_eq!(reader.line("LLEN held").int(), count as i64 + 1);
+    }
+}
+
+#[test]
 fn a_forwarded_command_that_aborts_the_process_ends_one_leader() {
     for groups in [1, 4] {
         let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, &[]);

@@ -10,6 +10,13 @@ const INTRODUCTION: &str = "\
 Every command that the server knows: first [Holdfast's own](#holdfasts-own-commands), then [those of Redis and Valkey](#commands-of-redis-and-valkey).
 ";
 
+const OF_OURS: &str = "\
+The [options and replies](own-commands.md) of these commands have a page of their own.
+";
+
+/// That page is written by hand.
+const OPTIONS_AND_REPLIES: &str = include_str!("../../../../docs/reference/own-commands.md");
+
 const OF_REDIS: &str = "\
 *Since* is the version of Redis or Valkey that introduced the command. One without a note behaves as in
 Redis, apart from the [general differences](differences.md).
@@ -26,12 +33,12 @@ const SUBJECTS: [Subject; 5] = [
     Subject {
         groups: &["lock"],
         title: "Locks and leases",
-        guide: "[Locks](../locks.md) explains their options and replies.",
+        guide: "[Locks](../locks.md) shows how to use them.",
     },
     Subject {
         groups: &["stream"],
         title: "Change feeds",
-        guide: "[Change feeds](../feeds.md) explains their options and entries.",
+        guide: "[Change feeds](../feeds.md) shows how to use them.",
     },
     Subject {
         groups: &["hash", "set", "sorted-set"],
@@ -59,13 +66,21 @@ fn is_own(entry: &CommandEntry) -> bool {
     entry.row.since.starts_with("holdfast") || entry.full_name.starts_with("raft.")
 }
 
+fn name(entry: &CommandEntry) -> String {
+    entry.full_name.to_uppercase().replace('|', " ")
+}
+
 fn syntax(entry: &CommandEntry) -> String {
-    let name = entry.full_name.to_uppercase().replace('|', " ");
-    format!("{name} {}", entry.row.syntax).trim_end().replace('|', "\\|")
+    format!("{} {}", name(entry), entry.row.syntax).trim_end().replace('|', "\\|")
 }
 
 fn own_row(entry: &CommandEntry) -> String {
     assert!(entry.row.summary.ends_with('.'), "{} needs a summary", entry.full_name);
+    let name = name(entry);
+    assert!(
+        name.ends_with(" HELP") || OPTIONS_AND_REPLIES.contains(&format!("`{name}")),
+        "own-commands.md lacks {name}"
+    );
     let note = entry.row.difference;
     let note = OWN_PREFIXES.iter().find_map(|prefix| note.strip_prefix(prefix)).unwrap_or(note);
     let note = note.trim_matches([' ', '.', ',', ':', ';']);
@@ -73,7 +88,7 @@ fn own_row(entry: &CommandEntry) -> String {
 }
 
 fn own_commands(mut entries: Vec<&CommandEntry>) -> String {
-    let mut text = "## Holdfast's own commands\n".to_owned();
+    let mut text = format!("## Holdfast's own commands\n\n{OF_OURS}");
     for Subject { groups, title, guide } in SUBJECTS {
         text += &format!("\n### {title}\n\n{guide}\n\n");
         text += "| command | summary | note |\n| --- | --- | --- |\n";

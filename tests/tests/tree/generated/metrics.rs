@@ -15,7 +15,7 @@ to show. With several Raft groups, `holdfast_raft_group_…` has the label `grou
 
 /// The headings, each with a file in `server/src/admin_port/metrics`.
 const SECTIONS: [(&str, &str); 3] = [
-    ("Locks, latency, clock and disk", "own.rs"),
+    ("Locks, jobs, latency, clock and disk", "own.rs"),
     ("Raft, in etcd's terms", "raft.rs"),
     ("INFO, under redis_exporter's names", "names.rs"),
 ];

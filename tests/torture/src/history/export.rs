@@ -1,5 +1,5 @@
-//! Writes a history as JSON lines, for checkers that share no code with ours. `docs/failover.md`
-//! defines the format, and `tests/porcupine` reads it.
+//! Writes a history as JSON lines, for checkers that share no code with ours.
+//! `docs/internals/testing.md` defines the format, and `tests/porcupine` reads it.
 
 use std::collections::BTreeMap;
 use std::fmt;

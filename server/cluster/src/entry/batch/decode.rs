@@ -1,9 +1,11 @@
 //! Reads entries and proposals.
 
+use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
+use holdfast_engine::handler::CommandTable;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
-use holdfast_engine::transaction::Watch;
+use holdfast_engine::transaction::{Step, Watch};
 use holdfast_raft::wire::Malformed;
 use smallvec::SmallVec;
 
@@ -81,6 +83,34 @@ pub enum Proposal<'a> {
     Ticket(Ticket, usize),
     /// Later tokens of locks are greater than the last one by more than this.
     RaiseTokens(u64),
+}
+
+impl Proposal<'_> {
+    /// The keys that it watches.
+    pub(crate) fn watches(&self) -> &[Watch] {
+        match self {
+            Self::Transaction { watches, .. } | Self::Across { watches, .. } => watches,
+            _ => &[],
+        }
+    }
+
+    /// The commands that it runs, as far as `table` knows them. `db` and `args` are those of its decoder.
+    pub(crate) fn steps<'s>(
+        &'s self,
+        db: DbIndex,
+        args: Args<'s>,
+        table: &'s CommandTable,
+    ) -> impl Iterator<Item = Step<'s>> + Clone {
+        let (one, many) = match self {
+            Self::Command | Self::Once(_) => (Some((db, args)), &[][..]),
+            Self::Transaction { steps, .. } | Self::Across { steps, .. } => (None, &steps[..]),
+            _ => (None, &[][..]),
+        };
+        let all = one.into_iter().chain(many.iter().map(|(db, args)| (*db, &args[..])));
+        all.filter_map(|(db, args)| {
+            Some(Step { row: table.row_of(args).filter(|row| row.accepts(args.len()))?, args, db })
+        })
+    }
 }
 
 /// The name and the arguments of a command. Few have more than fit without an allocation.
@@ -211,7 +241,7 @@ impl<'a> Decoder<'a> {
         Some(self.count()?).filter(|count| *count > 0).ok_or(Malformed("command"))
     }
 
-    #[inline]
+    #[inline(always)]
     fn arg(&mut self) -> Result<&'a [u8], Malformed> {
         let len = self.len()?;
         self.take(len)
@@ -298,6 +328,7 @@ impl<'a> Decoder<'a> {
         Ok(Some(item))
     }
 
+    #[inline(always)]
     fn command(&mut self) -> Result<(), Malformed> {
         self.args.clear();
         for _ in 0..self.arg_count()? {

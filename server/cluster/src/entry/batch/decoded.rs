@@ -46,14 +46,6 @@ impl<'a> Item<'a> {
         Ok(Some(Self { bytes, proposal, args, db, touch, seen, rules, sender, is_of_source }))
     }
 
-    /// The keys that it watches.
-    pub(crate) fn watches(&self) -> &[Watch] {
-        match &self.proposal {
-            Proposal::Transaction { watches, .. } | Proposal::Across { watches, .. } => watches,
-            _ => &[],
-        }
-    }
-
     /// Whether one of its shards is busy.
     pub(crate) fn would_wait(&self, engine: &Engine) -> bool {
         let keyspace = engine.keyspace();
@@ -64,7 +56,7 @@ impl<'a> Item<'a> {
             db.0 < keyspace.databases()
                 && keyspace.is_busy(&Plan::One(engine.place(*db, key)), LockMode::Read)
         };
-        self.steps(engine.table()).any(is_busy) || self.watches().iter().any(is_watch_busy)
+        self.steps(engine.table()).any(is_busy) || self.proposal.watches().iter().any(is_watch_busy)
     }
 
     /// The commands that it runs, as far as `table` knows them.
@@ -72,22 +64,7 @@ impl<'a> Item<'a> {
         &'s self,
         table: &'s CommandTable,
     ) -> impl Iterator<Item = Step<'s>> + Clone {
-        let (one, many) = match &self.proposal {
-            Proposal::Command | Proposal::Once(_) => (Some((self.db, &self.args[..])), &[][..]),
-            Proposal::Transaction { steps, .. } | Proposal::Across { steps, .. } => {
-                (None, &steps[..])
-            }
-            _ => (None, &[][..]),
-        };
-        one.into_iter().chain(many.iter().map(|(db, args)| (*db, &args[..]))).filter_map(
-            |(db, args)| {
-                Some(Step {
-                    row: table.row_of(args).filter(|row| row.accepts(args.len()))?,
-                    args,
-                    db,
-                })
-            },
-        )
+        self.proposal.steps(self.db, &self.args, table)
     }
 
     /// The error of this proposal if memory is full; `None` if it needs none.

@@ -44,6 +44,7 @@ fn put_len(out: &mut Vec<u8>, len: usize) {
     out.push(left as u8);
 }
 
+#[inline(always)]
 fn put_args(out: &mut Vec<u8>, args: Args<'_>) {
     put_len(out, args.len());
     for arg in args {
@@ -84,12 +85,21 @@ impl Items {
         self.bytes.len()
     }
 
+    #[inline]
     fn begin(&mut self, kind: u8, db: DbIndex, touch: Touch) {
+        let [db_low, db_high] = db.0.to_le_bytes();
+        let flags = if touch == Touch::No { NO_TOUCH } else { 0 };
         self.count += 1;
-        self.bytes.push(kind);
-        self.bytes.extend_from_slice(&db.0.to_le_bytes());
-        self.flags_at = self.bytes.len();
-        self.bytes.push(if touch == Touch::No { NO_TOUCH } else { 0 });
+        self.flags_at = self.bytes.len() + FLAGS_OFFSET;
+        self.bytes.extend_from_slice(&[kind, db_low, db_high, flags]);
+        if self.rules.is_some() || self.sender.is_some() || self.source.is_some() {
+            self.put_origin();
+        }
+    }
+
+    /// Appends what few proposals have: ACL rules, a tracking client, or the time of a source.
+    #[inline(never)]
+    fn put_origin(&mut self) {
         if let Some(rules) = self.rules.take() {
             self.bytes[self.flags_at] |= HAS_RULES;
             put_len(&mut self.bytes, rules.len());

@@ -60,8 +60,13 @@ fn decode(bytes: &[u8]) -> Option<(u64, Suspect)> {
 impl Marks {
     /// Opens the file. Returns the entry that ended an earlier process, if there is one.
     pub(super) fn open(path: &Path) -> io::Result<(Self, Option<Suspect>)> {
-        let file =
-            files::private().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = files::private()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)
+            .map_err(files::naming(path))?;
         let mut bytes = [0; RECORD_LEN];
         let read = file.read_at(&mut bytes, 0)?;
         let (applying, mut suspect) = decode(&bytes[..read]).unwrap_or_default();
@@ -128,7 +133,7 @@ pub(super) fn read_left_out(path: &Path) -> io::Result<BTreeSet<u64>> {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
-        Err(error) => return Err(error),
+        Err(error) => return Err(files::naming(path)(error)),
     };
     parse(&text).ok_or_else(|| {
         io::Error::new(

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::peers::REPLY_TIMEOUT;
 use crate::peers::link::Link;
-use crate::protocol::requests::{BatchState, GetBatchState};
-use crate::protocol::rpc::{Rpc, RpcReply};
+use crate::protocol::requests::{GetBatchState, WorksLong};
+use crate::protocol::rpc::{Rpc, RpcError, RpcReply};
 use crate::request::client::{IfLost, LeaderClient};
 use crate::request::recover::IssuedTicket;
 
@@ -31,18 +31,18 @@ pub(super) struct Remote {
 /// Ends once the reply to batches of `len` bytes counts as lost: the leader is deposed, or has been silent for too long.
 ///
 /// A script may run for longer than anybody waits for a commit, so the leader is asked whether the batch still runs.
-/// These questions also show whether the link still carries anything.
+/// These questions also show whether the link still carries anything, and keep `works_long` current.
 pub(super) fn watchdog(
     client: &Arc<LeaderClient>,
     &Remote { leader, ref link, ref issued, .. }: &Remote,
     since: Instant,
     len: usize,
-    runs_long: &Arc<AtomicBool>,
+    works_long: &Arc<AtomicBool>,
 ) -> BoxFuture<'static, ()> {
     let client = Arc::clone(client);
     let link = Arc::clone(link);
-    let runs_long = Arc::clone(runs_long);
-    let question = GetBatchState(issued.ticket().number);
+    let works_long = Arc::clone(works_long);
+    let ticket = issued.ticket().number;
     let limit = client.reply_limit(len);
     Box::pin(async move {
         let overdue = async {
@@ -51,13 +51,18 @@ pub(super) fn watchdog(
             sleep_until(since + LONG_RUN).await;
             while Instant::now() < deadline {
                 let next = deadline.min(Instant::now() + client.peers.answer_timeout());
-                let response = timeout_at(next, link.ask(question.to_request())).await;
-                if let Ok(Ok(state)) = response.map(|response| BatchState::from_response(response?))
-                {
-                    runs_long.store(state.is_running, Relaxed);
-                    if state.is_running {
+                match ask(&link, &GetBatchState(ticket), next).await {
+                    Ok(state) if state.is_running => {
                         deadline = Instant::now() + limit;
+                        match ask(&link, &WorksLong { ticket }, next).await {
+                            Ok(answer) => works_long.store(answer, Relaxed),
+                            // An older release cannot tell work from a wait.
+                            Err(RpcError::Failed(_)) => works_long.store(true, Relaxed),
+                            Err(_) => {}
+                        }
                     }
+                    Ok(_) => works_long.store(false, Relaxed),
+                    Err(_) => {}
                 }
                 sleep_until(next).await;
             }
@@ -71,4 +76,9 @@ pub(super) fn watchdog(
             () = client.deposed(leader, IfLost::Retry) => {}
         }
     })
+}
+
+async fn ask<Q: Rpc>(link: &Arc<Link>, question: &Q, until: Instant) -> Result<Q::Reply, RpcError> {
+    let response = timeout_at(until, link.ask(question.to_request())).await;
+    Q::Reply::from_response(response.map_err(|_| RpcError::NoReply)??)
 }

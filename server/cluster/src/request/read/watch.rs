@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::index::{Lease, ReadLocation, ReadState};
 use super::{Reader, ask_for_versions};
-use crate::entry::batch::{Decoder, Item};
+use crate::entry::batch::Decoder;
 use crate::entry::outcome::Refusal;
 use crate::request::session::Access;
 
@@ -74,7 +74,7 @@ impl Reader {
     pub(super) fn watch_for_member(&self, reads: &[u8], now: UnixMillis) {
         let mut decoder = Decoder::over(reads);
         let mut keys = Vec::new();
-        while let Ok(Some(read)) = Item::next(&mut decoder)
+        while let Ok(Some(read)) = decoder.next()
             && !read.watches().is_empty()
             && !self.replica.is_partial()
         {

@@ -202,6 +202,8 @@ impl Nodes {
         network::with(|network| {
             (network.cut, network.is_flaky, network.delays, network.is_lossy) = Default::default();
             network.is_late = false;
+            network.narrow.clear();
+            network.rates.clear();
         });
         for id in self.ids() {
             executor::resume(id);

@@ -29,6 +29,7 @@ mod reads;
 mod rollback;
 mod server;
 mod skew;
+mod stuck;
 mod time;
 mod waiters;
 mod watches;

@@ -146,7 +146,7 @@ where
     with_logs(nodes, 4 << 10, play);
 }
 
-fn with_logs<F>(nodes: u64, log_len: u64, play: fn(Arc<Nodes>, Vec<GroupView>) -> F)
+pub(super) fn with_logs<F>(nodes: u64, log_len: u64, play: fn(Arc<Nodes>, Vec<GroupView>) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {

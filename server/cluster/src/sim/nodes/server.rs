@@ -64,6 +64,7 @@ impl Process {
             waiters: Arc::default(),
             pause: Arc::clone(&self.pause),
             settings: (&*config).into(),
+            counter: None,
             host: Arc::clone(&around) as _,
         };
         (Arc::new(env), move |raft| _ = around.raft.set(Arc::downgrade(raft)))

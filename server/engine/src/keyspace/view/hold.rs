@@ -118,7 +118,7 @@ impl<'k> View<'k> {
         // The length of the wait changes neither stored data nor replies.
         #[allow(clippy::disallowed_methods)]
         let pause = || std::thread::sleep(std::time::Duration::from_micros(500));
-        self.keyspace.stalls().run(|| {
+        self.keyspace.stalls().wait(|| {
             while !self.widen(plan) {
                 // Their holder may be a script that calls INFO.
                 self.showing_sizes(pause);

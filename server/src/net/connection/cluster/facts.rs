@@ -27,8 +27,6 @@ pub(super) const CROSS_SLOT: CommandError =
 pub(super) struct Examined<'a> {
     pub(super) entry: &'static CommandEntry,
     pub(super) args: Args<'a>,
-    pub(super) kind: Kind,
-    pub(super) facts: Facts,
     /// The error behind [`Facts::is_refused`].
     pub(super) refusal: Option<CommandError>,
     /// The reply behind [`Facts::is_moved`].
@@ -48,22 +46,17 @@ pub(super) struct Examiner<'a> {
 }
 
 impl Examiner<'_> {
-    /// Every command passes here, so facts that cannot hold for its kind are not looked up.
-    #[inline]
-    pub(super) fn examine<'a>(&self, entry: &'static CommandEntry, args: Args<'a>) -> Examined<'a> {
+    /// Every command passes here, so facts that cannot hold for its kind are not looked up. They are returned apart
+    /// from what must be dropped, so that they can stay in registers.
+    #[inline(always)]
+    pub(super) fn examine<'a>(
+        &self,
+        kind: Kind,
+        entry: &'static CommandEntry,
+        args: Args<'a>,
+    ) -> (Facts, Examined<'a>) {
         let Self { node, session, .. } = *self;
-        let kind = cluster::classify(node, session, entry, args);
-        let mut command = Examined {
-            entry,
-            args,
-            kind,
-            facts: Facts::default(),
-            refusal: None,
-            redirection: None,
-            scripts: Scripts::ByHash,
-            last_ids: Vec::new(),
-        };
-        let facts = &mut command.facts;
+        let mut facts = Facts::default();
         if kind == Kind::Local {
             facts.only_queues = cluster::only_queues(session, entry);
             facts.needs_only_session = cluster::needs_only_session(session, entry);
@@ -72,35 +65,42 @@ impl Examiner<'_> {
             if hears_messages || !facts.needs_only_session {
                 facts.catch_up = self.catch_up_before_local(entry);
             }
-            return command;
+            let command = Examined {
+                entry,
+                args,
+                refusal: None,
+                redirection: None,
+                scripts: Scripts::ByHash,
+                last_ids: Vec::new(),
+            };
+            return (facts, command);
         }
         let raft = &**self.cluster.home();
-        if self.state.is_busy() {
-            command.last_ids = last_ids::of(entry, args);
-        }
-        command.refusal = self.refusal(kind, entry, args);
-        command.redirection = cluster::moved(node, session, raft, (kind, entry), args);
-        command.scripts = Scripts::of(node, entry, args);
+        let may_have_ids = entry.row.waits_with.is_some() && self.state.is_busy();
+        let last_ids = if may_have_ids { last_ids::of(entry, args) } else { Vec::new() };
+        let refusal = self.refusal(kind, entry, args);
+        let redirection = cluster::moved(node, session, raft, (kind, entry), args);
+        let scripts = Scripts::of(node, entry, args);
         facts.blocks_as_read = cluster::blocks_as_read(session, entry);
         facts.blocks_behind_confirmations =
             session.confirmations.are_held() && may_block(entry.row, args);
         facts.may_be_stale = session.readonly && node.settings.raft_stale_reads();
-        facts.needs_last_ids =
-            !command.last_ids.is_empty() && last_ids::come_before(self.queue, &command.last_ids);
-        facts.is_refused = command.refusal.is_some();
-        facts.is_moved = command.redirection.is_some();
+        facts.needs_last_ids = !last_ids.is_empty() && last_ids::come_before(self.queue, &last_ids);
+        facts.is_refused = refusal.is_some();
+        facts.is_moved = redirection.is_some();
         facts.is_paused = is_paused(node, session, (kind, entry), args);
         facts.is_for_this_node =
             kind == Kind::OnLeader && (raft.leads() || entry.at == At::AsksLeaders);
-        facts.lacks_script = (command.scripts == Scripts::ByText || kind == Kind::Exec)
+        facts.lacks_script = (scripts == Scripts::ByText || kind == Kind::Exec)
             && cluster::names_unknown_script(node, session, (kind, entry), args);
         if kind == Kind::Read && must_catch_up(self.cluster, session, entry) {
             facts.catch_up = Some(Prerequisite::OwnWrites);
         }
-        command
+        (facts, Examined { entry, args, refusal, redirection, scripts, last_ids })
     }
 
     /// Why this node refuses a command that needs the cluster, if it does.
+    #[inline(always)]
     fn refusal(&self, kind: Kind, entry: &CommandEntry, args: Args<'_>) -> Option<CommandError> {
         let Self { node, session, .. } = *self;
         if (node.source.is_set() || node.import.is_active())
@@ -149,6 +149,7 @@ fn no_cluster(node: &Node) -> CommandError {
 /// Whether a server command must wait until this node has delivered all writes that the leader has
 /// acknowledged to this node's clients. Otherwise SUBSCRIBE could receive messages that were
 /// published before it, and the PING of a tracking client could overtake an invalidation.
+#[inline(always)]
 fn must_catch_up(cluster: &Cluster, session: &Session, entry: &CommandEntry) -> bool {
     session.queue.is_none()
         && (!entry.is_of_engine() || session.tracking.is_some())
@@ -163,6 +164,7 @@ pub(super) fn has_stuck_replica(cluster: &Cluster) -> bool {
 }
 
 /// Whether CLIENT PAUSE holds a command back.
+#[inline(always)]
 fn is_paused(
     node: &Node,
     session: &Session,

@@ -6,12 +6,14 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::vec::IntoIter;
 
 use holdfast_blocking::{BlockingCommand, undoing};
 use holdfast_cluster::{
-    Access, Cluster, CommandResult, Delivery, DeliveryEnd, Overlap, Pipeline, Position, Reason,
-    Refusal, Sending, give_back,
+    Access, Cluster, CommandResult, Completion, Delivery, DeliveryEnd, Overlap, Pipeline, Position,
+    Reason, Refusal, Sending, give_back,
 };
+use holdfast_engine::Reply;
 use holdfast_raft::runtime::tasks;
 
 use super::client_watch::ClientWatch;
@@ -20,7 +22,7 @@ use super::queue::{CommandQueue, Sent, Slot};
 use crate::net::connection::outage::owed_replies;
 use crate::net::connection::presence::{Delay, HELD_MAX, Stage, Verdict, decide};
 use crate::net::connection::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
-use crate::route::{CommandEntry, rights};
+use crate::route::{CommandEntry, deliver, rights};
 
 /// What a connection waits for before it takes more commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -205,7 +207,7 @@ impl InFlight {
         let owed = if self.may_overlap() { owed_replies(&results) } else { 0 };
         let unowed = results.len() - owed;
         let mut results = results.into_iter();
-        while let Some(mut result) = results.next() {
+        while let Some(mut result) = self.answer_plain(connection, &mut results, unowed) {
             self.answer_known(connection);
             let Some(Slot::Sent(mut sent)) = self.queue.pop() else {
                 unreachable!("Invariant: each result belongs to a command")
@@ -226,6 +228,11 @@ impl InFlight {
                 continue;
             }
             let undo = undo_of(&sent, &result);
+            if sent.may_block
+                && let Some(reply) = result.reply()
+            {
+                deliver::note_uncovered_pop(&connection.node, sent.entry.row, sent.db, reply);
+            }
             let mut delivery = delivery_of(&self.cluster, &mut result);
             let verdict = self.judge(connection, &result, undo.as_ref(), delivery.as_ref());
             let is_refused = verdict == Verdict::Refuse;
@@ -246,7 +253,6 @@ impl InFlight {
                 .answer(&self.cluster, &mut sent, result, self.pipeline.take_queued())
                 .await?;
             connection.owes_reply = false;
-            self.queue.recycle(sent.command);
             connection.follow_delivery(delivery);
             if verdict == Verdict::Probe {
                 Box::pin(connection.probe(undo)).await;
@@ -261,6 +267,36 @@ impl InFlight {
             }
         }
         Ok(())
+    }
+
+    /// Answers the oldest commands while they have taken nothing and wait for nothing. Moving their results and slots
+    /// would cost more than writing their replies. Returns the next result. The last `unowed` ones may go unanswered.
+    #[inline(never)]
+    fn answer_plain(
+        &mut self,
+        connection: &mut Connection,
+        results: &mut IntoIter<CommandResult>,
+        unowed: usize,
+    ) -> Option<CommandResult> {
+        while let Some(CommandResult::Done(completion)) = results.as_slice().first()
+            && let Completion::Command { reply, hits, misses, took_us } = completion
+            // The jobs that the leader keeps come as a push, see `delivery_of`.
+            && !matches!(reply, Reply::Push(_))
+            && let Some(sent) = self.queue.next_plain()
+        {
+            connection.owes_reply = results.len() > unowed;
+            connection.scratch.tally.lookups(*hits, *misses);
+            connection.count_command(sent, reply, *took_us);
+            connection.answer_command(sent, reply);
+            connection.owes_reply = false;
+            self.queue.pop();
+            results.next();
+            if connection.has_dropped_reply {
+                connection.session.closing = true;
+                self.abandon_with(results.collect());
+            }
+        }
+        results.next()
     }
 
     /// Decides whether the client gets this result. What its command has taken has an `undo` or a `delivery`.

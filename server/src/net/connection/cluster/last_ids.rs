@@ -16,10 +16,10 @@ pub(super) struct LastId<'a> {
     pub(super) stream: &'a [u8],
 }
 
-/// Finds the `$` arguments of a command, if it is a blocking read.
+/// Finds the `$` arguments of a command whose row has `waits_with`, if it blocks.
 pub(super) fn of<'a>(entry: &CommandEntry, args: &[&'a [u8]]) -> Vec<LastId<'a>> {
     let mut keys = Vec::new();
-    if entry.row.waits_with.is_some() && may_block(entry.row, args) {
+    if may_block(entry.row, args) {
         let _ = entry.row.each_key(args, |index, _| keys.push(index));
     }
     let ids = keys.iter().map(|key| LastId { place: key + keys.len(), stream: args[*key] });

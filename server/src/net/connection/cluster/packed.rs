@@ -2,35 +2,38 @@
 
 use holdfast_cluster::entry::batch::ArgList;
 use holdfast_raft::runtime::threads::run_copy;
+use smallvec::SmallVec;
+
+/// Most reads fit into this many bytes, and so need no allocation.
+const INLINE_LEN: usize = 72;
 
 /// Each argument follows its length.
 #[derive(Default)]
-pub(super) struct PackedCommand(Vec<u8>);
+pub(super) struct PackedCommand(SmallVec<[u8; INLINE_LEN]>);
 
 impl PackedCommand {
-    /// Another command, in the same buffer.
-    pub(super) fn refilled(mut self, args: &[&[u8]]) -> Self {
-        self.0.clear();
-        self.0.reserve_exact(args.iter().map(|arg| size_of::<usize>() + arg.len()).sum());
-        for arg in args {
-            self.0.extend_from_slice(&arg.len().to_ne_bytes());
-            self.0.extend_from_slice(arg);
-        }
-        self
-    }
-
-    /// Whether an idle connection may keep its buffer.
-    pub(super) fn is_short(&self) -> bool {
-        const LEN_MAX: usize = 512;
-        self.0.capacity() <= LEN_MAX
-    }
-
+    /// Replaces the command. It is written in place, because moving bytes that were just stored must wait for them.
     #[inline(always)]
+    pub(super) fn fill(&mut self, args: &[&[u8]]) {
+        let len = args.iter().map(|arg| size_of::<usize>() + arg.len()).sum();
+        self.0 = match len {
+            ..=INLINE_LEN => SmallVec::from_buf_and_len([0; INLINE_LEN], len),
+            _ => SmallVec::from_vec(vec![0; len]),
+        };
+        let mut rest = &mut self.0[..];
+        for arg in args {
+            let (head, tail) = rest.split_at_mut(size_of::<usize>());
+            head.copy_from_slice(&arg.len().to_ne_bytes());
+            let body;
+            (body, rest) = tail.split_at_mut(arg.len());
+            body.copy_from_slice(arg);
+        }
+    }
+
     pub(super) fn args(&self) -> ArgList<'_> {
         run_copy(self.0.len(), || self.unpack())
     }
 
-    #[inline(always)]
     fn unpack(&self) -> ArgList<'_> {
         let mut args = ArgList::new();
         let mut rest = &self.0[..];

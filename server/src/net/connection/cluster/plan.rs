@@ -157,7 +157,7 @@ pub(super) fn plan_error(state: &State, is_final: impl FnOnce() -> bool) -> Erro
 }
 
 /// Plans a command that has passed its checks.
-#[inline]
+#[inline(always)]
 pub(super) fn plan(state: &State, kind: Kind, facts: &Facts) -> Plan {
     let outside_batch = |action| Plan { action, batch: None };
     // These commands touch no data, so they need not stop a pipeline.
@@ -180,10 +180,12 @@ pub(super) fn plan(state: &State, kind: Kind, facts: &Facts) -> Plan {
         return outside_batch(Action::LookUpLastIds);
     }
     let batch = batch_with(state, kind, way);
-    Plan { action: batch.map_or(Action::Drain, |_| action_of(state, kind, facts)), batch }
+    let action = if batch.is_some() { action_of(state, kind, facts) } else { Action::Drain };
+    Plan { action, batch }
 }
 
 /// How a command would run by itself, or `None` if it joins no batch.
+#[inline(always)]
 fn way_of(state: &State, kind: Kind, facts: &Facts) -> Option<Way> {
     let follows_writes = state.overlaps && state.has_writes;
     let access = match kind {
@@ -204,6 +206,7 @@ fn way_of(state: &State, kind: Kind, facts: &Facts) -> Option<Way> {
 }
 
 /// How the batch runs once this command has joined it, or `None` if the command must wait for all earlier ones.
+#[inline(always)]
 fn batch_with(state: &State, kind: Kind, way: Way) -> Option<Way> {
     // Every member runs a change of the script cache, and a pause holds commands back one by one.
     let runs_alone = kind == Kind::Script || state.has_pause;
@@ -222,6 +225,7 @@ fn batch_with(state: &State, kind: Kind, way: Way) -> Option<Way> {
 }
 
 /// What happens to a command that may take its place behind the earlier ones.
+#[inline(always)]
 fn action_of(state: &State, kind: Kind, facts: &Facts) -> Action {
     let once_idle = |action| if state.is_busy() { Action::Drain } else { action };
     let is_met = |prerequisite: &Prerequisite| {

@@ -8,6 +8,7 @@ use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::protocol::message::Publication;
 use holdfast_cluster::{Access, Overlap, Pipeline};
 use holdfast_engine::Reply;
+use holdfast_engine::command::Group;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
 
@@ -15,9 +16,8 @@ use super::packed::PackedCommand;
 use super::plan::Way;
 use super::sent_exec::SentExec;
 use crate::node::Node;
-use crate::route::CommandEntry;
 use crate::route::cluster::{self, Kind, Scripts};
-use crate::route::exec;
+use crate::route::{At, CommandEntry, exec};
 use crate::session::Session;
 
 /// A batch is complete once it has this many commands, or the bytes below.
@@ -41,6 +41,13 @@ pub(super) struct Sent {
     pub(super) may_block: bool,
     /// Set if no client has sent it: it looks up the `$` at this place in the client's next command.
     pub(super) last_id_for: Option<usize>,
+}
+
+impl Sent {
+    /// Whether it may change the script cache, which this node must follow before the reply leaves.
+    pub(super) fn may_change_scripts(&self) -> bool {
+        self.entry.row.group == Group::Scripting || self.entry.at == At::Once
+    }
 }
 
 /// The place of a reply.
@@ -82,8 +89,6 @@ pub(super) struct CommandQueue {
     batch: BatchBuilder,
     /// How many slots there are up to the last command that may write.
     writes_until: usize,
-    /// The buffer of an answered command, which the next one reuses.
-    spare: PackedCommand,
 }
 
 impl CommandQueue {
@@ -164,6 +169,7 @@ impl CommandQueue {
     }
 
     /// Removes the oldest slot.
+    #[inline(always)]
     pub(super) fn pop(&mut self) -> Option<Slot> {
         debug_assert_eq!(self.batch.len, 0, "Invariant: the batch is sent before any reply");
         self.writes_until = self.writes_until.saturating_sub(1);
@@ -177,16 +183,20 @@ impl CommandQueue {
         self.writes_until = 1;
     }
 
+    /// The oldest command, if nothing but its reply follows from its result.
+    #[inline(always)]
+    pub(super) fn next_plain(&self) -> Option<&Sent> {
+        match self.slots.front()? {
+            Slot::Sent(sent @ Sent { exec: None, may_block: false, last_id_for: None, .. }) => {
+                (!sent.may_change_scripts()).then_some(sent)
+            }
+            _ => None,
+        }
+    }
+
     /// Whether the oldest slot has its reply already.
     pub(super) fn is_next_known(&self) -> bool {
         matches!(self.slots.front(), Some(Slot::Known(_)))
-    }
-
-    /// Keeps the buffer of an answered command, unless it is too large for an idle connection.
-    pub(super) fn recycle(&mut self, command: PackedCommand) {
-        if command.is_short() {
-            self.spare = command;
-        }
     }
 
     /// Frees the memory that a long pipeline has needed.
@@ -207,13 +217,14 @@ impl CommandQueue {
             _ => None,
         });
         if let Some(reader) = reader {
-            let mut args = reader.command.args().into_vec();
+            let before = std::mem::take(&mut reader.command);
+            let mut args = before.args().into_vec();
             args[place] = id;
-            reader.command = PackedCommand::default().refilled(&args);
+            reader.command.fill(&args);
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn push(&mut self, slot: Slot) {
         self.batch.len += 1;
         self.slots.push_back(slot);
@@ -249,6 +260,7 @@ impl CommandQueue {
     }
 
     /// Adds a command that `plan` lets join the batch.
+    #[inline(always)]
     pub(super) fn add(
         &mut self,
         node: &Arc<Node>,
@@ -301,16 +313,18 @@ impl CommandQueue {
             self.push(Slot::Known(reply));
             return Next::Commands;
         }
-        let command = std::mem::take(&mut self.spare).refilled(args);
         let may_block = next == Next::Batch;
         self.push(Slot::Sent(Sent {
             entry,
-            command,
+            command: PackedCommand::default(),
             db: session.db,
             exec,
             may_block,
             last_id_for: None,
         }));
+        if let Some(Slot::Sent(sent)) = self.slots.back_mut() {
+            sent.command.fill(args);
+        }
         // The key of a later read could be invalidated during the block, and be tracked no more when that runs.
         if may_block && session.tracking.is_some() {
             next = Next::Reply;

@@ -9,14 +9,15 @@ use holdfast_cluster::protocol::message::Publication;
 use holdfast_cluster::{
     Cluster, CommandResult, Completion, Delivery, Queued, Reason, Refusal, liveness,
 };
-use holdfast_engine::command::{Args, Group};
+use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::park_while;
 
 use super::queue::{Sent, Slot};
 use crate::net::connection::state::{Connection, End, owned};
+use crate::observe::Counter;
 use crate::route::exec::{self, Transaction};
-use crate::route::{self, At, CommandEntry, admit, deliver};
+use crate::route::{self, CommandEntry, Scratch, admit, deliver, measure, tally};
 
 /// A tracking client waits at most this long until this node has applied its writes.
 const OWN_WRITES_PATIENCE: Duration = Duration::from_secs(1);
@@ -131,6 +132,36 @@ impl Connection {
         route::after_command(&mut self.session);
     }
 
+    /// Counts a command that has run, and remembers the lock that it was granted. Only rare commands are unpacked.
+    #[inline(always)]
+    pub(super) fn count_command(&mut self, sent: &Sent, reply: &Reply, took_us: u64) {
+        let Self { node, session, scratch, .. } = self;
+        let Sent { entry, ref command, db, .. } = *sent;
+        scratch.tally.record(node, entry.id, took_us * 1000, reply.is_error());
+        if tally::is_slow(node, took_us) {
+            tally::note_duration(node, &session.client, entry.row, &command.args(), took_us);
+        }
+        if matches!(reply, Reply::Record(_)) {
+            deliver::note_grant(node, &session.client, (entry.row, &command.args()), db, reply);
+        }
+    }
+
+    /// As [`Self::answer_in_order`], for a command that is still packed.
+    #[inline(always)]
+    pub(super) fn answer_command(&mut self, sent: &Sent, reply: &Reply) {
+        self.close_at_outage(reply);
+        let reply_len = self.write_reply(reply);
+        let Self { node, session, scratch: Scratch { tally, .. }, .. } = self;
+        if measure::is_wanted(node, tally, reply_len) {
+            // Later commands may have begun a transaction, and this one would then count as queued.
+            let queue = session.queue.take();
+            let args = sent.command.args();
+            measure::answered(node, session, (sent.entry.row, &args), tally, reply_len);
+            session.queue = queue;
+        }
+        route::after_command(session);
+    }
+
     /// Answers a command that has its result, or lets it wait for its keys.
     pub(super) async fn answer(
         &mut self,
@@ -154,21 +185,12 @@ impl Connection {
                 None,
                 CommandResult::Done(Completion::Command { ref reply, hits, misses, took_us }),
             ) => {
-                let args = sent.command.args();
-                let Self { node, session, scratch, .. } = self;
-                scratch.tally.lookups(hits, misses);
-                scratch.tally.note(
-                    node,
-                    &session.client,
-                    (entry, &args),
-                    took_us * 1000,
-                    reply.is_error(),
-                );
-                self.note_reply(entry, &args, reply);
-                if entry.row.group == Group::Scripting || entry.at == At::Once {
-                    self.follow_script_change(entry, &args, reply).await?;
+                self.scratch.tally.lookups(hits, misses);
+                self.count_command(sent, reply, took_us);
+                if sent.may_change_scripts() {
+                    self.follow_script_change(entry, &sent.command.args(), reply).await?;
                 }
-                self.answer_in_order(entry, &args, reply);
+                self.answer_command(sent, reply);
             }
             (None, CommandResult::Blocked(wait)) => {
                 let timeout = wait.timeout_ms.map(Duration::from_millis);
@@ -225,6 +247,7 @@ impl Connection {
         if let Some(delivery) = delivery
             && !self.has_dropped_reply
         {
+            self.node.observe.stats.count(Counter::CoveredPops);
             self.jobs.push(delivery, &self.output);
         }
     }

@@ -13,8 +13,8 @@ use super::client_watch::ClientWatch;
 use crate::net::connection::presence::{Delay, Stage, Verdict};
 use crate::net::connection::state::{Connection, End, OwnedCommand};
 use crate::net::connection::waits::{deadline, unblocked_error};
-use crate::route::CommandEntry;
 use crate::route::wake::Blocked;
+use crate::route::{CommandEntry, deliver};
 use crate::session::Session;
 use crate::session::client::Unblock;
 
@@ -63,11 +63,16 @@ impl Connection {
         self.session.position = blocked.position;
         let args = blocked.command.arg_slices();
         let undo = reply.as_ref().and_then(|reply| blocked.command.undoing(reply));
+        if let Some(reply) = &reply {
+            deliver::note_uncovered_pop(&self.node, entry.row, db, reply);
+        }
         let mut delivery = reply.as_mut().and_then(|reply| cluster.router.deliveries.begin(reply));
         // A command that has moved its job, or has failed, cannot be undone and keeps its reply.
         let watch = watch.filter(|_| reply.is_none() || undo.is_some() || delivery.is_some());
         let delay = watch.map_or(Delay::default(), |mut watch| watch.check(outages));
         let reply = match (self.judge_reply(Stage::Blocked, delay, || undo), reply) {
+            // The job goes back, because its worker could send no further command and might drop it.
+            (Verdict::GoOn, Some(_)) if delivery.is_some() && self.is_ending() => return Ok(()),
             (Verdict::GoOn, Some(reply)) => reply,
             // It has not run, and its time may not be up.
             (Verdict::GoOn, None) if self.is_ending() => return Ok(()),

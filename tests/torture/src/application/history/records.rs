@@ -74,7 +74,7 @@ pub(in crate::application) struct Call {
     pub(in crate::application) list: String,
     /// What it writes or publishes, or the job that it has got.
     pub(in crate::application) id: String,
-    pub(super) shape: String,
+    pub(in crate::application) shape: String,
     pub(in crate::application) began: Duration,
     pub(in crate::application) attempts: Vec<Attempt>,
     /// The length of the list, as the reply has it.

@@ -31,7 +31,9 @@ pub(super) fn judge_attempt(
     // The proxy may pass a reset on as an orderly close.
     let looks_orderly = attempt.outcome == Outcome::ClosedEarly && !call.is_proxied();
     match excuses.for_drop(call, attempt) {
-        Some(excuse) if excuse.reason == Reason::Outage && looks_orderly => {
+        Some(excuse)
+            if matches!(excuse.reason, Reason::Outage | Reason::Suspected) && looks_orderly =>
+        {
             verdict.reject("dropped without a reset", attempt.span.from, details);
         }
         Some(excuse) => verdict.excuse("dropped", excuse),

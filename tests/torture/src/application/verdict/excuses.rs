@@ -7,6 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::service::Service;
+use crate::application::NODES;
 use crate::application::causes::PLANNED_STOP;
 use crate::application::history::{Attempt, Call, Outcome};
 use crate::application::incidents::{Incident, Incidents, Span, Trouble};
@@ -19,6 +20,8 @@ const BLOCK_MAX: Duration = Duration::from_secs(10);
 const STUCK_MAX: Duration = Duration::from_secs(5);
 /// A node must hold a command for this long before it may drop it.
 const HOLD_MIN: Duration = Duration::from_secs(2);
+/// A follower suspects no command of a crash before it has waited this long for the reply.
+const LONG_RUN: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
@@ -33,6 +36,7 @@ pub(super) enum Reason {
     Refused,
     Delayed,
     Queued,
+    Suspected,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +65,7 @@ impl fmt::Display for Excuse {
             Reason::Refused => "refused while nobody read the replies",
             Reason::Delayed => "its subscriber's node was late",
             Reason::Queued => "it waited for its turn at a busy node",
+            Reason::Suspected => "its leader died while it ran for long",
         };
         write!(out, "{reason} ({})", self.cause)
     }
@@ -121,7 +126,18 @@ impl<'a> Excuses<'a> {
             (Reason::Dropped, self.cause_of_drop(call, node, span)),
             (Reason::Outage, self.cause_of_outage(node, span, is_long)),
             (Reason::Refused, self.service.was_filled(span).then_some("full memory")),
+            (Reason::Suspected, self.cause_of_suspicion(call, attempt)),
         ])
+    }
+
+    /// A follower sends a slow script to no further leader if it may have killed one. That excuses no other command.
+    /// The history does not tell which node leads, so the crash of any counts.
+    fn cause_of_suspicion(&self, call: &Call, attempt: &Attempt) -> Option<&'static str> {
+        let deaths =
+            (0..NODES).filter_map(|node| self.incidents.during(node, Trouble::Dying, attempt.span));
+        let crash = deaths.map(|death| death.cause).find(|cause| *cause != PLANNED_STOP);
+        let has_lasted = attempt.span.to - attempt.span.from >= LONG_RUN;
+        crash.filter(|_| call.shape == "slow-script" && has_lasted)
     }
 
     /// Why this unanswered pop may have taken one job with it, and when.

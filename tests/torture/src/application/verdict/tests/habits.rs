@@ -31,6 +31,18 @@ fn what_a_client_has_sent_runs_unless_a_fault_keeps_its_node_from_serving() {
 }
 
 #[test]
+fn a_crash_of_another_node_excuses_only_a_slow_script_that_it_has_met() {
+    let script = "10 v@1 open 1; 10 v@1 write ledger a slow-script; 10 v@1 sent; 11.2 v@1 close peer; 11.2 v@1 unanswered";
+    let crash = |from| Run::calm().with(2, Trouble::Dying, from..from + 0.1);
+    let excused = "excused: dropped, its leader died while it ran for long (fault)";
+    assert_eq!(crash(10.8).judge(script, "ledger"), excused);
+    assert_eq!(crash(10.8).judge(&script.replace("slow-script", "plain"), "ledger"), DROPPED);
+    assert_eq!(crash(10.1).judge(&script.replace("11.2", "10.4"), "ledger"), DROPPED);
+    assert_eq!(crash(12.0).judge(script, "ledger"), DROPPED);
+    assert_eq!(Run::calm().stopped(2, 10.8..10.9).judge(script, "ledger"), DROPPED);
+}
+
+#[test]
 fn a_cut_excuses_only_the_next_call_of_a_connection_that_it_has_met() {
     let run = Run::calm().with(1, Trouble::Severed, 3.0..5.0);
     let dropped = "10 v@1 write ledger a plain; 10 v@1 sent; 10 v@1 close peer; 10 v@1 unanswered";
