@@ -10,6 +10,7 @@ import unittest
 from collections.abc import Iterator
 from pathlib import Path
 
+import yaml
 from charts import CHART, LAST_RELEASE, RELEASE, Refused, parent_chart, released_chart, render
 from pods import Resource
 
@@ -116,7 +117,7 @@ class Parents(unittest.TestCase):
             for spec in workloads.values():
                 del spec["selector"]
             selectors = [(it["metadata"]["name"], selector) for it in resources for selector in pod_selectors(it)]
-            self.assertEqual(len(selectors), 20)
+            self.assertEqual(len(selectors), 22)
             for owner, selector in selectors:
                 selected = [name for name in labels if selector.items() <= labels[name].items()]
                 self.assertEqual(selected, [name for name in labels if name in owner], owner)
@@ -131,7 +132,7 @@ class Parents(unittest.TestCase):
         def lasting(resources: list[Resource]) -> Resource:
             fields = ["selector", "serviceName", "podManagementPolicy", "volumeClaimTemplates"]
             return {f"{it['kind']}/{it['metadata']['name']}": [it.get("spec", {}).get(field) for field in fields]
-                    for it in resources}
+                    for it in resources if not it["metadata"]["name"].endswith("-sticky")}
 
         if subprocess.run(["git", "cat-file", "-e", RELEASE], check=False).returncode:
             self.skipTest("this checkout lacks the released commit")
@@ -166,6 +167,18 @@ class Placement(unittest.TestCase):
         for values, wanted in [({}, None), ({"trafficDistribution": "PreferClose"}, "PreferClose")]:
             service = first(render(AUTH | {"preferredZone": "a", "service": values}), "Service")
             self.assertEqual(service["spec"].get("trafficDistribution"), wanted)
+
+    def test_only_the_second_service_keeps_a_client_at_one_pod(self) -> None:
+        values = {"fullnameOverride": "x" * 60, "service": {"type": "LoadBalancer", "annotations": {"address": "mine"}}}
+        manifest = list(yaml.safe_load_all(Path("server/packaging/kubernetes/holdfast.yaml").read_text()))
+        for resources, name in (render(AUTH | values), "x" * 52), (manifest, "holdfast"):
+            services = {it["metadata"]["name"]: it for it in resources if it["kind"] == "Service"}
+            usual, sticky = services[name]["spec"], services[f"{name}-sticky"]["spec"]
+            self.assertNotIn("sessionAffinity", usual)
+            # A second load balancer would cost money, and could claim the address of the first.
+            self.assertNotIn("annotations", services[f"{name}-sticky"]["metadata"])
+            self.assertEqual(sticky, {"selector": usual["selector"], "ports": usual["ports"], "sessionAffinity": "ClientIP",
+                                      "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 86400}}})
 
     def test_affinity_adds_to_the_spread(self) -> None:
         required = "requiredDuringSchedulingIgnoredDuringExecution"

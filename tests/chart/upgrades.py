@@ -19,6 +19,8 @@ from charts import CHART, LAST_RELEASE, helm, parent_chart, released_chart
 from controller import start_control_plane, wait
 from pods import Resource, run
 
+UNLISTED = "The certificate does not list this name"
+
 
 def listed(kind: str, *options: str) -> dict[str, Resource]:
     items = json.loads(run("kubectl", "get", kind, "--output=json", *options))["items"]
@@ -58,11 +60,12 @@ def upgrade(old: Path, new: Path, values: Resource, names: list[str], *options: 
     wait("a pod is replaced", lambda: len(listed("pods", replaced)) == len(names))
     assert lasting() == before, "secrets or volumes have changed"
     for name in names:
-        assert reached(name) & reached(f"{name}-members") >= pods_of(name), f"{name} has lost pods"
+        assert reached(name) & reached(f"{name}-members") & reached(f"{name}-sticky") >= pods_of(name), f"{name} has lost pods"
 
 
 def plain(scratch: Path) -> None:
     upgrade(released_chart(scratch), CHART, {"tls": {"enabled": True}}, ["shop-holdfast"])
+    assert UNLISTED in run("helm", "get", "notes", "shop"), "the kept certificate is too old for the sticky Service"
 
 
 def reused(scratch: Path) -> None:
@@ -112,7 +115,7 @@ def rotation(_: Path) -> None:
     change = {"stringData": {"raft-secret": "new", "raft-secret-alternate": "old"}}
     run("kubectl", "patch", "secret", "shop-holdfast", "--patch", json.dumps(change))
     wanted = secrets()
-    deploy(CHART, values)
+    assert UNLISTED not in deploy(CHART, values)
     assert secrets() == wanted
     deploy(CHART, values | {"auth": {"password": "mine"}})
     wanted["shop-holdfast"]["password"] = base64.b64encode(b"mine").decode()
@@ -158,8 +161,14 @@ def trial(_: Path) -> None:
 
 
 def production(_: Path) -> None:
-    assert "WARNING" not in run(*readme_command(1), "--create-namespace")
-    wait("the pods exist", lambda: reached("holdfast") == pods_of("holdfast"))
+    notes = run(*readme_command(1), "--create-namespace")
+    assert "WARNING" not in notes and "rediss://holdfast-sticky.production.svc:6379" in notes, notes
+    wait("the pods exist", lambda: reached("holdfast") == reached("holdfast-sticky") == pods_of("holdfast"))
+    with tempfile.NamedTemporaryFile() as certificate:
+        Path(certificate.name).write_bytes(base64.b64decode(secrets()["holdfast-tls"]["tls.crt"]))
+        for service in "holdfast", "holdfast-sticky":
+            for host in service, f"{service}.production.svc", f"{service}.production.svc.cluster.local":
+                assert "does match" in run("openssl", "x509", "-noout", "-in", certificate.name, "-checkhost", host), host
 
 
 def main() -> None:

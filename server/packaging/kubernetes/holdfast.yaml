@@ -11,7 +11,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   # Each release has its own, so that an old pod that restarts during an update can still read its file.
-  name: holdfast-0.7.0
+  name: holdfast-0.8.0
   labels: {app.kubernetes.io/name: holdfast}
 data:
   holdfast.conf: |
@@ -36,6 +36,23 @@ metadata:
   name: holdfast
   labels: {app.kubernetes.io/name: holdfast}
 spec:
+  selector: {app.kubernetes.io/name: holdfast}
+  ports:
+    - name: redis
+      port: 6379
+      targetPort: redis
+---
+# For Celery's workers, which lose a task if their connections go to different members and one of those fails.
+# It is no default, because it keeps a client at a dead machine until Kubernetes notices.
+apiVersion: v1
+kind: Service
+metadata:
+  name: holdfast-sticky
+  labels: {app.kubernetes.io/name: holdfast}
+spec:
+  sessionAffinity: ClientIP
+  # The longest time that Kubernetes allows. A worker may open a further connection long after its first.
+  sessionAffinityConfig: {clientIP: {timeoutSeconds: 86400}}
   selector: {app.kubernetes.io/name: holdfast}
   ports:
     - name: redis
@@ -119,7 +136,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: holdfast}
       containers:
         - name: holdfast
-          image: holdfast:0.7.0
+          image: holdfast:0.8.0
           args:
             - /etc/holdfast/holdfast.conf
             - --raft-announce
@@ -220,7 +237,7 @@ spec:
       volumes:
         - name: config
           configMap:
-            name: holdfast-0.7.0
+            name: holdfast-0.8.0
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -19,6 +19,35 @@ tests:
             exp_annotations:
               summary: a knows of no leader
               description: Its clients get CLUSTERDOWN. Bring back a majority of the members.
+  - interval: 10s
+    input_series:
+      - series: holdfast_files_deleted{instance="a"}
+        values: 0 1
+      - series: holdfast_files_deleted{instance="b"}
+        values: 0 0
+    alert_rule_test:
+      - eval_time: 10s
+        alertname: HoldfastFilesDeleted
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: The files of a were deleted while it ran
+              description: Its memory may hold the only copy of the data, so do not kill it. See "Deleted files" in docs/recovery.md.
+  # A link of a stays stuck, and one of b works again.
+  - interval: 10s
+    input_series:
+      - series: holdfast_raft_stuck_links{instance="a"}
+        values: 0 2x6
+      - series: holdfast_raft_stuck_links{instance="b"}
+        values: 0 1 0x5
+    alert_rule_test:
+      - eval_time: 60s
+        alertname: HoldfastLinkStuck
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: Links of a carry heartbeats, but no entries
+              description: Large packets are probably lost. The log names the links. Compare the MTU of their machines with that of the network.
   # Without maxmemory there is no limit that memory could reach.
   - interval: 1m
     input_series:
@@ -55,7 +84,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: The cluster's clock is 39 s from the wall clock of a
-              description: If only this node says so, set its clock. If all do, EXPIREAT and stream ids are off by as much, until the cluster's clock has slewed, at 1.8 s per hour.
+              description: If only this node says so, set its clock. If all do, TIME, EXPIREAT and stream ids are off by as much, and the gap closes by only 1.8 s per hour. See "A wrong clock" in docs/recovery.md.
   # The backup of a has forked, and that of b fails for a moment.
   - interval: 1m
     input_series:
@@ -125,3 +154,23 @@ tests:
             exp_annotations:
               summary: The settings of the members differ, as a sees them
               description: The console and the log name the values, and how to settle them.
+  # The setting cannot act on a. It can on b after an upgrade, although b has uncovered pops.
+  - interval: 1m
+    input_series:
+      - series: holdfast_redelivery_inactive{instance="a"}
+        values: 1x20
+      - series: holdfast_redelivery_inactive{instance="b"}
+        values: 1x10 0x9
+      - series: holdfast_uncovered_blocking_pops_total{instance="b"}
+        values: 0+100x20
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: HoldfastRedeliveryInactive
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: HoldfastRedeliveryInactive
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: redeliver-keys is set on a, but cannot act
+              description: A failover can lose popped jobs. The field redelivery of INFO stats names the cause, and docs/queues.md the remedy.

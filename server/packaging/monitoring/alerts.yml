@@ -38,6 +38,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not write its data to disk"
 
+      - alert: HoldfastFilesDeleted
+        expr: holdfast_files_deleted == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The files of {{ $labels.instance }} were deleted while it ran"
+          description: Its memory may hold the only copy of the data, so do not kill it. See "Deleted files" in docs/recovery.md.
+
+      - alert: HoldfastServerClockOffset
+        expr: abs(holdfast_clock_offset_seconds) > 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of the server {{ $labels.instance }} is {{ $value }} s from its wall clock"
+          description: TIME, EXPIREAT and stream ids are off by as much, and the gap closes by only 1.8 s per hour. See "A wrong clock" in docs/recovery.md.
+
       - alert: HoldfastDiskFull
         expr: holdfast_disk_free_bytes / holdfast_disk_size_bytes < 0.1
         for: 1m
@@ -76,6 +91,15 @@ groups:
           summary: "A task of {{ $labels.instance }} has panicked"
           description: Its work may have stopped. Restart the node, and report the line of its log.
 
+      # Uncovered pops get no alert, because their key may well be a semaphore.
+      - alert: HoldfastRedeliveryInactive
+        expr: holdfast_redelivery_inactive == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "redeliver-keys is set on {{ $labels.instance }}, but cannot act"
+          description: A failover can lose popped jobs. The field redelivery of INFO stats names the cause, and docs/queues.md the remedy.
+
   - name: holdfast-raft
     rules:
       - alert: HoldfastNoLeader
@@ -92,7 +116,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster's clock is {{ $value }} s from the wall clock of {{ $labels.instance }}"
-          description: If only this node says so, set its clock. If all do, EXPIREAT and stream ids are off by as much, until the cluster's clock has slewed, at 1.8 s per hour.
+          description: If only this node says so, set its clock. If all do, TIME, EXPIREAT and stream ids are off by as much, and the gap closes by only 1.8 s per hour. See "A wrong clock" in docs/recovery.md.
 
       - alert: HoldfastGroupDown
         expr: holdfast_raft_group_has_quorum == 0
@@ -108,6 +132,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.addr }} has not answered the leader for {{ $value | humanizeDuration }}"
+
+      - alert: HoldfastLinkStuck
+        expr: holdfast_raft_stuck_links > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "Links of {{ $labels.instance }} carry heartbeats, but no entries"
+          description: Large packets are probably lost. The log names the links. Compare the MTU of their machines with that of the network.
 
       - alert: HoldfastAutopilotPaused
         expr: holdfast_autopilot_paused == 1

@@ -96,6 +96,7 @@ spread:
 # The zone that should lead, usually the application's. It needs Holdfast 0.5 and Kubernetes 1.35.
 preferredZone: ""
 
+# The Service FULLNAME. Of these, FULLNAME-sticky, which is for Celery's workers, takes only trafficDistribution.
 service:
   type: ClusterIP
   # PreferClose keeps each client in its own zone, even while that zone's machine is dead: see the README.

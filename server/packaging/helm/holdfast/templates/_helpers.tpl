@@ -62,6 +62,11 @@ labels:
 {{ if and (ne (toString .Values.rolloutGuard) "false") (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) }}yes{{ end }}
 {{- end }}
 
+{{/* The Service that sends all connections of a client to one pod. */}}
+{{- define "holdfast.stickyService" -}}
+{{ include "holdfast.name" . }}-sticky
+{{- end }}
+
 {{/* The domain in which each pod has its name. */}}
 {{- define "holdfast.domain" -}}
 {{ include "holdfast.name" . }}-members.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}

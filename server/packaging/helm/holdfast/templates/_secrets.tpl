@@ -10,6 +10,16 @@
 {{ .Values.tls.existingSecret | default (printf "%s-tls" (include "holdfast.name" .)) }}
 {{- end }}
 
+{{/* Empty unless Helm sees a certificate that does not list the sticky Service. An upgrade never replaces one. */}}
+{{- define "holdfast.lacksStickyName" -}}
+{{- if .Values.tls.enabled -}}
+{{- with lookup "v1" "Secret" .Release.Namespace (include "holdfast.tlsSecret" .) | dig "data" "tls.crt" "" -}}
+{{- $certificate := b64dec . | nospace | regexFind "[A-Za-z0-9+/=]{64,}" | b64dec -}}
+{{ if not (contains (include "holdfast.stickyService" $) $certificate) }}yes{{ end }}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
 {{/* A PodMonitor needs a metrics-token. If Helm sees that the user's Secret has none, the chart adds a Secret for it. */}}
 {{- define "holdfast.metricsSecret" -}}
 {{- $name := include "holdfast.authSecret" . -}}

@@ -58,9 +58,11 @@ data:
   {{- toYaml . | nindent 2 }}
   {{- else }}
   {{- $days := 3650 }}
-  {{- $service := printf "%s.%s" $name .Release.Namespace }}
-  {{- $hosts := list "localhost" $name $service (printf "%s.svc" $service)
-      (printf "%s.svc.%s" $service .Values.clusterDomain) (printf "*.%s" (include "holdfast.domain" .)) }}
+  {{- $hosts := list "localhost" (printf "*.%s" (include "holdfast.domain" .)) }}
+  {{- range list $name (include "holdfast.stickyService" .) }}
+  {{- $service := printf "%s.%s" . $.Release.Namespace }}
+  {{- $hosts = concat $hosts (list . $service (printf "%s.svc" $service) (printf "%s.svc.%s" $service $.Values.clusterDomain)) }}
+  {{- end }}
   {{- $authority := genCA (printf "%s CA" $name) $days }}
   {{- $pair := genSignedCert $name (list "127.0.0.1") $hosts $days $authority }}
   ca.crt: {{ b64enc $authority.Cert }}
