@@ -34,7 +34,7 @@ def check_backup(subject):
     last_write = time.monotonic()
     wait_until("the backup has the last write", lambda: time.monotonic() - last_write > subject.backup_age_s())
     directory = tempfile.mkdtemp(dir=subject.site.directory)
-    output([subject.server, "--restore", subject.store.url, "--dir", directory,
+    output([subject.server, "--restore", subject.store.url, "--dir", directory, *subject.store.directives,
             "--backup-key-file", str(subject.files.directory / "backup.key")], timeout_s=RESTORE_TIMEOUT_S)
     Path(directory, "restored.acl").unlink(missing_ok=True)
     restored = Node(subject.site, Host(), [subject.server, "--enable-debug-command", "yes"], directory=directory)

@@ -15,6 +15,7 @@ from pathlib import Path
 from applications import check_backup, run_jobs_and_locks
 from harness.processes import Failure, unwind_on_signals, wait_until
 from load import Load, fill
+from stores import OLD_CHAIN
 from subject import Subject
 from watch import MIB, Watch
 
@@ -47,9 +48,9 @@ class Week:
 
     def snapshot_the_backup(self):
         subject, store = self.subject, self.subject.store
-        known = store.snapshots()
+        known = len(store.names("snapshots"))
         subject.leader().ask("CONFIG", "SET", "backup-interval", "1")
-        self.write_until("the backup has a new snapshot", lambda: store.snapshots() > known)
+        self.write_until("the backup has a new snapshot", lambda: len(store.names("snapshots")) > known)
         subject.leader().ask("CONFIG", "SET", "backup-interval", "6h")
 
     def restart(self, node):
@@ -61,11 +62,11 @@ class Week:
     def run(self):
         subject, store, watch = self.subject, self.subject.store, self.watch
         self.write(1, "undisturbed")
-        chains = store.chains()
+        chains = store.names("records")
         with store.away():
             self.write(2, "the store is away")
         self.write_until("the backup has caught up", subject.is_backed_up)
-        if store.chains() != chains:
+        if store.names("records") != chains:
             raise Failure("the outage of the store has left a gap in the backup")
         self.write(2, "undisturbed")
         self.write_until(f"each node has made {SNAPSHOTS_MIN} snapshots by itself", lambda: watch.snapshots() >= SNAPSHOTS_MIN)
@@ -87,9 +88,9 @@ class Week:
             self.write(1, "after a transfer")
 
         # A week leaves one segment for about 250 writes, but this run must stand for more than its writes.
-        old = store.add_old_segments(min(self.writes, 240_000))
+        store.add_old_segments(min(self.writes, 240_000))
         self.snapshot_the_backup()
-        wait_until("the old segments are pruned", lambda: not old.exists())
+        wait_until("the old segments are pruned", lambda: not store.names(OLD_CHAIN))
         self.snapshot_the_backup()
         self.write_until("the week is over", lambda: self.load.count >= self.writes)
 
@@ -100,6 +101,7 @@ def main():
     parser.add_argument("--members", type=int, choices=(0, 1, 3), default=3, help="0 for a single server with its journal")
     parser.add_argument("--maxmemory", type=int, default=128, metavar="MIB")
     parser.add_argument("--writes", type=int, default=2_000_000)
+    parser.add_argument("--s3", metavar="WEED", help="back up to this program of SeaweedFS, and not to a folder")
     options, directives = parser.parse_known_args()
     if OWN_NETWORK not in os.environ:
         # The files name fixed ports, and no loopback addresses.
