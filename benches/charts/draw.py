@@ -1,10 +1,9 @@
-"""Draws a chart of scripts/bench: `draw.py FILE`, with its `kind` and its arguments as JSON on standard input."""
+"""Draws a chart of scripts/bench: `draw.py FILE`, with the arguments of `bars` as JSON on standard input."""
 
 from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable
 
 from matplotlib.figure import Figure
 
@@ -30,25 +29,5 @@ def bars(title: str, panels: dict[str, dict[str, float]], sides: list[str]) -> F
     return figure
 
 
-def shares(title: str, panels: dict[str, dict[str, list[float]]], multiples: list[float], label: str) -> Figure:
-    """One panel for each load, with a share between 0 and 1 at each multiple and a line for each side."""
-    figure = Figure(figsize=(10, 3.4), layout="constrained")
-    figure.suptitle(title, x=0.01, horizontalalignment="left", fontweight="bold")
-    for nth, (name, sides) in enumerate(panels.items(), 1):
-        axes = figure.add_subplot(1, len(panels), nth)
-        for colour, (side, values) in zip(COLOURS[1:], sides.items(), strict=False):
-            axes.plot(multiples, values, color=colour, label=side, marker="o")
-        axes.set(xscale="log", xlabel=label, ylim=(0, 1.05))
-        axes.set_xticks(multiples, [f"{multiple:g} ×" for multiple in multiples])
-        axes.minorticks_off()
-        axes.set_title(name, loc="left", fontsize=11)
-        axes.legend(loc="lower right", frameon=False)
-        axes.spines[["top", "right"]].set_visible(False)
-    return figure
-
-
-KINDS: dict[str, Callable[..., Figure]] = {"bars": bars, "shares": shares}
-
 if __name__ == "__main__":
-    arguments = json.load(sys.stdin)
-    KINDS[arguments.pop("kind", "bars")](**arguments).savefig(sys.argv[1], dpi=110)
+    bars(**json.load(sys.stdin)).savefig(sys.argv[1], dpi=110)

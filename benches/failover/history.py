@@ -1,4 +1,4 @@
-"""Turns a record into the history that tests/porcupine checks. docs/failover.md defines the format."""
+"""Turns a record into the history that tests/porcupine checks. docs/internals/testing.md defines the format."""
 
 from __future__ import annotations
 

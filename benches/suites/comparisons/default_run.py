@@ -67,13 +67,14 @@ def measure_server(pipeline: int, bench: Bench) -> None:
     compare(bench, bench.server(bench.peer()), bench.server(bench.ours()), pipeline)
 
 
-def measure_cluster(bench: Bench) -> None:
-    compare(bench, primary_with_replicas(bench.site, bench.peer()), bench.cluster(*LEASE_READS), pipeline=1)
+def measure_cluster(pipeline: int, bench: Bench) -> None:
+    compare(bench, primary_with_replicas(bench.site, bench.peer()), bench.cluster(*LEASE_READS), pipeline)
 
 
 # The mean of so many tests needs fewer rounds than a single load.
 SUITE = Suite("default-run", "all default tests of redis-benchmark, on one server and on three nodes, beside Redis", [
     Row("SERVER", "one server", partial(measure_server, 1)),
     Row("SERVER_P16", "one server, pipeline 16", partial(measure_server, 16)),
-    Row("CLUSTER", "three nodes with the lease", measure_cluster),
+    Row("CLUSTER", "three nodes with the lease", partial(measure_cluster, 1)),
+    Row("CLUSTER_P16", "three nodes with the lease, pipeline 16", partial(measure_cluster, 16)),
 ], rounds=15, seconds=0.2, has_peer=True, needs_disk=True)

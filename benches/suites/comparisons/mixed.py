@@ -12,7 +12,7 @@ from typing import NamedTuple
 from harness.deployments import Deployment, Node, primary_with_replicas
 from harness.network import Host
 from harness.processes import TIMEOUT_S, Failure, output
-from harness.production import ProductionCluster
+from harness.production import ClusterFiles, ProductionCluster
 
 from .. import charts, libraries
 from ..loads import Program, turn
@@ -80,13 +80,13 @@ def start_ours(bench: Bench) -> ProductionCluster:
     return ours
 
 
-def start_everysec(bench: Bench, ours: ProductionCluster) -> Deployment:
+def start_everysec(bench: Bench, files: ClusterFiles) -> Deployment:
     """It has the certificates and the password of our cluster, and also replicates over TLS."""
     def secured(host: Host) -> list[str]:
-        return [*ours.files.redis_directives(host.address), "--tls-replication", "yes", "--masterauth", ours.credentials.password,
-                "--tls-ca-cert-file", str(ours.credentials.authority), "--appendfsync", "everysec"]
+        return [*files.redis_directives(host.address), "--tls-replication", "yes", "--masterauth", files.credentials.password,
+                "--tls-ca-cert-file", str(files.credentials.authority), "--appendfsync", "everysec"]
 
-    return primary_with_replicas(replace(bench.site, credentials=ours.credentials), bench.peer(), secured)
+    return primary_with_replicas(replace(bench.site, credentials=files.credentials), bench.peer(), secured)
 
 
 def start_always(bench: Bench) -> Deployment:
@@ -127,7 +127,7 @@ def report_operation(bench: Bench, scenario: Scenario, operation: str, taken: Ma
 def measure_commands(scenario: Scenario, bench: Bench) -> None:
     bench = in_zones(bench)
     ours = start_ours(bench)
-    deployments = {EVERYSEC: start_everysec(bench, ours), OURS: ours, FOLLOWER: ours}
+    deployments = {EVERYSEC: start_everysec(bench, ours.files), OURS: ours, FOLLOWER: ours}
     if ALWAYS in scenario.sides:
         deployments[ALWAYS] = start_always(bench)
     leaders = {side: deployment.leader() for side, deployment in deployments.items()}
@@ -162,7 +162,7 @@ def measure_application(client: Client, sides: Sequence[str], bench: Bench) -> N
     ours = start_ours(bench)
     always = start_always(bench)
     # Each side has its variant of `clients/turns.js`.
-    set_ups = {EVERYSEC: (start_everysec(bench, ours), "tls"), ALWAYS: (always, ""), WAITAOF: (always, "waitaof"),
+    set_ups = {EVERYSEC: (start_everysec(bench, ours.files), "tls"), ALWAYS: (always, ""), WAITAOF: (always, "waitaof"),
                OURS: (ours, "native")}
     program = Program(bench.site.stack, bench.site.network.clients, [*ours.credentials.environment(), *client()])
     turns = {side: partial(turn, BesideWriters(program.in_variant(variant), MODERATE), deployment, deployment.leader)

@@ -5,15 +5,14 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Sequence
 from functools import partial
-from pathlib import Path
 
 from harness.deployments import primary_with_replicas
 from harness.production import ProductionCluster
 
-from .. import charts, libraries
+from .. import libraries
 from ..loads import Program, Sample, turn
-from ..suite import SHORT_TURN_S, Bench, Results, Row, Suite
-from ..table import middle, ratio, value_of
+from ..suite import SHORT_TURN_S, Bench, Row, Suite
+from ..table import middle, ratio
 
 TASKS = 64
 LINK_DELAY_MS = 1
@@ -27,7 +26,6 @@ PEERS = {"Redis": "", "WAITAOF": "waitaof"}
 # Where the application runs. It talks to the primary or leader, as it does behind HAProxy, or to its zone's follower.
 NEAR, FAR, FOLLOWER = PLACES = ("same zone", "other zone", "other zone, at its follower")
 COLUMNS = ("", "application", *PEERS, "Holdfast", *(f"÷ {peer}" for peer in PEERS))
-CHART = "zones.png"
 
 # Installs a program of `clients/`, and returns its command.
 Client = Callable[[], list[str]]
@@ -68,15 +66,6 @@ def measure(client: Client, peers: Sequence[str], bench: Bench) -> None:
                  *(ratio(rates[place], side) if side else "" for side in theirs))
 
 
-def illustrate(results: Results, directory: Path) -> str:
-    sides = ["Redis", "Redis with WAITAOF", "Holdfast"]
-    panels = {f"{title}: {place}": {side: value_of(cell) for side, cell in zip(sides, cells, strict=False) if cell}
-              for title, place, *cells in results.tables[COLUMNS]}
-    charts.draw(directory / CHART, panels=panels, sides=sides,
-                title="Three nodes in three zones: operations per second, each panel on its own scale")
-    return f"![Operations per second in three zones]({CHART})"
-
-
 def shared(work: str, tasks: int = TASKS) -> Client:
     return partial(libraries.node, "shared.js", work, str(tasks))
 
@@ -98,4 +87,4 @@ SUITE = Suite("zones", "the recommended cluster in three zones, beside Redis wit
     writes("BULLMQ_C50", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), "BULLMQ", stretch=JOB_STRETCH),
     reads("GET", "GET", shared("get")),
     reads("GET_1", "GET, one task", shared("get", tasks=1), "GET_LEASE"),
-], rounds=ROUNDS, seconds=SHORT_TURN_S, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
+], rounds=ROUNDS, seconds=SHORT_TURN_S, has_peer=True, needs_disk=True)

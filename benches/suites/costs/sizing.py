@@ -118,6 +118,11 @@ def lengthen_log(leader: Node) -> None:
     leader.benchmark(["-c", "1", "-n", "2000", "INCR", "entries"], leader.clients)
 
 
+def is_log_purged(node: Node) -> bool:
+    raft = node.info("raft")
+    return int(raft["raft_log_entries"]) < int(raft["raft_last_index"])
+
+
 def catch_up(cluster: Cluster, node: Node) -> None:
     index = int(cluster.leader().info("raft")["raft_last_index"])
     wait_until("the node has all data", lambda: int(node.info("raft")["raft_applied_index"]) >= index)
@@ -132,6 +137,8 @@ def measure_backlog(backlog: Backlog, bench: Bench) -> None:
     with working(node, backlog, count):
         snapshot(node)
     saving = peak_mib([node])
+    # The purge follows a moment after the snapshot. Without it, a new member would replay the log instead.
+    wait_until("the log is purged", lambda: is_log_purged(node))
     node.kill()
     node.start()
     catch_up(cluster, node)

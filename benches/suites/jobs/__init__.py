@@ -1,1 +1,1 @@
-"""What becomes of the jobs of Sidekiq and Celery when nodes fail."""
+"""What becomes of the jobs of Sidekiq, Celery, huey and RQ when nodes fail."""

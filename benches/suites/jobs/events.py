@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import signal
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from harness.deployments import Node
 from harness.network import cut_off
-from harness.processes import TIMEOUT_S, wait_until
+from harness.processes import TIMEOUT_S, output, wait_until
 from harness.production import ProductionCluster
 
 # This is long enough for the proxy to drop the node, and too short for the leader to put its jobs back unasked.
@@ -36,6 +38,17 @@ def hang(_cluster: ProductionCluster, node: Node) -> None:
     node.process.send_signal(signal.SIGSTOP)
     time.sleep(ABSENCE_S)
     node.process.send_signal(signal.SIGCONT)
+
+
+@contextmanager
+def without_power(node: Node) -> Iterator[None]:
+    """Nobody gets a reset, nor learns that the host is unreachable."""
+    nft = [*node.host.prefix, "nft", "-f", "-"]
+    output(nft, "add table ip dead\nadd chain ip dead out { type filter hook output priority 0; policy drop; }\n")
+    node.kill()
+    yield
+    output(nft, "delete table ip dead\n")
+    node.start()
 
 
 def cut(cluster: ProductionCluster, node: Node) -> None:

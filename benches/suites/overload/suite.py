@@ -1,25 +1,16 @@
-"""The rows of `overload`, and its picture."""
+"""The rows of `overload`."""
 
 from __future__ import annotations
 
 from functools import partial
-from pathlib import Path
 
-from .. import charts, libraries
-from ..suite import Results, Row, Suite
+from .. import libraries
+from ..suite import Row, Suite
 from . import info, reconnect, sweep
 from .crowd import generator
 
-CHART = "overload.png"
 
 haproxy = partial(libraries.require, "haproxy")
-
-
-def illustrate(results: Results, directory: Path) -> str:
-    charts.draw(directory / CHART, kind="shares", panels=results.series, multiples=sweep.MULTIPLES,
-                label="offered load, in multiples of the server's own capacity",
-                title="Under overload: the useful rate as a share of its peak")
-    return f"![The useful rate from half to ten times the capacity]({CHART})"
 
 
 SUITE = Suite("overload", "the recommended cluster behind HAProxy with too much work, beside Redis; needs root", [
@@ -28,4 +19,4 @@ SUITE = Suite("overload", "the recommended cluster behind HAProxy with too much 
     Row("INFO_BURST", "thousands of clients send INFO at once", info.measure_burst, [haproxy, generator]),
     Row("INFO_LATENCY", "INFO beside idle and blocked clients", info.measure_latency, [haproxy, generator]),
     Row("RECONNECT", "ioredis clients return after a kill", reconnect.measure, [haproxy, reconnect.program]),
-], seconds=2.5, has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
+], seconds=2.5, has_peer=True, needs_disk=True)

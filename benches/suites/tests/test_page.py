@@ -179,7 +179,7 @@ class ThePage(unittest.TestCase):
 
     def test_each_block_names_rows_that_exist(self):
         runs = plan(parse(["all"]), ["all"], Page())
-        self.assertEqual(runs[0].suite.name, "zones")
+        self.assertEqual(runs[0].suite.name, "mixed")
         for run in runs:
             for glob in run.options.only.split(","):
                 self.assertTrue(any(row.matches(glob) for row in run.suite.rows), f"{run.command}: {glob}")
