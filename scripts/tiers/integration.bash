@@ -71,7 +71,7 @@ nextest() {
     return $status
 }
 
-# Clusters mix this build with the last release. The test of copied disks needs 0.5.0, whose copies do not stop by themselves.
+# Clusters mix this build with the last release. Two tests need 0.5.0, which lacks redelivery, and whose copies do not stop by themselves.
 releases=(last 23478b3b)
 
 build_release() {

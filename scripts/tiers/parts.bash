@@ -3,9 +3,9 @@
 source scripts/checks/tools.bash
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-# Always the whole workspace: another choice of packages changes the features of their dependencies,
-# and cargo compiles those again.
-workspace=(--workspace --locked --config "target.'cfg(all())'.runner = ['$PWD/scripts/tiers/run-test']")
+cargo_options=(--locked --config "target.'cfg(all())'.runner = ['$PWD/scripts/tiers/run-test']")
+# Another choice of packages changes the features of their dependencies, and cargo compiles those again.
+workspace=(--workspace "${cargo_options[@]}")
 
 export HOLDFAST_MEMORY_DIR=/dev/shm
 [[ $(df --output=avail /dev/shm 2>/dev/null | tail -1) -gt 1000000 ]] || HOLDFAST_MEMORY_DIR=${TMPDIR:-/tmp}

@@ -2,7 +2,7 @@
 # The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
 # scales the number of seeds.
 
-soak_parts=(slow week mutants torture arq porcupine locks seeds compat fuzz packages dist tuned windows kubernetes reconnects engines large upgrades)
+soak_parts=(slow week mutants torture arq porcupine locks seeds compat fuzz sanitizer packages dist tuned windows kubernetes reconnects engines large upgrades)
 minutes=${HOLDFAST_SOAK_MINUTES:-10}
 seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
 
@@ -16,7 +16,9 @@ soak_slow() {
 soak_week() {
     local -x HOLDFAST_SERVER_BIN=$target/quick/holdfast-server
     install_peers && cargo build --locked --profile quick -p holdfast --bin holdfast-server &&
-        test_week --redeliver-keys 'queue:*' && test_week --members 1 --maxmemory 1280 && test_week --members 0
+        test_week --redeliver-keys 'queue:*' && test_week --members 1 --maxmemory 1280 && test_week --members 0 || return
+    [[ -n ${HOLDFAST_WEED_BIN:-} ]] || { skip "a quiet week on S3" "SeaweedFS is missing"; return 0; }
+    test_week --s3 "$HOLDFAST_WEED_BIN"
 }
 
 soak_mutants() { scripts/mutants; }
@@ -93,6 +95,19 @@ soak_fuzz() {
         scripts/fuzz "$(basename "$file" .rs)" "$minutes" || status=1
     done
     return $status
+}
+
+# Runs the unit tests of the packages that have unsafe code under the address sanitizer, Lua's C code included.
+# The sanitizer cannot see into mimalloc's heap, which only the tests of holdfast-alloc use.
+soak_sanitizer() {
+    local host
+    host=$(rustc +nightly --print host-tuple 2>/dev/null) || { skip "the sanitizer" "it needs a nightly toolchain"; return 0; }
+    have_programs "the sanitizer" clang:clang || return 0
+    # With a target, macros and build scripts are compiled without the sanitizer. Frames are larger under it.
+    CARGO_TARGET_DIR=$target/sanitizer RUSTFLAGS=-Zsanitizer=address RUST_MIN_STACK=$((64 << 20)) \
+        CC=clang HOLDFAST_LUA_CFLAGS=-fsanitize=address with_output record_cargo_tests \
+        cargo +nightly test "${cargo_options[@]}" --target "$host" --no-fail-fast --lib \
+        -p holdfast-engine -p holdfast-alloc -p holdfast-os -p redlock-client
 }
 
 soak_packages() { cargo build "${workspace[@]}" --bins --tests && scripts/packages; }

@@ -14,6 +14,7 @@ mod machines;
 mod migration;
 mod production;
 mod proxies;
+mod recovery;
 mod second_year;
 mod staging;
 
@@ -48,7 +49,7 @@ const PAGES: [&str; 14] = [
     MEMBERS_PAGE,
     "docs/upgrade.md",
     "docs/backup.md",
-    "docs/recovery.md",
+    RECOVERY_PAGE,
     "docs/tls-and-users.md",
 ];
 /// This page needs a cluster of its own.
@@ -60,6 +61,10 @@ const MIGRATION_PAGE: &str = "docs/migration.md";
 const MEMBERS_PAGE: &str = "docs/members.md";
 const GROUPS_SECTION: &str = "With several groups";
 const PRODUCTION_SECTION: &str = "With the autopilot";
+/// Two sections of this page need a fault, and a cluster of their own.
+const RECOVERY_PAGE: &str = "docs/recovery.md";
+const DELETION_SECTION: &str = "Deleted files";
+const CLOCK_SECTION: &str = "A wrong clock";
 
 /// The text of every `sh` block, in order.
 fn blocks(document: &str) -> Vec<String> {
@@ -105,10 +110,14 @@ fn page(name: &str) -> String {
     fs::read_to_string(root().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
+fn section(name: &str, title: &str) -> String {
+    let text = page(name);
+    let section = text.split("\n## ").find(|section| section.starts_with(title));
+    section.unwrap_or_else(|| panic!("{name} has no section '{title}'")).to_owned()
+}
+
 fn members_section(title: &str) -> String {
-    let members = page(MEMBERS_PAGE);
-    let section = members.split("\n## ").find(|section| section.starts_with(title));
-    section.unwrap_or_else(|| panic!("{MEMBERS_PAGE} has no section '{title}'")).to_owned()
+    section(MEMBERS_PAGE, title)
 }
 
 /// The block of the backup page that makes a separate cluster from copies of the disks.
@@ -121,6 +130,8 @@ fn common_part(name: &str) -> String {
     page(name)
         .replace(&members_section(GROUPS_SECTION), "")
         .replace(&members_section(PRODUCTION_SECTION), "")
+        .replace(&section(RECOVERY_PAGE, DELETION_SECTION), "")
+        .replace(&section(RECOVERY_PAGE, CLOCK_SECTION), "")
         .replace(&staging_block(), "true")
 }
 
@@ -206,6 +217,15 @@ fn procedures_for_several_groups_work() {
     let server = Server::start(Kind::Ours, &[]);
     let mut hosts = Hosts::new(&server.dir().join("reader"), (server.addr().port(), 0), &[]);
     groups::run(&[page(GROUPS_PAGE), members_section(GROUPS_SECTION)], &mut hosts);
+}
+
+#[test]
+fn procedures_for_deleted_files_and_a_wrong_clock_work() {
+    let Some(_turn) = turn() else { return };
+    let server = Server::start(Kind::Ours, &[]);
+    let mut hosts = Hosts::new(&server.dir().join("reader"), (server.addr().port(), 0), &[]);
+    recovery::recover_deleted_files(&blocks(&section(RECOVERY_PAGE, DELETION_SECTION)), &mut hosts);
+    recovery::correct_the_clock(&blocks(&section(RECOVERY_PAGE, CLOCK_SECTION))[0], &mut hosts);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Style rules that a program can check: layers, file sizes, module headers, forbidden words, and a
+//! Style rules that a program can check: layers, file sizes, module headers, links, and a
 //! transcript for every command. Reads the sources as text.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
@@ -212,54 +212,17 @@ fn the_raft_package_is_not_re_exported() {
     none(&found, "import from holdfast_raft by its own name");
 }
 
+/// They are outside the workspace, whose lints deny these words.
 #[test]
-fn nothing_is_left_undone_and_nothing_unwraps() {
-    // Joined from pieces, so that this file does not match.
-    let words = [".unwrap", "()"].concat();
-    let macros = ["todo", "unimplemented", "dbg"].map(|name| format!("{name}!("));
+fn the_bindings_have_no_unwrap_and_no_unsafe_code() {
     let mut found = Vec::new();
-    for source in files(&[".rs"]).iter().filter(|source| !source.is_test()) {
-        // Fuzz bodies and benches are tests, and the test library may panic with a reason.
-        if ["fuzz/", "benches/", "tests/"].iter().any(|dir| source.path.starts_with(dir)) {
-            continue;
-        }
-        for (number, line) in source.code() {
-            if line.contains(&words) || macros.iter().any(|name| line.contains(name)) {
-                found.push(format!("{}:{number}: {}", source.path, line.trim()));
-            }
-        }
+    for source in sources_of(&["redlock-client/node", "redlock-client/python"]) {
+        let denied = source
+            .code()
+            .filter(|(_, line)| [".unwrap()", "unsafe "].iter().any(|word| line.contains(word)));
+        found.extend(denied.map(|(number, _)| format!("{}:{number}", source.path)));
     }
-    none(&found, "not outside tests");
-}
-
-#[test]
-fn unsafe_code_is_only_in_the_allowed_modules() {
-    let mut found = Vec::new();
-    for source in files(&[".rs"]) {
-        let allowed = source.path.starts_with("server/engine/src/record/")
-            || source.path.starts_with("server/engine/src/script/bridge/")
-            || source.path.starts_with("server/alloc/")
-            || source.path == "redlock-client/src/net/exit.rs"
-            || source.path == "server/os/src/linux/lease.rs"
-            || source.path == "server/os/src/linux/tcp.rs";
-        if allowed {
-            continue;
-        }
-        for (number, line) in source.code() {
-            let words = ["unsafe {", "unsafe fn", "unsafe impl", "unsafe extern"];
-            let quoted = line.contains(&format!("\"{}", words[0]));
-            if !quoted
-                && words[..].iter().any(|word| line.contains(word))
-                && !line.contains("let words")
-            {
-                found.push(format!("{}:{number}: {}", source.path, line.trim()));
-            }
-        }
-    }
-    none(
-        &found,
-        "unsafe outside records, the Lua bridge, the allocator, atexit, file leases and TCP_INFO",
-    );
+    none(&found, "return an error, or use a safe call");
 }
 
 #[test]
