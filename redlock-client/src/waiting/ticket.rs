@@ -79,7 +79,8 @@ impl Ticket {
                 }
                 let is_free = releases > self.releases_tried && !line.is_taken();
                 let position = line.position(self.id);
-                self.was_listed |= position.is_some();
+                // The line may have listed and forgotten it while its task was making an attempt.
+                self.was_listed |= position.is_some() || line.has_forgotten(self.id);
                 // A waiter that was taken for dead has waited longest, and would else starve.
                 let ahead = position.unwrap_or(if self.was_listed { 0 } else { line.waiters() });
                 is_free.then(|| u32::try_from(ahead).unwrap_or(u32::MAX))
@@ -115,5 +116,31 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         self.announce(Notice::Leaves(self.id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::net::address::Peers;
+    use crate::redlock::NodeTimeout;
+
+    #[tokio::test]
+    async fn a_waiter_that_lost_its_place_during_an_attempt_asks_at_the_next_release() {
+        let peers = Arc::new(Peers::new(std::iter::empty()));
+        let nodes =
+            Nodes::new(Vec::new(), peers, NodeTimeout::Adaptive, Vec::new(), Arc::default());
+        let mut ticket = Ticket::new(&Arc::new(nodes), &"k".into(), Arc::default()).unwrap();
+        let mut line = Line::default();
+        [ticket.id, 1, 2, 3].into_iter().for_each(|id| line.note(Notice::Waits(id)));
+        for other in [1, 2] {
+            line.note(Notice::Holds(other));
+            line.note_release();
+        }
+        let (_sender, heard) = watch::channel(line);
+        ticket.line = heard;
+        assert!(ticket.turn().now_or_never().is_some(), "it waits behind those that came later");
     }
 }

@@ -13,6 +13,8 @@ pub(crate) const CHANNEL: &[u8] = b"redlock:released:";
 const OVERTAKEN_MAX: u8 = 2;
 /// Bounds the memory if clients keep dying while the lock stays held.
 const WAITERS_MAX: usize = 4096;
+/// A waiter looks at the line again after each attempt, and far fewer are overtaken during one.
+const FORGOTTEN_MAX: usize = 256;
 
 /// What a waiter tells the others, with its random number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +54,8 @@ struct Waiter {
 #[derive(Default)]
 pub(crate) struct Line {
     waiters: VecDeque<Waiter>,
+    /// The latest waiters that were taken for dead.
+    forgotten: VecDeque<u64>,
     releases: u64,
     /// Whether a waiter has taken the lock since the latest release.
     is_taken: bool,
@@ -82,7 +86,13 @@ impl Line {
                 self.is_taken = true;
                 // An unknown winner has waited since before this client began to listen.
                 let ahead = self.position(id).unwrap_or(0);
-                self.waiters.iter_mut().take(ahead).for_each(|waiter| waiter.overtaken += 1);
+                for waiter in self.waiters.iter_mut().take(ahead) {
+                    waiter.overtaken += 1;
+                    if waiter.overtaken == OVERTAKEN_MAX {
+                        self.forgotten.push_front(waiter.id);
+                    }
+                }
+                self.forgotten.truncate(FORGOTTEN_MAX);
                 self.waiters.retain(|waiter| waiter.id != id && waiter.overtaken < OVERTAKEN_MAX);
             }
             Notice::Leaves(id) => self.waiters.retain(|waiter| waiter.id != id),
@@ -92,6 +102,11 @@ impl Line {
     /// Number of waiters ahead of this one, if it is in the line.
     pub(crate) fn position(&self, id: u64) -> Option<usize> {
         self.waiters.iter().position(|waiter| waiter.id == id)
+    }
+
+    /// Whether this waiter has recently lost its place, because others have overtaken it.
+    pub(crate) fn has_forgotten(&self, id: u64) -> bool {
+        self.forgotten.contains(&id)
     }
 
     pub(crate) fn waiters(&self) -> usize {
@@ -123,6 +138,7 @@ mod tests {
         assert_eq!((line.position(1), line.position(4)), (Some(0), Some(2)));
         line.note(Notice::Holds(3));
         assert_eq!((line.position(1), line.position(4)), (None, Some(0)));
+        assert_eq!([1, 2, 4].map(|id| line.has_forgotten(id)), [true, false, false]);
     }
 
     #[test]
