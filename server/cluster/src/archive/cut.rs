@@ -139,6 +139,15 @@ fn add_phases(
     Ok(())
 }
 
+/// Adds what a round has settled.
+///
+/// A group that the round no longer names was emptied by a merge. Its last entries were fetched, but no round will settle
+/// them, and a late phase among them would hold the other groups back for ever.
+pub(super) fn settle(settled: &mut Indexes, round: Indexes) {
+    settled.values_mut().for_each(|next| *next = u64::MAX);
+    settled.extend(round);
+}
+
 /// The latest sound cut within `settled` and up to the time `until`. `is_over` knows the programs that the applied
 /// entries have ended.
 pub(super) fn find(
@@ -184,5 +193,36 @@ pub(super) fn find(
         if cut == before {
             return cut;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A log whose entries, from index 10 on, have these phases of one program.
+    fn window(phases: &[Phase]) -> Window {
+        let mut window = Window { next: 10, ..Window::default() };
+        for phase in phases {
+            let mut entry = Entry { log_id: FIRST_ENTRY, payload: EntryPayload::Blank };
+            entry.log_id.index = window.next;
+            let phases = vec![(Work::Program(1), *phase)];
+            window.entries.push_back(Pending { entry, stamp: UnixMillis(0), phases });
+            window.next += 1;
+        }
+        window
+    }
+
+    #[test]
+    fn a_late_phase_in_an_emptied_group_holds_the_others_back_for_one_round_only() {
+        let windows =
+            BTreeMap::from([(0, window(&[Phase::Step, Phase::End])), (2, window(&[Phase::Step]))]);
+        let mut settled = Indexes::new();
+        let mut cut_after = |round: &[(GroupId, u64)]| {
+            settle(&mut settled, round.iter().copied().collect());
+            find(&windows, &settled, UnixMillis(i64::MAX), |_| false)
+        };
+        assert_eq!(cut_after(&[(0, 12), (2, 10)]), [(0, 10), (2, 10)].into());
+        assert_eq!(cut_after(&[(0, 12)]), [(0, 12), (2, 11)].into());
     }
 }

@@ -145,7 +145,7 @@ impl<'a> Replay<'a> {
             }
         }
         if let Some(settled) = settled.filter(|_| self.finds_ends) {
-            self.settled.extend(settled);
+            cut::settle(&mut self.settled, settled);
             let is_over = |number| self.machine.applied.ledger().programs.is_over(number);
             for (group, next) in cut::find(&self.windows, &self.settled, until, is_over) {
                 let end = self.ends.entry(group).or_default();
