@@ -170,6 +170,17 @@ impl Stream {
         in_socket.unwrap_or(0) + if self.holds_output() { TLS_HELD_MAX } else { 0 }
     }
 
+    /// Whether the system has waited in vain for an acknowledgement, and has sent a packet again.
+    pub(crate) fn is_resending(&self) -> bool {
+        let silence = self.socket().and_then(|socket| holdfast_os::tcp_silence(socket.as_raw_fd()));
+        silence.is_some_and(|silence| silence.unanswered > 0)
+    }
+
+    /// What has ended the connection, unless a read or a write has returned that already.
+    pub(crate) fn take_error(&self) -> Option<io::Error> {
+        socket2::SockRef::from(&self.socket()?).take_error().ok()?
+    }
+
     /// For how long the latest input has been here, if the kernel tells.
     pub(crate) fn input_age(&self) -> Option<Duration> {
         holdfast_os::tcp_input_age(self.socket()?.as_raw_fd())

@@ -60,7 +60,12 @@ impl Connection {
             // As for the rest of its output, a slow client is waited for unless it is thrown out.
             let is_evicted = !matches!(end, Ok(()) | Err(End::Left))
                 || self.session.client.killed() == Kill::Now;
-            let sign = match self.stream.peer().max(self.departure.peer()) {
+            let peer = self.stream.peer().max(self.departure.peer());
+            if let Some(error) = self.stream.take_error() {
+                self.note_broken(&error);
+            }
+            let sign = match peer {
+                _ if self.departure.was_aborted() => Sign::Abort,
                 _ if is_evicted && began.elapsed() > ACKNOWLEDGEMENT_TIME => Sign::Reset,
                 Peer::Gone => Sign::Reset,
                 Peer::Ended => Sign::Close,

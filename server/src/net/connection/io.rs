@@ -15,6 +15,7 @@ use tokio::io::AsyncWrite;
 use tokio::time::{Instant, Sleep};
 
 use super::jobs::Sign;
+use super::signs::Departure;
 use super::state::{Connection, End, Event, LARGE_LEN_MIN, READ_LEN};
 use crate::net::Stream;
 use crate::node::Node;
@@ -239,8 +240,9 @@ impl Connection {
     }
 
     #[cold]
-    fn note_broken(&mut self, error: &io::Error) {
+    pub(super) fn note_broken(&mut self, error: &io::Error) {
         tracing::debug!(client = self.session.client.id, %error, "connection failed");
+        self.departure.note_error(error);
         self.departure.end_output();
     }
 
@@ -295,6 +297,7 @@ fn class(session: &Session) -> ClientClass {
 pub(super) fn bound_output(
     node: &Node,
     stream: &mut Stream,
+    departure: &mut Departure,
     session: &mut Session,
     output: &mut Output,
 ) -> bool {
@@ -305,18 +308,19 @@ pub(super) fn bound_output(
     if output.len() <= bound {
         return false;
     }
-    bound_long_output(node, stream, session, output)
+    bound_long_output(node, stream, departure, session, output)
 }
 
 #[inline(never)]
 fn bound_long_output(
     node: &Node,
     stream: &mut Stream,
+    departure: &mut Departure,
     session: &mut Session,
     output: &mut Output,
 ) -> bool {
     if !node.persist.journal.holds_replies() && !session.confirmations.are_held() {
-        write_early(stream, output);
+        write_early(stream, departure, output);
     }
     output.close_long_tail();
     let is_over = over_hard_limit(node, session, output.len());
@@ -342,13 +346,14 @@ fn over_hard_limit(node: &Node, session: &Session, len: usize) -> bool {
 
 /// Sends what the socket accepts at once, so that the replies of a long pipeline do not pile up.
 /// The last reply stays incomplete, so that what it has taken can still be given back.
-fn write_early(stream: &mut Stream, output: &mut Output) {
+fn write_early(stream: &mut Stream, departure: &mut Departure, output: &mut Output) {
     const KEPT_LEN: usize = "\r\n".len();
     while output.len() > KEPT_LEN {
         let chunk = output.chunk();
         match stream.try_write(&chunk[..chunk.len().min(output.len() - KEPT_LEN)]) {
-            Ok(0) | Err(_) => return,
+            Ok(0) => return,
             Ok(sent) => output.advance(sent),
+            Err(error) => return departure.note_error(&error),
         }
     }
 }

@@ -29,6 +29,8 @@ enum Transfer {
     Unsent,
     /// The socket has all of it. The jobs came to this node so long ago.
     Unacknowledged(Duration),
+    /// The socket has all of it, and sends it again, because its acknowledgement is overdue.
+    Overdue,
     /// The socket has all of it, and the client has closed before it arrived.
     Crossed,
     /// The client's machine has all of it. It was written so long ago.
@@ -44,11 +46,15 @@ pub(super) enum Sign {
     Close,
     /// Nothing more can reach it.
     Reset,
+    /// It has done nothing. This node's own machine has dropped the connection.
+    Abort,
 }
 
 /// Returns `None` while the delivery goes on.
 fn decide(transfer: Transfer, sign: Sign) -> Option<DeliveryEnd> {
     match (transfer, sign) {
+        // The connection on which a worker records its job has probably gone too.
+        (_, Sign::Abort) => Some(DeliveryEnd::Failed),
         (Transfer::Acknowledged(_), Sign::Command) => Some(DeliveryEnd::Confirmed),
         (Transfer::Acknowledged(age), Sign::Silence) if age < RECORDING_TIME => None,
         (Transfer::Acknowledged(_), _) => Some(DeliveryEnd::Presumed),
@@ -129,6 +135,7 @@ impl JobReplies {
                 None => Transfer::Unsent,
                 Some(at) if reply.end <= acknowledged => Transfer::Acknowledged(at.elapsed()),
                 Some(_) if self.has_client_closed => Transfer::Crossed,
+                Some(_) if stream.is_resending() => Transfer::Overdue,
                 Some(_) => Transfer::Unacknowledged(reply.delivery.age()),
             };
             match decide(transfer, sign) {
@@ -155,6 +162,7 @@ mod tests {
             (Unsent, [None, None, None, Some(Failed)]),
             (Unacknowledged(ms(999)), [None, None, None, Some(Presumed)]),
             (Unacknowledged(ms(1000)), [None, None, None, Some(Failed)]),
+            (Overdue, [None, None, None, Some(Failed)]),
             (Crossed, [None, None, None, Some(Failed)]),
             (Acknowledged(ms(999)), [None, Some(Confirmed), Some(Presumed), Some(Presumed)]),
             (
@@ -165,6 +173,7 @@ mod tests {
         for (transfer, expected) in table {
             let signs = [Sign::Silence, Sign::Command, Sign::Close, Sign::Reset];
             assert_eq!(signs.map(|sign| decide(transfer, sign)), expected, "{transfer:?}");
+            assert_eq!(decide(transfer, Sign::Abort), Some(Failed), "{transfer:?}");
         }
     }
 }

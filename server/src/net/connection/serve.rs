@@ -225,7 +225,13 @@ impl Connection {
                 }
                 Submitted::Wait(wait) => stop = Some(Stop::Wait(wait, owned(args))),
             }
-            bound_output(&self.node, &mut self.stream, &mut self.session, &mut self.output);
+            bound_output(
+                &self.node,
+                &mut self.stream,
+                &mut self.departure,
+                &mut self.session,
+                &mut self.output,
+            );
         }
         self.room.take_back(commands);
         stop
@@ -293,7 +299,13 @@ impl Connection {
                     submitted
                 }
             };
-            bound_output(&self.node, &mut self.stream, &mut self.session, &mut self.output);
+            bound_output(
+                &self.node,
+                &mut self.stream,
+                &mut self.departure,
+                &mut self.session,
+                &mut self.output,
+            );
             match submitted {
                 Submitted::Done => {}
                 Submitted::Last => return Some(Stop::Settle),

@@ -1,5 +1,7 @@
 //! The signs that a client has left, as its connection meets them.
 
+use std::io;
+
 use crate::net::stream::Peer;
 
 /// What reads and writes have shown of a client. The kernel may know more.
@@ -7,6 +9,7 @@ use crate::net::stream::Peer;
 pub(super) struct Departure {
     has_input_ended: bool,
     reader: Reader,
+    was_aborted: bool,
 }
 
 /// Whether a client takes its replies.
@@ -27,6 +30,16 @@ impl Departure {
     /// Notes that no reply can reach the client. What it has sent before can still be read.
     pub(super) fn end_output(&mut self) {
         self.reader = Reader::Gone;
+    }
+
+    /// Notes an error of the socket. The kernel tells the cause only once.
+    pub(super) fn note_error(&mut self, error: &io::Error) {
+        self.was_aborted |= error.kind() == io::ErrorKind::ConnectionAborted;
+    }
+
+    /// Whether this node's own machine has ended the connection, and not the client.
+    pub(super) fn was_aborted(&self) -> bool {
+        self.was_aborted
     }
 
     /// Notes that the client has taken bytes without a reset, after it has closed its sending side.

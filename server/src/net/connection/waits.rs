@@ -185,8 +185,13 @@ impl Connection {
         self.held_from.get_or_insert(len_before);
         route::send(&self.node, &self.session, reply, &mut self.output);
         let reply_len = self.output.len() - len_before;
-        self.has_dropped_reply =
-            bound_output(&self.node, &mut self.stream, &mut self.session, &mut self.output);
+        self.has_dropped_reply = bound_output(
+            &self.node,
+            &mut self.stream,
+            &mut self.departure,
+            &mut self.session,
+            &mut self.output,
+        );
         reply_len
     }
 
