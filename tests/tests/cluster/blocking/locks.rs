@@ -31,11 +31,11 @@ fn waiter(cluster: &mut Cluster, line: &str, place: u64) -> Client {
     client
 }
 
-/// Number of clients that LOCK.INFO lists as waiting, whichever node is asked.
-fn waiters_of(cluster: &mut Cluster, key: &str) -> usize {
-    let Reply::Array(fields) = cluster.client().cmd(&["LOCK.INFO", key]) else { return 0 };
+/// The owners that LOCK.INFO lists as waiting, in their order.
+fn waiters_of(cluster: &mut Cluster, key: &str) -> Vec<String> {
+    let Reply::Array(fields) = cluster.client().cmd(&["LOCK.INFO", key]) else { return Vec::new() };
     let at = fields.iter().position(|field| field.text() == "waiters").unwrap();
-    fields[at + 1].elements().len()
+    fields[at + 1].elements().iter().map(|waiter| waiter.elements()[1].text()).collect()
 }
 
 fn says_nothing(client: &mut Client) {
@@ -183,7 +183,13 @@ fn locks_tokens_and_leases_outlive_their_leader_and_a_restart() {
     let lease = holder.line("LEASE.GRANT 60000").int().to_string();
     holder.cmd(&["SET", "leased", "v", "LEASE", &lease]);
     let mut waiters: Vec<Client> = (1..=3)
-        .map(|n| waiter(&mut cluster, &format!("LOCK.ACQUIRE k w{n} 60000 BLOCK 60000"), n))
+        .map(|n| {
+            let line = format!("LOCK.ACQUIRE k w{n} 60000 BLOCK 60000");
+            let mut client = waiter(&mut cluster, &line, n);
+            // This also parts the waiters by more than the way to the new leader, which their ages do not count.
+            says_nothing(&mut client);
+            client
+        })
         .collect();
     let leader = cluster.leader();
     cluster.nodes[leader].kill();
@@ -205,17 +211,18 @@ fn locks_tokens_and_leases_outlive_their_leader_and_a_restart() {
     let mut client = cluster.nodes[alive].client();
     client.send(&line.split(' ').collect::<Vec<_>>()).unwrap();
     waiters.insert(0, client);
-    wait_until("they are queued at the new leader", || waiters_of(&mut cluster, "k") == 3);
+    wait_until("they are queued at the new leader", || waiters_of(&mut cluster, "k").len() == 3);
+    let mut owners: Vec<usize> = (0..3).filter(|n| *n != gone).collect();
+    owners.insert(0, gone);
+    let owners: Vec<String> = owners.iter().map(|n| format!("w{}", n + 1)).collect();
+    assert_eq!(waiters_of(&mut cluster, "k"), owners);
     assert_eq!(holder.line("LOCK.RENEW k a 60000").int(), first);
     assert_eq!(holder.line("LOCK.RELEASE k a").int(), 1);
     let mut before = first;
-    let mut owners: Vec<usize> = (0..3).filter(|n| *n != gone).collect();
-    owners.insert(0, gone);
     for (client, owner) in waiters.iter_mut().zip(owners) {
         let granted = token(&client.read());
-        assert!(granted > before, "w{}: {granted} after {before}", owner + 1);
+        assert!(granted > before, "{owner}: {granted} after {before}");
         before = granted;
-        let owner = format!("w{}", owner + 1);
         assert_eq!(client.cmd(&["LOCK.RELEASE", "k", &owner]).int(), 1);
     }
     assert!(holder.line("LEASE.RENEW").is_any_error());
