@@ -120,6 +120,10 @@ async fn every_user_who_may_delete_can_break_a_lock() {
             for command in commands {
                 operate(&server, command).await;
             }
+            if commands[0].contains("DELAY") {
+                let is_delayed = async || server.call("LOCK.INFO k").await.contains("delayed");
+                eventually_async("its holder has expired", is_delayed).await;
+            }
             assert!(operator.break_lock("k").await.unwrap(), "{rules}: {commands:?}");
             assert!(!server.holds("k").await, "{rules}: {commands:?}");
         }
