@@ -29,7 +29,8 @@ class Node:
     def __init__(self, server):
         self.server, self.port, self.dir = server, int(server.port), server.log.parent
         self.start, self.kill = server.start, server.kill
-        self.client = redis.Redis(server.host.address, self.port, socket_timeout=30)
+        # Its users read maps as flat lists, and redis-py 8 would choose RESP3.
+        self.client = redis.Redis(server.host.address, self.port, socket_timeout=30, protocol=2)
 
     @property
     def process(self):
