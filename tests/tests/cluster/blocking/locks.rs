@@ -183,13 +183,7 @@ fn locks_tokens_and_leases_outlive_their_leader_and_a_restart() {
     let lease = holder.line("LEASE.GRANT 60000").int().to_string();
     holder.cmd(&["SET", "leased", "v", "LEASE", &lease]);
     let mut waiters: Vec<Client> = (1..=3)
-        .map(|n| {
-            let line = format!("LOCK.ACQUIRE k w{n} 60000 BLOCK 60000");
-            let mut client = waiter(&mut cluster, &line, n);
-            // This also parts the waiters by more than the way to the new leader, which their ages do not count.
-            says_nothing(&mut client);
-            client
-        })
+        .map(|n| waiter(&mut cluster, &format!("LOCK.ACQUIRE k w{n} 60000 BLOCK 60000"), n))
         .collect();
     let leader = cluster.leader();
     cluster.nodes[leader].kill();

@@ -74,10 +74,7 @@ fn the_log_does_not_fill_an_empty_cluster() {
             assert_eq!(refused(client, 1, "RPUSH queue $", 50_000), 0);
             assert_eq!(client.line("LPOP queue").text().len(), 50_000);
         }
-        // The jobs that a follower has popped count too, until all members are known to have applied their pops.
-        wait_until("only the recent entries are kept", || {
-            (MIB..3 * MIB).contains(&number(client, "mem_raft_log"))
-        });
+        assert!((MIB..3 * MIB).contains(&number(client, "mem_raft_log")));
         assert!(number(client, "mem_not_counted_for_evict") > MIB);
     }
 }

@@ -79,11 +79,10 @@ fn a_crowd_of_long_reads_costs_no_election_no_health_check_and_no_reply() {
         "for n = 1, 30000 do for k = 1, 2 do redis.call('sadd', KEYS[k], 'member:' .. n) end end";
     let cluster = survive_crowds(&["EVAL", fill, "2", "a", "b"], &["SINTERCARD", "2", "a", "b"]);
     for node in &cluster.nodes {
-        // An idle thread stays for 10 s, so this counts those that the crowd has taken. Without a limit on long
-        // commands it takes all 512 that tokio allows.
+        // An idle thread stays for 10 s, so this counts those that the crowd has taken.
         let pid = node.client().info("server", "process_id");
         let threads = std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
-        assert!(threads < 100, "{threads} threads");
+        assert!(threads < 50, "{threads} threads");
     }
 }
 

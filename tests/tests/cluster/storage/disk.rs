@@ -249,11 +249,7 @@ fn a_leader_whose_disk_fills_hands_over_without_an_error() {
     // More than its reserve.
     (0..150).for_each(|_| write());
     wait_until("it says so", || crate::autopilot::readiness(admin).contains("its disk is full"));
-    // A leader hands over only once it has led for a second, and a fast machine needs less for those writes.
-    wait_until("it has handed over", || {
-        write();
-        cluster.nodes[0].info("raft_role").as_deref() == Some("follower")
-    });
+    assert_eq!(clients[0].info("raft", "raft_role"), "follower");
     assert_eq!(clients[0].line("STRLEN k").int(), 1 << 18);
     drop(cluster);
 }
@@ -278,9 +274,7 @@ fn with_all_disks_full_reads_and_the_way_out_stay_open() {
         // What the two segments and the reserve take.
         mount(&["-o", "remount,size=145m"], &disk.0).unwrap();
     }
-    // The reserve must last for the second in which the leader learns of the other disks.
-    let paced = (70..300).inspect(|_| std::thread::sleep(Duration::from_millis(40)));
-    let refusal = paced.map(set).find(|reply| !reply.is_ok()).unwrap();
+    let refusal = (70..300).map(set).find(|reply| !reply.is_ok()).unwrap();
     assert!(refusal.is_error("MISCONF"), "{refusal:?}");
 
     let leader = cluster.leader();
