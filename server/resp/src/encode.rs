@@ -200,8 +200,11 @@ fn map_header(entries: usize, protocol: Protocol, out: &mut Vec<u8>) {
 }
 
 fn bulks(items: &BulkList, protocol: Protocol, out: &mut Vec<u8>) {
-    // An encoded element `$len\r\n…\r\n` is at most a few bytes longer than its packed form.
-    out.reserve(items.packed_len() + 4 * items.len());
+    // An encoded element is longer than its packed form by one byte and the digits of its length. Too little room would
+    // double the buffer for the last elements. The mean of the digits is at most one above the digits of the mean.
+    let mean_len = items.packed_len() / items.len().max(1);
+    let mean_digits_max = mean_len.max(1).ilog10() as usize + 2;
+    out.reserve(items.packed_len() + (1 + mean_digits_max) * items.len());
     for item in items.iter() {
         match item {
             Some(bytes) => {

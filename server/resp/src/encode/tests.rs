@@ -113,6 +113,18 @@ fn integers_of_every_length_are_printed() {
 }
 
 #[test]
+fn a_long_list_takes_little_more_room_than_it_needs() {
+    for lens in [&[100][..], &[999], &[1000], &[4000], &[100_000], &[0, 10_000], &[1000, 1000, 100]]
+    {
+        let elements: Vec<_> = lens.iter().map(|len| vec![0; *len]).collect();
+        let list = elements.iter().cycle().take(300).map(Vec::as_slice).collect();
+        let mut out = Vec::new();
+        encode_into(&Reply::Bulks(list), Protocol::Resp2, &mut out);
+        assert!(out.capacity() < out.len() + out.len() / 50, "{lens:?}: {}", out.capacity());
+    }
+}
+
+#[test]
 fn deep_replies_do_not_exhaust_the_stack() {
     let mut reply = Reply::Nil;
     for _ in 0..10_000 {
