@@ -181,6 +181,7 @@ impl Turns {
             while self.long_commands.wait_for_room().await == Progress::Stuck {
                 self.call_newest_first().await;
             }
+            self.long_commands.let_threads_finish();
             self.slice.begin();
             {
                 let mut lines = self.lines();
