@@ -74,7 +74,8 @@ pub(crate) enum WriteOutcome {
 
 #[derive(Debug, Default)]
 struct Fates {
-    next: Option<u64>,
+    /// The number of the first ticket, and how many have been issued from there on.
+    issued: Option<(u64, u64)>,
     open: HashMap<u64, WriteOutcome>,
 }
 
@@ -101,8 +102,9 @@ impl Tickets {
     /// A new ticket.
     pub(crate) fn open(self: &Arc<Self>) -> Open {
         let mut fates = self.fates();
-        let number = fates.next.unwrap_or_else(random);
-        fates.next = Some(number.wrapping_add(1));
+        let (first, count) = fates.issued.unwrap_or_else(|| (random(), 0));
+        let number = first.wrapping_add(count);
+        fates.issued = Some((first, count + 1));
         fates.open.insert(number, WriteOutcome::Open);
         self.count.fetch_add(1, AcqRel);
         Open { tickets: Arc::clone(self), number }
@@ -119,6 +121,11 @@ impl Tickets {
     /// Whether somebody waits for what has this number.
     pub(crate) fn is_open(&self, number: u64) -> bool {
         self.count.load(Acquire) > 0 && self.fates().open.contains_key(&number)
+    }
+
+    /// Whether [`Tickets::open`] has issued this number, even if that was answered since.
+    pub(crate) fn has_issued(&self, number: u64) -> bool {
+        self.fates().issued.is_some_and(|(first, count)| number.wrapping_sub(first) < count)
     }
 
     /// Notes that this node runs a group now. Returns whether the outcomes must be passed to
@@ -220,5 +227,15 @@ mod tests {
         assert!(!tickets.begin(number, false), "it was answered");
         assert!(!tickets.begin(second.number, true), "the answer goes elsewhere");
         assert!(matches!(second.outcome(), WriteOutcome::Lost), "it ran, so it must not run again");
+    }
+
+    #[test]
+    fn only_its_own_numbers_count_as_issued() {
+        let tickets = Arc::<Tickets>::default();
+        assert!(!tickets.has_issued(0));
+        tickets.fates().issued = Some((u64::MAX, 0));
+        drop((tickets.open(), tickets.open()));
+        let around = [u64::MAX - 1, u64::MAX, 0, 1];
+        assert_eq!(around.map(|number| tickets.has_issued(number)), [false, true, true, false]);
     }
 }

@@ -88,7 +88,7 @@ impl RecordApplier<'_> {
         receipts.note_last_record(mark.term, last);
         // Members tell one another their progress only in the first group.
         if !self.is_replay && !self.node.engine().keyspace().is_partial() {
-            receipts.note_records(id.index, &all);
+            receipts.note_records(id.index, &all, self.tickets);
         }
         Ok(Some(Reached { records: last, sequence, floor: mark.floor }))
     }

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::given_up::GIVE_BACK_TIMEOUT;
 use crate::entry::record::{Answers, Record};
+use crate::entry::tickets::Tickets;
 
 /// No more receipts are taken beyond this size. An absent member needs the oldest ones, because the leader soon stops
 /// serving its clients.
@@ -53,11 +54,13 @@ pub(crate) struct Receipts {
 }
 
 impl Receipts {
-    /// Keeps the replies in the records of the entry at `index` that could hold a job or a lock.
-    pub(crate) fn note_records(&mut self, index: u64, records: &[Record<'_>]) {
+    /// Keeps the replies in the records of the entry at `index` that could hold a job or a lock. A node asks only the
+    /// other members for receipts, so it keeps none for its `own` tickets.
+    pub(crate) fn note_records(&mut self, index: u64, records: &[Record<'_>], own: &Tickets) {
         for record in records.iter().filter(|record| record.notes.len() > SCALAR_NOTES_LEN) {
             if self.len_bytes + record.notes.len() <= LEN_MAX
                 && let Some(answers) = record.notes().ok().and_then(|notes| notes.answers)
+                && !own.has_issued(answers.ticket)
             {
                 let receipt = Receipt { index, applied_at: Instant::now(), answers };
                 self.len_bytes += receipt.len_bytes();
@@ -110,6 +113,8 @@ impl Receipts {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use holdfast_engine::Reply;
     use tokio::time::sleep;
 
@@ -120,11 +125,16 @@ mod tests {
 
     /// Notes a record whose ticket is its index.
     fn note(receipts: &mut Receipts, index: u64, reply: Reply) {
+        note_at(&Tickets::default(), receipts, index, reply);
+    }
+
+    /// Does that at a node with these tickets.
+    fn note_at(own: &Tickets, receipts: &mut Receipts, index: u64, reply: Reply) {
         let encoded = Outcome::from(reply).encoded()[..].into();
         let answers = Some(Answers { ticket: index, total: 1, count: 1, encoded });
         let notes = &Notes { answers, ..Notes::default() }.encoded();
-        receipts
-            .note_records(index, &[Record { kind: Kind::Calls, sequence: 1, body: &[], notes }]);
+        let record = Record { kind: Kind::Calls, sequence: 1, body: &[], notes };
+        receipts.note_records(index, &[record], own);
     }
 
     fn job(len: usize) -> Reply {
@@ -133,6 +143,17 @@ mod tests {
 
     fn kept(receipts: &Receipts) -> Vec<u64> {
         (1..9).filter(|ticket| !receipts.of_ticket(*ticket).is_empty()).collect()
+    }
+
+    #[test]
+    fn a_node_keeps_no_receipt_for_its_own_clients() {
+        let (own, receipts) = (Arc::<Tickets>::default(), &mut Receipts::default());
+        let answered = own.open().number;
+        let tickets = [answered, answered.wrapping_sub(1)];
+        for ticket in tickets {
+            note_at(&own, receipts, ticket, job(100));
+        }
+        assert_eq!(tickets.map(|ticket| receipts.of_ticket(ticket).len()), [0, 1]);
     }
 
     #[tokio::test(start_paused = true)]
