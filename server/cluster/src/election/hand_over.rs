@@ -263,9 +263,18 @@ impl Succession {
 
     /// A successor if this leader's disk is full, and a majority has room.
     fn successor_with_room(&self, running: &Running) -> Option<NodeId> {
-        let is_due = self.replica.disks().should_leave_writes_to_others()
-            && self.replica.led_for() > REPORTED_WITHIN;
+        let is_due =
+            self.replica.disks().should_leave_writes_to_others() && self.knows_other_disks(running);
         is_due.then(|| self.successors(running).first().copied()).flatten()
+    }
+
+    /// Whether the other voters have had their say since the election. Members tell of their disks only in group 0.
+    fn knows_other_disks(&self, running: &Running) -> bool {
+        let led_for = self.replica.led_for();
+        let has_told =
+            |id: NodeId| id == running.id || self.replica.contacts().has_told_within(id, led_for);
+        led_for > REPORTED_WITHIN
+            || self.replica.group() == 0 && running.voter_ids().into_iter().all(has_told)
     }
 
     /// A successor if this leader's disk stalls, and a majority can go on without it.

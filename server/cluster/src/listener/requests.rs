@@ -243,8 +243,7 @@ async fn answer_rare(group: &LocalGroup, request: Request) -> Result<Response, R
     Ok(match request {
         Request::Acked(index) => respond::<GetReplication>(group.replication(index)?),
         Request::Members(id, own) => {
-            group.contacts().note_own(id, own);
-            respond::<GetMembers>(group.monitor.reports().ok_or(Refusal::NotLeader)?)
+            respond::<GetMembers>(group.monitor.answer_member(id, own).ok_or(Refusal::NotLeader)?)
         }
         // Nobody must count on a node that is being stopped, or choose it as a successor.
         Request::Standing if running.is_ending() => return Err(Refusal::NotLeader),

@@ -140,6 +140,19 @@ impl Monitor {
         )
     }
 
+    /// Notes what a member tells about itself, and returns the reports if this node leads.
+    pub(crate) fn answer_member(&self, id: NodeId, own: Own) -> Option<Vec<Report>> {
+        let is_full = room::is_full(own.disk_free);
+        self.replica.contacts().note_own(id, own);
+        let reports = self.reports()?;
+        // Fast writes would use up the member's reserve before the next look.
+        if self.replica.group() == 0 && is_full != self.peers.reach().full_disks.has(id) {
+            self.replica.contacts().note(reports.clone());
+            self.note_full_disks();
+        }
+        Some(reports)
+    }
+
     /// What a member has told about itself. One that is joining tells only the progress of its snapshot.
     fn own_of(&self, id: NodeId) -> Own {
         let own = self.replica.contacts().own_of(id);
@@ -384,6 +397,14 @@ impl Monitor {
         Some(reports)
     }
 
+    /// Ends when the disk of this node has become full. Only group 0 tells its leader.
+    async fn disk_fills(&self) {
+        match self.replica.running().filter(|_| self.replica.group() == 0) {
+            Some(running) => running.log.room().filled().await,
+            None => std::future::pending().await,
+        }
+    }
+
     /// Checks which members answer, until the process ends.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut ticks = self.peers.ticks(if self.replica.group() == 0 {
@@ -398,6 +419,7 @@ impl Monitor {
                 biased;
                 _ = ticks.tick() => {}
                 changed = leader.changed() => if changed.is_err() { return },
+                () = self.disk_fills() => {}
             }
             self.look_for_members().await;
         }

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use holdfast_os::FollowedDir;
+use tokio::sync::Notify;
 
 use super::segment::{self, SEGMENT_LEN};
 
@@ -37,6 +38,7 @@ pub struct Room {
     is_refused: AtomicBool,
     has_reserve: AtomicBool,
     retired_bytes: AtomicU64,
+    filled: Notify,
 }
 
 impl Room {
@@ -47,6 +49,7 @@ impl Room {
             is_refused: AtomicBool::new(false),
             has_reserve: AtomicBool::new(false),
             retired_bytes: AtomicU64::new(0),
+            filled: Notify::new(),
         }
     }
 
@@ -70,6 +73,15 @@ impl Room {
     #[inline]
     pub fn is_full(&self) -> bool {
         is_full(self.free_bytes())
+    }
+
+    /// Ends when the disk has become full, or at once if it has since the last call. For one task only.
+    pub async fn filled(&self) {
+        self.filled.notified().await;
+    }
+
+    pub(super) fn note_filled(&self) {
+        self.filled.notify_one();
     }
 
     /// Frees the room that is held for a snapshot, if the disk needs it. Not before one is written, because whatever has

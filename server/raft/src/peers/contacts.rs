@@ -49,8 +49,8 @@ pub struct Lag {
 pub struct Contacts {
     /// By id, with the time of the last answer.
     heard: Mutex<BTreeMap<NodeId, (Instant, Report)>>,
-    /// What members have told this node about themselves, while it led.
-    told: Mutex<BTreeMap<NodeId, Own>>,
+    /// What members have told this node about themselves while it led, and when.
+    told: Mutex<BTreeMap<NodeId, (Instant, Own)>>,
     /// Members whose loss has been logged.
     pub lost: Mutex<BTreeSet<NodeId>>,
     /// When each node last sent news to this one, if there are several groups.
@@ -98,13 +98,19 @@ impl Contacts {
 
     /// Notes what a member tells about itself.
     pub fn note_own(&self, id: NodeId, own: Own) {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner).insert(id, own);
+        self.told.lock().unwrap_or_else(PoisonError::into_inner).insert(id, (Instant::now(), own));
     }
 
     /// What a member has told this node about itself; empty if it has not.
     pub fn own_of(&self, id: NodeId) -> Own {
         let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.get(&id).cloned().unwrap_or_default()
+        told.get(&id).map(|(_, own)| own.clone()).unwrap_or_default()
+    }
+
+    /// Whether a member has told this node about itself within this time.
+    pub fn has_told_within(&self, id: NodeId, time: Duration) -> bool {
+        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        told.get(&id).is_some_and(|(at, _)| at.elapsed() < time)
     }
 
     /// Replaces what is known by the leader's reports.
