@@ -65,15 +65,12 @@ fn run(
             }
         }
         match (std::mem::replace(&mut was_full, room.is_full()), was_full) {
-            (false, true) => {
-                room.note_filled();
-                tracing::error!(
-                    "the Raft log in {} has no room on its disk: No space left for the next segment of {} MiB. It \
-                     uses its reserve until you free some space",
-                    dir.path().display(),
-                    SEGMENT_LEN >> 20
-                );
-            }
+            (false, true) => tracing::error!(
+                "the Raft log in {} has no room on its disk: No space left for the next segment of {} MiB. It \
+                 uses its reserve until you free some space",
+                dir.path().display(),
+                SEGMENT_LEN >> 20
+            ),
             (true, false) => tracing::warn!("the disk of the Raft log has room again"),
             _ => {}
         }

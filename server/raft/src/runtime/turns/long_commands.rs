@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 
 /// One slow script, the eight threads that may wait for its shards, and one for INFO: those hold up no other client.
 pub(super) const RUNNING_MAX: usize = 10;
-/// More than a slow script or two, which must not cost the other clients their share of a processor.
-const SEVERAL: usize = 3;
+/// More than a few slow scripts, which must not cost the other clients their share of a processor.
+const MANY: usize = 6;
 /// The longest wait for each further command. Those that run may never end, unless SCRIPT KILL gets its turn.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
@@ -47,12 +47,12 @@ impl LongCommands {
         self.running.load(Relaxed) > RUNNING_MAX.max(self.tolerated.load(Relaxed))
     }
 
-    /// Yields the processor while several commands run.
+    /// Yields the processor while many commands run.
     ///
     /// The system prefers the thread that has just taken the worker over to those that have worked for a while. If each new one
     /// goes straight on to a long command, the others do not get back to the pool, and ever more threads are started.
     pub(super) fn let_threads_finish(&self) {
-        if self.running.load(Relaxed) >= SEVERAL {
+        if self.running.load(Relaxed) >= MANY {
             std::thread::yield_now();
         }
     }
