@@ -397,10 +397,10 @@ impl Monitor {
         Some(reports)
     }
 
-    /// Ends when the disk of this node has become full. Only group 0 tells its leader.
-    async fn disk_fills(&self) {
+    /// Ends when the leader should hear of this node's disk at once. Only group 0 tells it.
+    async fn room_changes(&self) {
         match self.replica.running().filter(|_| self.replica.group() == 0) {
-            Some(running) => running.log.room().filled().await,
+            Some(running) => running.log.room().changed().await,
             None => std::future::pending().await,
         }
     }
@@ -419,7 +419,7 @@ impl Monitor {
                 biased;
                 _ = ticks.tick() => {}
                 changed = leader.changed() => if changed.is_err() { return },
-                () = self.disk_fills() => {}
+                () = self.room_changes() => {}
             }
             self.look_for_members().await;
         }

@@ -38,7 +38,9 @@ pub struct Room {
     is_refused: AtomicBool,
     has_reserve: AtomicBool,
     retired_bytes: AtomicU64,
-    filled: Notify,
+    /// Whether the log needs its next segment, and has found no room for it.
+    is_short: AtomicBool,
+    changed: Notify,
 }
 
 impl Room {
@@ -49,7 +51,8 @@ impl Room {
             is_refused: AtomicBool::new(false),
             has_reserve: AtomicBool::new(false),
             retired_bytes: AtomicU64::new(0),
-            filled: Notify::new(),
+            is_short: AtomicBool::new(false),
+            changed: Notify::new(),
         }
     }
 
@@ -75,13 +78,17 @@ impl Room {
         is_full(self.free_bytes())
     }
 
-    /// Ends when the disk has become full, or at once if it has since the last call. For one task only.
-    pub async fn filled(&self) {
-        self.filled.notified().await;
+    /// Ends when the log has begun or ceased to live on its reserve, even if that was before the call. For one task only.
+    ///
+    /// A disk that is full while the log needs no segment does not count, because it may have room again in time.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
     }
 
-    pub(super) fn note_filled(&self) {
-        self.filled.notify_one();
+    pub(super) fn note_shortage(&self, is_short: bool) {
+        if self.is_short.swap(is_short, Relaxed) != is_short {
+            self.changed.notify_one();
+        }
     }
 
     /// Frees the room that is held for a snapshot, if the disk needs it. Not before one is written, because whatever has

@@ -64,6 +64,8 @@ fn run(
                 let _ = made.send(spare);
             }
         }
+        // An open order means that the log has got no next segment.
+        room.note_shortage(is_ordered);
         match (std::mem::replace(&mut was_full, room.is_full()), was_full) {
             (false, true) => tracing::error!(
                 "the Raft log in {} has no room on its disk: No space left for the next segment of {} MiB. It \
