@@ -369,7 +369,7 @@ impl State {
                 "+OK\r\n".to_owned()
             }
             "EVALSHA" => "-NOSCRIPT No matching script.\r\n".to_owned(),
-            lock if lock.starts_with("LOCK.") => format!("-ERR unknown command '{lock}'\r\n"),
+            other if !args[0].starts_with("EVAL") => format!("-ERR unknown command '{other}'\r\n"),
             _ => {
                 let count: usize = args[2].parse().unwrap();
                 let (keys, values) = args[3..].split_at(count);
