@@ -124,6 +124,12 @@ fn every_field_of_redis_is_there_in_its_order() {
             let server = Server::start(kind, &[]);
             let mut client = server.client();
             assert!(client.line("SET k v").is_ok());
+            if kind == Kind::Oracle {
+                // Redis gives its memory ratios as "-nan" until its first periodic run.
+                wait_until("Redis has measured its memory", || {
+                    client.info("memory", "used_memory_rss") != "0"
+                });
+            }
             let faults = faults(&everything(&mut client), kind == Kind::Ours);
             assert!(faults.is_empty(), "{}: {faults:#?}", kind.name());
         }
