@@ -47,10 +47,13 @@ fn harm(node: &mut Node, kind: usize) -> String {
     let file = File::options().read(true).write(true).open(path).unwrap();
     // The end of a log is unused room.
     let (at, mut byte) = (below(file.metadata().unwrap().len().min(1000) as usize) as u64, [0]);
+    // Bit 5 is the case of a letter, which means nothing in the identity's checksum.
+    let bits: &[u8] =
+        if path.ends_with("identity") { &[0, 1, 2, 3, 4, 6, 7] } else { &[0, 1, 2, 3, 4, 5, 6, 7] };
     match kind % 3 {
         0 => file
             .read_exact_at(&mut byte, at)
-            .and_then(|()| file.write_all_at(&[byte[0] ^ 1 << below(8)], at)),
+            .and_then(|()| file.write_all_at(&[byte[0] ^ 1 << bits[below(bits.len())]], at)),
         1 => file.set_len(at),
         _ => fs::remove_file(path),
     }
