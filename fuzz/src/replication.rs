@@ -18,6 +18,11 @@ pub fn run(data: &[u8]) {
     };
     let mut bounds = Bounds::announced(&line).expect("a valid line");
     let sent = [snapshot, after].concat();
+    // A source chooses its mark at random, so the mark does not occur earlier.
+    let first_mark = sent.windows(MARK.len()).position(|bytes| bytes == MARK.as_bytes());
+    if !has_length && first_mark != Some(snapshot.len()) {
+        return;
+    }
     let (mut input, mut received) = (BytesMut::new(), Vec::new());
     for piece in sent.chunks(usize::from(*step) + 1) {
         input.extend_from_slice(piece);
