@@ -59,7 +59,8 @@ impl State {
     fn advance(&mut self, monotonic_us: u64, role: &CurrentRole) {
         let elapsed_us = monotonic_us.saturating_sub(self.read_us) as i64;
         if self.unix_us != 0 {
-            self.unix_us += elapsed_us;
+            // A damaged backup can name any time.
+            self.unix_us = self.unix_us.saturating_add(elapsed_us);
         }
         let before_us = self.read_us;
         self.read_us = self.read_us.max(monotonic_us);
@@ -253,6 +254,13 @@ mod tests {
         clock.note_hearsay(reading(1, 100), 0);
         clock.note_entry(leader(1), UnixMillis(61_000), 0);
         assert_eq!(clock.reading(0), Some(reading(1, 100)));
+    }
+
+    #[test]
+    fn the_greatest_time_does_not_overflow() {
+        let clock = Clock::default();
+        clock.note_entry(leader(1), UnixMillis(i64::MAX), 0);
+        assert_eq!(clock.now(SECOND_US), Some(UnixMillis(i64::MAX / 1000)));
     }
 
     #[test]
