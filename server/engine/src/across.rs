@@ -10,6 +10,7 @@ mod relocate;
 use bytes::Bytes;
 
 use crate::context::Context;
+use crate::dump::DumpError;
 pub use crate::dump::packed::Expiry;
 use crate::dump::packed::{pack, unpack};
 use crate::effects::{Effects, EventClass};
@@ -171,7 +172,14 @@ impl Engine {
 }
 
 fn records_of(loans: &[Loan], now: UnixMillis) -> Result<Vec<Option<Record>>, CommandError> {
-    let records: Result<_, _> = loans.iter().map(|loan| unpack(&loan.record, now)).collect();
+    let record_of = |loan: &Loan| match unpack(&loan.record, now)? {
+        // Only the shard of the loan's key gets locked.
+        Some(record) if record.key() != loan.key => {
+            Err(DumpError::Damaged("a record has another key's name"))
+        }
+        record => Ok(record),
+    };
+    let records: Result<_, _> = loans.iter().map(record_of).collect();
     records.map_err(|error| CommandError::new(format!("ERR a key of another group: {error}")))
 }
 
@@ -218,5 +226,21 @@ fn take_back(loan: &Loan, mut record: Option<Record>, view: &mut View<'_>, effec
     store(loan, record, view, effects);
     if is_change {
         effects.event(class.with(EventClass::GENERIC), name, loan.db, &loan.key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::StringValue;
+
+    #[test]
+    fn a_loan_with_the_record_of_another_key_is_refused() {
+        let (record, now) = (Record::string(b"a", StringValue::Integer(1), None), UnixMillis(0));
+        let packed = Bytes::from(pack(Some(&record), Expiry::Exact, now));
+        let lent_as =
+            |key: &'static str| [Loan { db: DbIndex(0), key: key.into(), record: packed.clone() }];
+        assert!(records_of(&lent_as("a"), now).is_ok());
+        assert!(records_of(&lent_as("b"), now).is_err());
     }
 }
