@@ -2,10 +2,12 @@
 //! be there afterwards.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::client::{Client, Received};
 
@@ -25,10 +27,6 @@ struct Shared {
     nodes: Mutex<Vec<SocketAddr>>,
     /// The longest pause between two acknowledgements of one client, since the last look.
     longest: Mutex<Duration>,
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The clients. They write until [`Load::end`].
@@ -52,14 +50,14 @@ impl Load {
 
     /// Tells the clients which nodes there are now.
     pub fn meet(&self, nodes: Vec<SocketAddr>) {
-        *locked(&self.shared.nodes) = nodes;
+        *self.shared.nodes.lock() = nodes;
     }
 
     /// The longest time that a client had to wait for its next acknowledged write since the last
     /// call.
     #[must_use]
     pub fn longest_pause(&self) -> Duration {
-        std::mem::take(&mut *locked(&self.shared.longest))
+        std::mem::take(&mut *self.shared.longest.lock())
     }
 
     /// Ends all clients and looks for what they have written. Returns the number of writes.
@@ -103,7 +101,7 @@ impl Shared {
                 break;
             }
             if client.is_none() {
-                let nodes = locked(&self.nodes).clone();
+                let nodes = self.nodes.lock().clone();
                 client = connect(nodes[(writer + number) % nodes.len()], password);
             }
             let Some(connection) = &mut client else {
@@ -114,7 +112,7 @@ impl Shared {
             match sent.map(|()| connection.receive(PATIENCE)) {
                 Ok(Received::Reply(reply)) if reply.is_ok() => {
                     acknowledged.push(number);
-                    let mut longest = locked(&self.longest);
+                    let mut longest = self.longest.lock();
                     *longest = longest.max(last.elapsed());
                     last = Instant::now();
                 }

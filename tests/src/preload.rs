@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Environment variables as names and values.
 pub type Environment = Vec<(String, String)>;
@@ -30,7 +31,7 @@ pub(crate) fn environment(
 /// of every cluster has its own.
 fn library(dir: &Path, name: &str, source: &str) -> Result<PathBuf, String> {
     static COMPILED: Mutex<BTreeMap<String, Vec<u8>>> = Mutex::new(BTreeMap::new());
-    let mut compiled = COMPILED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut compiled = COMPILED.lock();
     let library = dir.join(format!("{name}.so"));
     match compiled.get(name) {
         Some(bytes) => {

@@ -9,8 +9,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::{Deref, DerefMut, Range};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, Once, PoisonError};
+use std::sync::Once;
 use std::time::SystemTime;
+
+use parking_lot::Mutex;
 
 use crate::client::Client;
 use crate::preload::Environment;
@@ -261,7 +263,7 @@ pub(crate) fn with_free_ports<T>(
 #[must_use]
 pub fn free_port() -> u16 {
     static CLAIMED: Mutex<(VecDeque<UdpSocket>, Range<u16>)> = Mutex::new((VecDeque::new(), 0..0));
-    let (claims, unused) = &mut *CLAIMED.lock().unwrap_or_else(PoisonError::into_inner);
+    let (claims, unused) = &mut *CLAIMED.lock();
     // Each process begins its search at another block, and goes on behind its last one.
     let start = match unused.end.checked_sub(PORT_MIN) {
         Some(offset) => offset / BLOCK_LEN,

@@ -5,13 +5,13 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::sync::Mutex;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::neighbour::Neighbour;
 use holdfast_tests::server::{Kind, Server, is_available};
 use holdfast_tests::transcript::run::{Socket, play};
 use holdfast_tests::transcript::{Player, Transcript};
+use parking_lot::Mutex;
 
 /// Number of servers at a time. The test mostly waits, so this may exceed the number of cores.
 const WORKERS: usize = 4;
@@ -240,7 +240,7 @@ fn play_all(kind: Kind, way: Way, load: Load, corpus: Vec<Transcript>) {
     // Play one corpus at a time, because transcripts that count milliseconds need a machine that is
     // not overloaded.
     static ALONE: Mutex<()> = Mutex::new(());
-    let _alone = ALONE.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let _alone = ALONE.lock();
     let queue = Mutex::new(corpus);
     let results = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
@@ -248,7 +248,7 @@ fn play_all(kind: Kind, way: Way, load: Load, corpus: Vec<Transcript>) {
         for _ in 0..if load == Load::Neighbour { WORKERS / 2 } else { WORKERS } {
             scope.spawn(|| {
                 loop {
-                    let Some(transcript) = queue.lock().unwrap().pop() else {
+                    let Some(transcript) = queue.lock().pop() else {
                         return;
                     };
                     let mut args: Vec<_> =
@@ -272,12 +272,12 @@ fn play_all(kind: Kind, way: Way, load: Load, corpus: Vec<Transcript>) {
                     if load == Load::Neighbour {
                         outcome.failures.retain(|step| !is_about_all_keys(&step.sent));
                     }
-                    results.lock().unwrap().push(outcome);
+                    results.lock().push(outcome);
                 }
             });
         }
     });
-    let results = results.into_inner().unwrap();
+    let results = results.into_inner();
     let checked: usize = results.iter().map(|r| r.checked).sum();
     let failures: Vec<_> = results.iter().flat_map(|r| &r.failures).collect();
     let shown: String = failures.iter().map(ToString::to_string).collect();

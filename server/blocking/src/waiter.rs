@@ -1,8 +1,8 @@
 //! A command that waits, and the client that it waits for.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use holdfast_commands::lock::acquire::patience;
 use holdfast_commands::would_wait;
@@ -12,6 +12,7 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Wait;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::time::DbIndex;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 /// A key and its database.
@@ -138,7 +139,7 @@ pub struct Delegation {
 impl Delegation {
     /// Whether a reply would reach its client. Otherwise it is passed over, and keeps its place.
     pub(crate) fn is_reachable(&self) -> bool {
-        let node_listens = self.node_listens.lock().unwrap_or_else(PoisonError::into_inner);
+        let node_listens = self.node_listens.lock();
         self.is_awaited.load(SeqCst) && node_listens.load(SeqCst)
     }
 }

@@ -26,7 +26,6 @@ mod settings;
 #[cfg(test)]
 mod sim;
 mod state;
-mod sync;
 #[cfg(test)]
 mod tests;
 mod upkeep;

@@ -1,10 +1,11 @@
 //! The scripts that EVALSHA can run.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dashmap::DashMap;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::command::{Reach, ScriptFlags};
 use crate::script::Sha;
@@ -62,7 +63,7 @@ impl Scripts {
 
     /// The scripts that may be dropped.
     fn evaluated(&self) -> MutexGuard<'_, Vec<(Sha, Arc<Script>)>> {
-        let mut evaluated = self.evaluated.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut evaluated = self.evaluated.lock();
         evaluated.retain(|(_, script)| !script.loaded.load(Relaxed));
         evaluated
     }
@@ -144,7 +145,7 @@ impl Scripts {
             self.by_sha.insert(sha, script);
         }
         self.by_sha.retain(|sha, _| staged.by_sha.contains_key(sha));
-        let evaluated = staged.evaluated.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let evaluated = staged.evaluated.into_inner();
         *self.evaluated() = evaluated;
         self.uses.fetch_max(staged.uses.into_inner(), Relaxed);
         self.body_bytes.store(staged.body_bytes.into_inner(), Relaxed);

@@ -13,8 +13,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::pacing::Pacer;
 
@@ -51,7 +52,7 @@ pub fn remove_file(path: &Path) -> io::Result<()> {
 /// The way to the thread. While that cannot be started, each call tries again.
 fn queue() -> Option<Sender<Obsolete>> {
     static QUEUE: Mutex<Option<Sender<Obsolete>>> = Mutex::new(None);
-    let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut queue = QUEUE.lock();
     if queue.is_none() {
         let (sender, files) = mpsc::channel();
         std::thread::Builder::new().name("reclaim".into()).spawn(move || run(&files)).ok()?;

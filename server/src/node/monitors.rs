@@ -1,9 +1,10 @@
 //! MONITOR: shows every command to the clients that asked for it.
 
 use holdfast_engine::handler::Command;
+use parking_lot::RwLock;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{Acquire, Release};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Args, Flags};
@@ -29,14 +30,14 @@ impl Monitors {
 
     /// Adds a client.
     pub fn add(&self, client: Arc<Client>) {
-        let mut clients = self.clients.write().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.write();
         clients.push(client);
         self.count.store(clients.len(), Release);
     }
 
     /// Removes a client.
     pub fn remove(&self, id: u64) {
-        let mut clients = self.clients.write().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.write();
         clients.retain(|client| client.id != id);
         self.count.store(clients.len(), Release);
     }
@@ -81,7 +82,7 @@ impl Monitors {
             push_quoted(&mut line, arg);
         }
         let reply = Reply::Simple(line.into());
-        for client in self.clients.read().unwrap_or_else(PoisonError::into_inner).iter() {
+        for client in self.clients.read().iter() {
             client.push_reply(&reply);
         }
     }

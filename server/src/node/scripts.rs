@@ -4,9 +4,9 @@
 //! for `busy-reply-threshold`, the commands that wait for it get the error `BUSY`. Under
 //! `busy-reply-scope all` every command gets it, because some clients detect slow scripts by it.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use holdfast_config::Settings;
@@ -15,6 +15,7 @@ use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::host::{RunningFunction, ScriptKind, ScriptProgress};
 use holdfast_raft::runtime::threads::LongWork;
+use parking_lot::{Mutex, MutexGuard};
 
 /// A script that has been running for some time.
 #[derive(Debug)]
@@ -72,7 +73,7 @@ impl Scripts {
     }
 
     fn running(&self) -> MutexGuard<'_, Vec<Arc<Running>>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 
     /// Whether a script has run for longer than `busy-reply-threshold`.

@@ -4,13 +4,14 @@
 //! lock is released before a topic's lock is taken; they are never nested.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
 use dashmap::DashMap;
 use holdfast_engine::effects::Audience;
 use holdfast_engine::value::glob::Glob;
+use parking_lot::RwLock;
 use smallvec::SmallVec;
 
 use super::census::{Changes, Elsewhere};
@@ -144,7 +145,7 @@ impl Registry {
         });
         let mut found: Vec<u64> = topics.flat_map(|topic| topic.client_ids()).collect();
         let patterns: Vec<Arc<Pattern>> = {
-            let patterns = self.patterns.read().unwrap_or_else(PoisonError::into_inner);
+            let patterns = self.patterns.read();
             let wanted = patterns.iter().filter(|(name, _)| is_wanted(name, true));
             wanted.map(|(_, pattern)| Arc::clone(pattern)).collect()
         };
@@ -181,7 +182,7 @@ impl Registry {
     /// The patterns with subscribers.
     #[must_use]
     pub fn patterns(&self) -> Vec<Bytes> {
-        self.patterns.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
+        self.patterns.read().keys().cloned().collect()
     }
 
     /// Number of channels with subscribers: INFO's `pubsub_channels`.
@@ -233,7 +234,7 @@ impl Registry {
 
     /// The pattern with this text. The map's lock is released on return.
     fn pattern(&self, pattern: &[u8]) -> Option<Arc<Pattern>> {
-        self.patterns.read().unwrap_or_else(PoisonError::into_inner).get(pattern).map(Arc::clone)
+        self.patterns.read().get(pattern).map(Arc::clone)
     }
 
     fn map(&self, kind: Kind) -> &DashMap<Bytes, Arc<Topic>> {
@@ -265,7 +266,7 @@ impl Registry {
     pub(super) fn enter_pattern(&self, pattern: &Bytes, id: u64, sink: &Arc<dyn PushSink>) {
         loop {
             let present = {
-                let mut patterns = self.patterns.write().unwrap_or_else(PoisonError::into_inner);
+                let mut patterns = self.patterns.write();
                 let present = Arc::clone(patterns.entry(pattern.clone()).or_insert_with(|| {
                     Arc::new(Pattern { glob: Glob::new(pattern), topic: Topic::default() })
                 }));
@@ -283,7 +284,7 @@ impl Registry {
         let left = self.pattern(pattern).filter(|present| present.topic.leave(id));
         self.changes.note(|| Name::Pattern(Bytes::copy_from_slice(pattern)));
         let Some(left) = left else { return };
-        let mut patterns = self.patterns.write().unwrap_or_else(PoisonError::into_inner);
+        let mut patterns = self.patterns.write();
         if patterns.get(pattern).is_some_and(|present| Arc::ptr_eq(present, &left)) {
             patterns.remove(pattern);
         }
@@ -292,7 +293,7 @@ impl Registry {
 
     /// The patterns that match. The map's lock is released on return.
     fn matching_patterns(&self, channel: &[u8]) -> SmallVec<[Arc<Pattern>; 8]> {
-        let patterns = self.patterns.read().unwrap_or_else(PoisonError::into_inner);
+        let patterns = self.patterns.read();
         let matching = patterns.values().filter(|pattern| pattern.glob.matches(channel));
         matching.map(Arc::clone).collect()
     }

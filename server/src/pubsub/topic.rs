@@ -1,7 +1,8 @@
 //! One channel or pattern: its subscribers, and the lock held while they receive messages.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
 use super::message::PushMessage;
@@ -51,7 +52,7 @@ pub(super) enum Entered {
 impl Topic {
     fn state(&self) -> MutexGuard<'_, State> {
         // A panic in a sink does not damage the list.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Adds a client, which must not be in yet.

@@ -1,15 +1,16 @@
 //! What other tasks see of a client and do to it.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Context;
 
 use atomic_waker::AtomicWaker;
 use bytes::Bytes;
 use holdfast_engine::Reply;
 use holdfast_resp::{Protocol, encode_into};
+use parking_lot::Mutex;
 
 use super::counts::Counts;
 use crate::acl::{Login, Users};
@@ -156,10 +157,6 @@ pub enum Unblock {
     Error,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Client {
     /// A client that has just connected.
     #[must_use]
@@ -202,20 +199,19 @@ impl Client {
     }
 
     pub(super) fn join_counts(&self, totals: &Arc<Counts<AtomicUsize>>) {
-        *locked(&self.share) =
-            Some(Share { totals: Arc::clone(totals), counted: Counts::default() });
+        *self.share.lock() = Some(Share { totals: Arc::clone(totals), counted: Counts::default() });
         self.recount();
     }
 
     pub(super) fn leave_counts(&self) {
-        if let Some(Share { totals, counted }) = locked(&self.share).take() {
+        if let Some(Share { totals, counted }) = self.share.lock().take() {
             totals.replace(&counted, &Counts::default());
         }
     }
 
     /// Must follow each change of a state that is counted.
     pub(super) fn recount(&self) {
-        let mut share = locked(&self.share);
+        let mut share = self.share.lock();
         let Some(Share { totals, counted }) = &mut *share else { return };
         let (waits, watched_keys) = (self.waits(), self.shown.watches.load(Relaxed));
         let counts = match self.killed() {
@@ -247,29 +243,29 @@ impl Client {
     /// A copy of its names.
     #[must_use]
     pub fn names(&self) -> Names {
-        locked(&self.names).clone()
+        self.names.lock().clone()
     }
 
     /// Changes its names.
     pub fn rename(&self, change: impl FnOnce(&mut Names)) {
-        change(&mut locked(&self.names));
+        change(&mut self.names.lock());
     }
 
     /// The name of its user.
     #[must_use]
     pub fn user(&self) -> Arc<[u8]> {
-        locked(&self.user).0.clone().unwrap_or_else(|| Arc::from(&b"default"[..]))
+        self.user.lock().0.clone().unwrap_or_else(|| Arc::from(&b"default"[..]))
     }
 
     /// Sets the name of its user, and how it has logged in.
     pub fn set_user(&self, name: &Arc<[u8]>, login: Login) {
-        *locked(&self.user) = ((**name != *b"default").then(|| Arc::clone(name)), login);
+        *self.user.lock() = ((**name != *b"default").then(|| Arc::clone(name)), login);
     }
 
     /// Whether its login would succeed with these users.
     #[must_use]
     pub fn has_valid_login(&self, users: &Users) -> bool {
-        let (name, login) = locked(&self.user).clone();
+        let (name, login) = self.user.lock().clone();
         users
             .get(name.as_deref().unwrap_or(b"default"))
             .is_some_and(|user| login.is_valid_for(&user))
@@ -355,7 +351,7 @@ impl Client {
     /// Queues encoded bytes to be sent outside the order of replies. Disconnects the client if the
     /// waiting bytes exceed its limit.
     pub fn push_bytes(&self, bytes: Bytes) {
-        let mut outbox = locked(&self.outbox);
+        let mut outbox = self.outbox.lock();
         if outbox.closed {
             return;
         }
@@ -410,7 +406,7 @@ impl Client {
         if !self.has_pushes() {
             return;
         }
-        let mut outbox = locked(&self.outbox);
+        let mut outbox = self.outbox.lock();
         self.outbox_used.store(false, Release);
         outbox.len_bytes = 0;
         for chunk in outbox.chunks.drain(..) {
@@ -421,7 +417,7 @@ impl Client {
     /// Bytes of messages that wait.
     #[must_use]
     pub fn pushes_len(&self) -> usize {
-        locked(&self.outbox).len_bytes
+        self.outbox.lock().len_bytes
     }
 
     /// Whether messages wait to be sent now.
@@ -441,14 +437,14 @@ impl Client {
 
     /// Drops all waiting messages and all later ones.
     pub fn close_outbox(&self) {
-        let mut outbox = locked(&self.outbox);
+        let mut outbox = self.outbox.lock();
         outbox.closed = true;
         outbox.chunks.clear();
     }
 
     /// Marks it as blocked. Drops an earlier result that came too late.
     pub fn begin_block(&self) {
-        *locked(&self.unblock) = None;
+        *self.unblock.lock() = None;
         self.shown.blocked.store(true, Release);
         self.recount();
     }
@@ -457,12 +453,12 @@ impl Client {
     pub fn end_block(&self) -> Option<Unblock> {
         self.shown.blocked.store(false, Release);
         self.recount();
-        locked(&self.unblock).take()
+        self.unblock.lock().take()
     }
 
     /// Ends a client's block. Returns `false` if it is not blocked or its block has ended already.
     pub fn unblock(&self, how: Unblock) -> bool {
-        let mut place = locked(&self.unblock);
+        let mut place = self.unblock.lock();
         if !self.shown.blocked.load(Acquire) || place.is_some() {
             return false;
         }
@@ -500,14 +496,14 @@ impl Client {
     /// Whether another task has ended its block.
     #[must_use]
     pub fn is_unblocked(&self) -> bool {
-        self.shown.blocked.load(Acquire) && locked(&self.unblock).is_some()
+        self.shown.blocked.load(Acquire) && self.unblock.lock().is_some()
     }
 
     /// Whether it waits: for keys, replicas or the journal, or for the end of a pause.
     #[must_use]
     pub fn waits(&self) -> bool {
         self.shown.paused.load(Relaxed)
-            || self.shown.blocked.load(Acquire) && locked(&self.unblock).is_none()
+            || self.shown.blocked.load(Acquire) && self.unblock.lock().is_none()
     }
 
     /// Whether another task has done anything that this client's task must see.

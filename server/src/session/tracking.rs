@@ -11,15 +11,15 @@
 //! reused, and `tracking-table-max-keys` bounds the table.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dashmap::DashMap;
 use holdfast_engine::Reply;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::relay::Relay;
 use super::{Client, Registry};
@@ -214,7 +214,7 @@ impl Tracking {
         if self.trackers.insert(client.id, tracker).is_none() {
             self.count.fetch_add(1, Release);
         }
-        let mut prefixes = self.prefixes.write().unwrap_or_else(PoisonError::into_inner);
+        let mut prefixes = self.prefixes.write();
         for prefix in &choice.prefixes {
             prefixes.entry(prefix.clone()).or_default().insert(client.id);
         }
@@ -225,7 +225,7 @@ impl Tracking {
         if self.trackers.remove(&client_id).is_some() && self.count.fetch_sub(1, Release) == 1 {
             self.remove_disconnected();
         }
-        let mut prefixes = self.prefixes.write().unwrap_or_else(PoisonError::into_inner);
+        let mut prefixes = self.prefixes.write();
         for prefix in &choice.prefixes {
             if let Some(clients) = prefixes.get_mut(prefix) {
                 clients.remove(&client_id);
@@ -253,7 +253,7 @@ impl Tracking {
     /// Numbers of tracking clients, keys in the table, clients at all these keys, and prefixes.
     #[must_use]
     pub fn sizes(&self) -> [usize; 4] {
-        let prefixes = self.prefixes.read().unwrap_or_else(PoisonError::into_inner).len();
+        let prefixes = self.prefixes.read().len();
         let load = |count: &AtomicUsize| count.load(Relaxed);
         [load(&self.count), load(&self.keys_len), load(&self.items_len), prefixes]
     }
@@ -301,7 +301,7 @@ impl Tracking {
         for (key, cause) in changed {
             self.invalidate_read(clients, key, *cause, by);
         }
-        let prefixes = self.prefixes.read().unwrap_or_else(PoisonError::into_inner);
+        let prefixes = self.prefixes.read();
         for (prefix, listeners) in prefixes.iter() {
             for cause in [Cause::Command, Cause::Server] {
                 let keys: BTreeSet<&Bytes> = changed

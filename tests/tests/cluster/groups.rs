@@ -14,16 +14,16 @@ mod relocation;
 mod tracking;
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::wire::Reply;
+use parking_lot::Mutex;
 
 /// Runs one check at a time, because each has many Rafts.
 fn alone(check: impl FnOnce()) {
     static ALONE: Mutex<()> = Mutex::new(());
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _alone = ALONE.lock();
     check();
 }
 

@@ -22,7 +22,6 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_tests::certificates::Authority;
 use holdfast_tests::load::Load;
@@ -30,6 +29,7 @@ use holdfast_tests::server::{Kind, Server, is_available};
 use holdfast_tests::skip;
 use hosts::{Hosts, PASSWORD, write_program};
 use machines::Machines;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Clients write from the first block with one of these words to the first with the other. What
 /// follows makes clusters without the writes of this one.
@@ -103,7 +103,7 @@ fn turn() -> Option<MutexGuard<'static, ()>> {
         skip::missing_tool("the commands in the documents: redis-cli is missing");
         return None;
     }
-    Some(ALONE.lock().unwrap_or_else(PoisonError::into_inner))
+    Some(ALONE.lock())
 }
 
 fn page(name: &str) -> String {

@@ -1,8 +1,9 @@
 //! The timeline of a run, and what went wrong in it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
 
 /// Shared by all threads of a run.
 pub(super) struct Timeline {
@@ -11,10 +12,6 @@ pub(super) struct Timeline {
     tells: bool,
     lines: Mutex<Vec<String>>,
     failures: Mutex<Vec<String>>,
-}
-
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The machine's wall time since 1970.
@@ -48,13 +45,13 @@ impl Timeline {
         if self.tells {
             println!("{line}");
         }
-        locked(&self.lines).push(line);
+        self.lines.lock().push(line);
     }
 
     /// Notes that the cluster has broken a promise.
     pub(super) fn fail(&self, text: &str) {
         self.note(&format!("FAILED: {text}"));
-        locked(&self.failures).push(format!("{text} (at {:.1?})", self.elapsed()));
+        self.failures.lock().push(format!("{text} (at {:.1?})", self.elapsed()));
     }
 
     /// Like [`Timeline::fail`], for what has happened earlier in the run.
@@ -62,7 +59,7 @@ impl Timeline {
         let day_time = time_of_day(wall_time() + at - self.elapsed());
         let text = format!("at {at:.1?} ({day_time}) {text}");
         self.note(&format!("FAILED {text}"));
-        locked(&self.failures).push(text);
+        self.failures.lock().push(text);
     }
 
     /// Runs checks that are assertions. A panic becomes a failure, and returns `None`.
@@ -76,10 +73,10 @@ impl Timeline {
     }
 
     pub(super) fn failures(&self) -> Vec<String> {
-        locked(&self.failures).clone()
+        self.failures.lock().clone()
     }
 
     pub(super) fn text(&self) -> String {
-        locked(&self.lines).iter().flat_map(|line| [line, "\n"]).collect()
+        self.lines.lock().iter().flat_map(|line| [line, "\n"]).collect()
     }
 }

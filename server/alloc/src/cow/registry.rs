@@ -5,7 +5,8 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::scope::is_for_snapshot;
 use super::undo::Undo;
@@ -29,7 +30,7 @@ struct SharedBlock {
 }
 
 fn shard_of(address: usize) -> MutexGuard<'static, Shard> {
-    SHARDS[address % SHARD_COUNT].lock().unwrap_or_else(PoisonError::into_inner)
+    SHARDS[address % SHARD_COUNT].lock()
 }
 
 #[inline]

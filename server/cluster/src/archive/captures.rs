@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Read;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use holdfast_raft::runtime::tasks;
 use holdfast_raft::snapshot::verify;
 use holdfast_raft::types::GroupId;
 use holdfast_store::rdb;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -24,7 +25,6 @@ use crate::groups::local::LocalGroup;
 use crate::groups::table::Groups;
 use crate::protocol::rpc::{EncodedReply, numbered_requests};
 use crate::state::snapshot::Store;
-use crate::sync::locked;
 
 /// A member answers within this time, so that the request does not count as lost.
 pub(crate) const STEP_MAX: Duration = Duration::from_secs(1);
@@ -75,7 +75,7 @@ impl Captures {
         let ((tell, told), (send, pieces)) = (oneshot::channel(), mpsc::channel(1));
         tokio::task::spawn_blocking(move || send_snapshot(&raft, id, tell, &send));
         let numbers = told.await.map_err(|_| failed())?;
-        locked(&self.captures).insert((id, group), (pieces, Instant::now()));
+        self.captures.lock().insert((id, group), (pieces, Instant::now()));
         Ok(numbers)
     }
 
@@ -113,14 +113,14 @@ impl Captures {
         let (store, (send, pieces)) = (Arc::clone(&running.snapshots), mpsc::channel(1));
         // If it fails, the pieces end without the empty one.
         tasks::spawn(async move { _ = send_file(&store, next, &send).await });
-        locked(&self.captures).insert((id, group), (pieces, Instant::now()));
+        self.captures.lock().insert((id, group), (pieces, Instant::now()));
         Ok((next, time_ms as u64))
     }
 
     /// The next piece of a snapshot.
     pub(crate) async fn fetch(&self, of: (u64, GroupId)) -> Result<Option<Bytes>, OperationError> {
         let capture = {
-            let mut captures = locked(&self.captures);
+            let mut captures = self.captures.lock();
             captures
                 .range_mut((of.0, 0)..(of.0, NO_GROUP))
                 .for_each(|(_, (_, at))| *at = Instant::now());
@@ -131,16 +131,16 @@ impl Captures {
         };
         let (mut pieces, _) = capture.ok_or_else(lost)?;
         let piece = timeout(STEP_MAX, pieces.recv()).await;
-        locked(&self.captures).insert(of, (pieces, Instant::now()));
+        self.captures.lock().insert(of, (pieces, Instant::now()));
         piece.map_or(Ok(None), |piece| piece.ok_or_else(lost).map(Some))
     }
 
     pub(crate) fn drop_idle_captures(&self) {
-        locked(&self.captures).retain(|_, (_, at)| at.elapsed() < IDLE_MAX);
+        self.captures.lock().retain(|_, (_, at)| at.elapsed() < IDLE_MAX);
     }
 
     pub(crate) fn cancel(&self, id: u64) {
-        locked(&self.captures).retain(|(backup, _), _| *backup != id);
+        self.captures.lock().retain(|(backup, _), _| *backup != id);
     }
 }
 

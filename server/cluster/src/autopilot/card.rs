@@ -1,17 +1,16 @@
 //! What a node tells those that have it in `raft-peers`. Frozen: a later release only appends.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use bytes::Bytes;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{LogId, NodeId};
 use holdfast_raft::wire::Reader;
+use parking_lot::Mutex;
 
 use crate::entry::codec::{Wire, wire_enum, wire_struct};
 use crate::groups::gossip::Gossip;
 use crate::groups::map::Route;
-use crate::sync::locked;
 
 /// One node's account of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,7 +125,7 @@ impl Presence {
                 majority: majority(of),
             })
         });
-        let card = locked(&self.card).clone();
+        let card = self.card.lock().clone();
         match member {
             Some(standing) if card.standing != Standing::Founding => Card { standing, ..card },
             _ => card,
@@ -135,11 +134,11 @@ impl Presence {
 
     /// Why this node is no working member, if it waits for its peers.
     pub fn waits_for(&self) -> Option<String> {
-        locked(&self.waits_for).clone()
+        self.waits_for.lock().clone()
     }
 
     pub(super) fn set(&self, standing: Standing) {
-        locked(&self.card).standing = standing;
+        self.card.lock().standing = standing;
     }
 
     /// Sets what this node waits for, and logs it if it is new.
@@ -147,7 +146,7 @@ impl Presence {
         if let Some(text) = &waits_for {
             holdfast_raft::runtime::notices::warn(format!("this node waits for {text}"));
         }
-        *locked(&self.waits_for) = waits_for;
+        *self.waits_for.lock() = waits_for;
     }
 }
 

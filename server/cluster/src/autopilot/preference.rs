@@ -8,12 +8,13 @@ mod decision;
 mod fitness;
 mod history;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_raft::runtime::notices;
 use holdfast_raft::types::NodeId;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use self::decision::{Decision, Facts, decide};
@@ -24,7 +25,6 @@ use crate::error::OperationError;
 use crate::groups::table::Groups;
 use crate::membership::status::{MemberStatus, Status};
 use crate::protocol::requests::GetReplicaHealth;
-use crate::sync::locked;
 
 /// How often the voters are judged, and so also how far they may lag.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ impl Preference {
     #[must_use]
     pub fn state(&self) -> String {
         let zone = self.zone();
-        match &*locked(&self.decided) {
+        match &*self.decided.lock() {
             _ if zone.is_empty() => "off".to_owned(),
             Some((about, decision)) if *about == zone => decision.to_string(),
             _ => "the members have not been checked yet".to_owned(),
@@ -118,7 +118,7 @@ impl Preference {
             });
             before = voters;
             history.note_decision(decision);
-            *locked(&self.decided) = Some((zone.to_owned(), decision));
+            *self.decided.lock() = Some((zone.to_owned(), decision));
             match decision {
                 Decision::HandOver(id) if self.groups.home().leads() => {
                     history.note_attempt();

@@ -1,7 +1,7 @@
 //! Finds the groups that are larger than `raft-split-size`, and where to split them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::context::Context;
@@ -11,13 +11,13 @@ use holdfast_engine::keyspace::{LockMode, Plan, View};
 use holdfast_engine::slots::{SLOTS, SlotRange};
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::GroupId;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::entry::codec::{Wire, wire_struct};
 use crate::groups::local::LocalGroup;
 use crate::groups::table::Groups;
 use crate::protocol::rpc::{EncodedReply, numbered_requests};
-use crate::sync::locked;
 
 /// Weighing visits every key. It rests for this many times as long as it took, and at least for a second.
 const REST_FACTOR: u32 = 100;
@@ -73,13 +73,13 @@ impl GroupSizes {
                 };
                 weighed.insert(key, found);
             }
-            *locked(&self.outgrown) = weighed.values().flatten().copied().collect();
+            *self.outgrown.lock() = weighed.values().flatten().copied().collect();
             sleep(Duration::from_secs(1).max(began.elapsed() * REST_FACTOR)).await;
         }
     }
 
     pub(crate) fn outgrown(&self) -> Vec<Outgrown> {
-        locked(&self.outgrown).clone()
+        self.outgrown.lock().clone()
     }
 }
 

@@ -1,8 +1,8 @@
 //! Handing leadership to another voter: on request, when the leader's disk stalls or is full, when it reaches its
 //! majority only through relays, when nobody can connect to it, and when its entries reach no majority.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -12,6 +12,7 @@ use holdfast_raft::peers::vitals::Vitals;
 use holdfast_raft::runtime::{notices, tasks};
 use holdfast_raft::types::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::stalled::{Decision, Voter, decide};
@@ -23,7 +24,6 @@ use crate::replica::Replica;
 use crate::replica::running::Running;
 use crate::replica::timers::STALLED_AFTER;
 use crate::state::role::Role;
-use crate::sync::locked;
 
 /// Maximum time until a new leader has taken over, besides what the network and the disks need.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -335,7 +335,7 @@ impl Succession {
                 self.peers.reach().vitals(id, |vitals| !vitals.unreached.contains(&running.id));
             reaches == Some(true) && self.peers.answers_probes(id)
         });
-        let mut unreached = locked(&self.unreached_since);
+        let mut unreached = self.unreached_since.lock();
         if is_reached {
             *unreached = None;
             return None;

@@ -10,7 +10,7 @@ mod stalled;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -23,6 +23,7 @@ use holdfast_raft::types::{LogId, Membership, NodeId, Vote};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{VoteRequest, VoteResponse};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::entry::config::TypeConfig;
@@ -32,7 +33,6 @@ use crate::replica::Replica;
 use crate::replica::running::{NOBODY, Running};
 use crate::state::applied::ERA_TERMS;
 use crate::state::role::Role;
-use crate::sync::locked;
 
 /// The time for an election grows by a half with each that fails, this many times.
 const GROWTHS_MAX: u32 = 5;
@@ -273,11 +273,11 @@ impl Election {
     }
 
     pub(crate) fn floor(&self) -> Option<LogId> {
-        *locked(&self.floor)
+        *self.floor.lock()
     }
 
     pub(crate) fn set_floor(&self, floor: LogId) {
-        *locked(&self.floor) = Some(floor);
+        *self.floor.lock() = Some(floor);
     }
 
     /// Checks whether a majority still answers. Without one, proposals would wait in vain.

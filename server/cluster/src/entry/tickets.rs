@@ -13,12 +13,13 @@
 //!
 //! This is no replicated state: a node remembers only its own tickets that are not answered yet.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use foldhash::HashMap;
 use holdfast_raft::runtime::tasks::random;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::outcome::Outcome;
 use super::record::Answers;
@@ -96,7 +97,7 @@ pub(crate) struct Open {
 
 impl Tickets {
     fn fates(&self) -> MutexGuard<'_, Fates> {
-        self.fates.lock().unwrap_or_else(PoisonError::into_inner)
+        self.fates.lock()
     }
 
     /// A new ticket.

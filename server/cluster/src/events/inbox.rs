@@ -6,12 +6,13 @@
 //! (`witness`). They may die too, so a node also looks back at the times when it was out of touch.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::liveness::{self, GetUptime};
@@ -23,7 +24,6 @@ use crate::groups::table::Groups;
 use crate::host::{Changes, Missed};
 use crate::protocol::message::Publication;
 use crate::request::read::index::ReadLocation;
-use crate::sync::locked;
 
 /// Messages wait this long for the log entries that their client wrote before.
 const BEHIND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,21 +91,21 @@ impl Subscribers {
         Box::pin(async move {
             let node = self.groups.home().env();
             if messages.iter().all(|one| node.local_receivers(one.audience, &one.channel) == 0) {
-                let mut passed_over = locked(&self.passed_over);
+                let mut passed_over = self.passed_over.lock();
                 for &(group, next) in behind {
                     let most = passed_over.entry(group).or_default();
                     *most = next.max(*most);
                 }
                 return vec![0; messages.len()];
             }
-            let passed_over = Vec::from_iter(locked(&self.passed_over).clone());
+            let passed_over = Vec::from_iter(self.passed_over.lock().clone());
             let (map, home) = (self.groups.map(), Group::Local(Arc::clone(self.groups.home())));
             let delivered = behind.iter().chain(&passed_over).filter_map(|(group, next)| {
                 let raft = if *group == 0 { &home } else { &map.group(*group)?.group };
                 Some(self.delivers(raft, *next))
             });
             let delivered = timeout(BEHIND_TIMEOUT, join_all(delivered)).await;
-            locked(&self.passed_over).retain(|group, next| !passed_over.contains(&(*group, *next)));
+            self.passed_over.lock().retain(|group, next| !passed_over.contains(&(*group, *next)));
             if delivered.is_err() {
                 node.disconnect(Missed::Messages(Duration::ZERO));
                 return vec![0; messages.len()];
@@ -117,7 +117,7 @@ impl Subscribers {
     /// Answers `Deliver`.
     pub(crate) async fn receive(&self, delivery: Delivery) -> Vec<u64> {
         let Delivery { from, run, number, missed_ms, behind, messages } = delivery;
-        let inbox = Arc::clone(locked(&self.inboxes).entry(from).or_default());
+        let inbox = Arc::clone(self.inboxes.lock().entry(from).or_default());
         let mut last = inbox.lock().await;
         if last.0 == run && last.1 >= number {
             // Its sender had given it up, and has reported it as missed.
@@ -238,7 +238,7 @@ impl Subscribers {
     /// Whether a new subscriber might get messages that were committed long ago.
     #[must_use]
     pub fn may_have_old_messages(&self) -> bool {
-        locked(&self.current_at).is_none_or(|at| at.elapsed() > CURRENT_FOR)
+        self.current_at.lock().is_none_or(|at| at.elapsed() > CURRENT_FOR)
     }
 
     /// Waits while this node catches up with the leader, and with that delivers old messages.
@@ -254,7 +254,7 @@ impl Subscribers {
             {
                 sleep(SERVED_POLL_INTERVAL).await;
             }
-            *locked(&self.current_at) = Some(Instant::now());
+            *self.current_at.lock() = Some(Instant::now());
         })
     }
 
@@ -275,7 +275,7 @@ impl Subscribers {
     async fn mute_old_messages(&self) {
         let home = self.groups.home();
         let at_leader = timeout(LEADER_TIMEOUT, home.client.replication(0)).await;
-        if locked(&self.current_at).replace(Instant::now()).is_none()
+        if self.current_at.lock().replace(Instant::now()).is_none()
             && let Ok(Ok(at_leader)) = at_leader
         {
             home.applied().mute_below(at_leader.index + 1);

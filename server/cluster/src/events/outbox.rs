@@ -8,14 +8,15 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_raft::extra_time;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -31,7 +32,6 @@ use crate::peers::links::{RETRY_AFTER, Target};
 use crate::protocol::message::Publication;
 use crate::protocol::rpc::{RpcError, numbered_requests};
 use crate::replica::Replica;
-use crate::sync::locked;
 
 /// A publisher waits this long for a node, and then not at all until that node answers again.
 pub(crate) const LATE_AFTER: Duration = Duration::from_secs(1);
@@ -145,7 +145,7 @@ impl Publisher {
     /// Answers `GetGaps`.
     pub(crate) fn gaps(&self) -> Vec<Gap> {
         let mut gaps = Vec::new();
-        for (&node, outbox) in locked(&self.outboxes).iter() {
+        for (&node, outbox) in self.outboxes.lock().iter() {
             for arrears in outbox.arrears() {
                 gaps.push(Gap { node, run: arrears.run, age_ms: ms_since(arrears.published_at) });
             }
@@ -186,7 +186,7 @@ impl Publisher {
 
     /// The queue for a node. It is started on first use.
     pub(crate) fn outbox(self: &Arc<Self>, id: NodeId) -> Arc<Outbox> {
-        let mut outboxes = locked(&self.outboxes);
+        let mut outboxes = self.outboxes.lock();
         Arc::clone(outboxes.entry(id).or_insert_with(|| {
             let outbox = Arc::new(Outbox::new());
             tasks::spawn(Arc::clone(self).send_all(id, Arc::clone(&outbox)));
@@ -231,7 +231,7 @@ impl Publisher {
                 && timeout(pause, outbox.wakeup.notified()).await.is_err()
                 && !self.groups.nodes().contains_key(&id)
             {
-                locked(&self.outboxes).remove(&id);
+                self.outboxes.lock().remove(&id);
                 return;
             }
         }

@@ -5,7 +5,7 @@
 //! without a replica of a group learns from this who leads it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::keyspace::DbSize;
@@ -13,6 +13,7 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -24,7 +25,6 @@ use crate::entry::codec::{Wire, wire_struct};
 use crate::protocol::rpc::{Completion, numbered_requests};
 use crate::replica::Replica;
 use crate::state::role::Role;
-use crate::sync::locked;
 
 /// How often a node sends news while nothing changes.
 pub(crate) const TELL_EVERY: Duration = Duration::from_millis(500);
@@ -106,13 +106,13 @@ impl Gossip {
 
     pub(crate) fn note_news(&self, News { from, map_sum, serves }: News) -> Completion {
         self.groups.home().contacts().note_news(from);
-        locked(&self.heard).insert(from, Heard { at: Instant::now(), serves });
+        self.heard.lock().insert(from, Heard { at: Instant::now(), serves });
         if map_sum == self.groups.map().sum { Completion::Done } else { Completion::Pending }
     }
 
     /// The other nodes. Cheaper than [`Groups::nodes`].
     pub(crate) fn others(&self) -> SmallVec<[NodeId; 8]> {
-        locked(&self.met).keys().copied().collect()
+        self.met.lock().keys().copied().collect()
     }
 
     /// The replicas through which this node's clients are served now.
@@ -134,12 +134,13 @@ impl Gossip {
 
     /// Starts a task for each new node, and ends those of removed nodes.
     fn meet_nodes(self: &Arc<Self>) {
-        let (nodes, mut met) = (self.groups.nodes(), locked(&self.met));
+        let (nodes, mut met) = (self.groups.nodes(), self.met.lock());
         met.retain(|id, _| nodes.contains_key(id));
         for id in nodes.into_keys().filter(|id| *id != self.groups.id()) {
             met.entry(id).or_insert_with(|| {
                 // Its silence counts from now on.
-                locked(&self.heard)
+                self.heard
+                    .lock()
                     .entry(id)
                     .or_insert_with(|| Heard { at: Instant::now(), serves: BTreeMap::new() });
                 let (member, removed) = oneshot::channel();
@@ -173,7 +174,7 @@ impl Gossip {
 
     fn news(&self) -> News {
         let served = self.groups.replicas().into_iter().filter(|raft| serves(raft));
-        let sizes = locked(&self.sizes);
+        let sizes = self.sizes.lock();
         let serves = served
             .map(|raft| (raft.group(), sizes.get(&raft.group()).cloned().unwrap_or_default()));
         News { from: self.groups.id(), map_sum: self.groups.map().sum, serves: serves.collect() }
@@ -181,10 +182,7 @@ impl Gossip {
 
     /// The time since a node has sent news, or since this node was started.
     pub(crate) fn silent_for(&self, id: NodeId) -> Duration {
-        locked(&self.heard)
-            .get(&id)
-            .map_or(self.groups.peers().started(), |heard| heard.at)
-            .elapsed()
+        self.heard.lock().get(&id).map_or(self.groups.peers().started(), |heard| heard.at).elapsed()
     }
 
     /// Whether a node has sent news lately.
@@ -220,7 +218,7 @@ impl Gossip {
         }
         route.group.local().is_some_and(|local| serves(local))
             || self.answers(leader)
-                && locked(&self.heard).get(&leader).is_some_and(|of| of.serves.contains_key(&group))
+                && self.heard.lock().get(&leader).is_some_and(|of| of.serves.contains_key(&group))
     }
 
     /// Counts the keys of the groups that this node leads and some other node lacks.
@@ -239,7 +237,7 @@ impl Gossip {
             let sizes =
                 move || Ok(rafts.iter().map(|raft| (raft.group(), sizes_of(raft))).collect());
             let sizes = tasks::blocking(sizes).await.unwrap_or_default();
-            *locked(&self.sizes) = sizes;
+            *self.sizes.lock() = sizes;
         }
     }
 
@@ -249,7 +247,7 @@ impl Gossip {
     pub fn sizes(&self) -> Vec<(DbIndex, DbSize)> {
         let mut all: BTreeMap<DbIndex, DbSize> = BTreeMap::new();
         for Route { view, group } in self.groups.map().routes() {
-            let told = || locked(&self.heard).get(&view.leader)?.serves.get(&view.id).cloned();
+            let told = || self.heard.lock().get(&view.leader)?.serves.get(&view.id).cloned();
             let sizes = group.local().map(|local| sizes_of(local)).or_else(told);
             for size in sizes.into_iter().flatten() {
                 let sum = all.entry(size.db).or_default();

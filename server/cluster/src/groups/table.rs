@@ -1,8 +1,8 @@
 //! The groups of a node: its replicas, and its map.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
@@ -10,6 +10,7 @@ use holdfast_engine::command::Args;
 use holdfast_engine::handler::Command;
 use holdfast_engine::slots::SlotRange;
 use holdfast_raft::types::{GroupId, Member, NodeId};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -21,7 +22,6 @@ use crate::protocol::rpc::numbered_requests;
 use crate::replica::known_leader::Leadership;
 use crate::request::client::LeaderClient;
 use crate::settings::Settings;
-use crate::sync::locked;
 
 numbered_requests! {
     /// For any node: answer once it has applied the entries of group 0 below this index.
@@ -72,7 +72,7 @@ impl Groups {
     }
 
     pub(crate) fn told_views(&self) -> Vec<GroupView> {
-        locked(&self.views).values().cloned().collect()
+        self.views.lock().values().cloned().collect()
     }
 
     pub(crate) fn placing(&self) -> &tokio::sync::Mutex<()> {
@@ -80,18 +80,18 @@ impl Groups {
     }
 
     pub(crate) fn insert(&self, replica: &Arc<LocalGroup>) {
-        let earlier = locked(&self.replicas).insert(replica.group(), Arc::clone(replica));
+        let earlier = self.replicas.lock().insert(replica.group(), Arc::clone(replica));
         assert!(earlier.is_none(), "Invariant: a node has one replica of a group");
     }
 
     pub(crate) fn remove(&self, group: GroupId) {
         assert_ne!(group, 0, "Invariant: group 0 is on every node");
-        locked(&self.replicas).remove(&group);
+        self.replicas.lock().remove(&group);
     }
 
     /// The way to a group's leader that needs no replica.
     pub(crate) fn remote(&self, group: GroupId) -> Arc<LeaderClient> {
-        Arc::clone(locked(&self.remotes).entry(group).or_insert_with(|| {
+        Arc::clone(self.remotes.lock().entry(group).or_insert_with(|| {
             Arc::new(LeaderClient::remote(group, self.peers(), self.home.client.given_up()))
         }))
     }
@@ -133,7 +133,7 @@ impl Groups {
     /// This node's replica of a group.
     #[must_use]
     pub fn replica(&self, group: GroupId) -> Option<Arc<LocalGroup>> {
-        locked(&self.replicas).get(&group).map(Arc::clone)
+        self.replicas.lock().get(&group).map(Arc::clone)
     }
 
     /// Whether this node has a replica of a group. Waits a moment for it, because another member may
@@ -149,7 +149,7 @@ impl Groups {
     /// All replicas of this node.
     #[must_use]
     pub fn replicas(&self) -> Vec<Arc<LocalGroup>> {
-        locked(&self.replicas).values().map(Arc::clone).collect()
+        self.replicas.lock().values().map(Arc::clone).collect()
     }
 
     /// Whether this node has caught up in every group in which it votes.
@@ -213,7 +213,7 @@ impl Groups {
 
     /// Updates the map from this node's replicas and from what another node knows.
     pub(crate) fn learn(&self, told: Vec<GroupView>) {
-        let mut views = locked(&self.views);
+        let mut views = self.views.lock();
         let mut voting = BTreeMap::new();
         let own = self.replicas().into_iter().filter_map(|replica| {
             let view = GroupView::of(&replica)?;

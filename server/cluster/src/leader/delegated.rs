@@ -4,14 +4,15 @@
 //! the command has not run and never will. Where it cannot tell, the member looks for its ticket in the log.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
 
 use holdfast_blocking::{Delegation, Served, Waiter, WaiterOrigin};
 use holdfast_engine::Reply;
 use holdfast_engine::effects::Wait;
 use holdfast_raft::runtime::tasks;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -24,7 +25,6 @@ use crate::protocol::delegate::Delegate;
 use crate::protocol::message::Response;
 use crate::replica::Replica;
 use crate::state::access::WriteAccess;
-use crate::sync::locked;
 
 /// The request on which a member waits for a command.
 struct Line {
@@ -99,13 +99,13 @@ impl Delegations {
         });
         let ((sender, reports), (resume, mut resumed)) =
             (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-        locked(&self.by_ticket).insert(request.ticket, (Arc::clone(&delegation), resume));
+        self.by_ticket.lock().insert(request.ticket, (Arc::clone(&delegation), resume));
         let reporter = Reporter { reports: sender, delegation: Some(Arc::clone(&delegation)) };
         let (all, mut line) =
             (Arc::clone(self), Line { id, answers: connection.answers().clone(), reports });
         tasks::spawn(async move {
             let served = all.keep_place(request, &delegation, &mut line, &mut resumed).await;
-            locked(&all.by_ticket).remove(&delegation.ticket);
+            all.by_ticket.lock().remove(&delegation.ticket);
             while let Ok(later) = resumed.try_recv() {
                 line = later;
             }
@@ -118,11 +118,11 @@ impl Delegations {
     pub(crate) fn resume(&self, ticket: u64, id: u64, connection: &Liveness) -> Reporter {
         let (sender, reports) = mpsc::unbounded_channel();
         let line = Line { id, answers: connection.answers().clone(), reports };
-        let by_ticket = locked(&self.by_ticket);
+        let by_ticket = self.by_ticket.lock();
         let known = by_ticket.get(&ticket);
         match known {
             Some((delegation, resume)) => {
-                *locked(&delegation.node_listens) = connection.presence();
+                *delegation.node_listens.lock() = connection.presence();
                 let _ = resume.send(line);
             }
             // It may have been served, or still be on its way.
@@ -136,7 +136,7 @@ impl Delegations {
 
     /// Ends all waits that have not been served.
     pub(crate) fn dismiss_all(&self) {
-        locked(&self.by_ticket).clear();
+        self.by_ticket.lock().clear();
     }
 
     fn last_answer(&self, served: Option<Served>) -> Response {

@@ -1,8 +1,8 @@
 //! Runs a batch at the leader, ahead of the log, and queues a record for each change.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use holdfast_blocking::Key;
@@ -18,6 +18,7 @@ use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::ENTRY_LEN_MAX;
 use holdfast_raft::runtime::threads::{LongWork, run_copy};
+use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
 use crate::entry::action::Action;
@@ -83,7 +84,7 @@ struct Recorder<'a> {
 
 impl Recorder<'_> {
     fn pending(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 
     fn reserve(&self, kind: Kind, write: impl FnOnce(&mut Vec<u8>)) -> u64 {

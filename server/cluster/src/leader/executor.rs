@@ -1,9 +1,9 @@
 //! Everything for which a batch may have to wait at a node that leads: its tenure, a barrier, room, or every member.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -11,6 +11,7 @@ use holdfast_engine::CommandError;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::extra_time;
 use holdfast_raft::runtime::threads::{park_while, run_copy};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::active::{Leader, POLL_INTERVAL, Permit, WouldBlock, must_park};
@@ -33,7 +34,6 @@ use crate::state::applied::Applied;
 use crate::state::given_up::GivenUp;
 use crate::state::operations::Operations;
 use crate::state::tenure::Tenure;
-use crate::sync::locked;
 
 /// What needs the data to itself does not queue behind a batch that has run for longer, because all
 /// other commands would wait with it.
@@ -121,7 +121,7 @@ impl Executor {
     }
 
     fn leader(&self) -> Option<Arc<Leader>> {
-        locked(&self.leader).clone().filter(|leader| leader.tenure.is_open())
+        self.leader.lock().clone().filter(|leader| leader.tenure.is_open())
     }
 
     /// Runs a batch, unless it would have to wait.
@@ -270,17 +270,17 @@ impl Executor {
         struct Parked<'a>(&'a Executor, u64);
         impl Drop for Parked<'_> {
             fn drop(&mut self) {
-                locked(&self.0.parked).remove(&self.1);
+                self.0.parked.lock().remove(&self.1);
             }
         }
-        locked(&self.parked).extend(batch.ticket.map(|ticket| ticket.number));
+        self.parked.lock().extend(batch.ticket.map(|ticket| ticket.number));
         let _parked = batch.ticket.map(|ticket| Parked(self, ticket.number));
         park_while(|| must_park(self.replica.env(), &self.applied, batch)).await;
     }
 
     /// Whether the batch with this ticket runs, or waits for its shards.
     pub(crate) fn is_running(&self, ticket: u64) -> bool {
-        let is_parked = locked(&self.parked).contains(&ticket);
+        let is_parked = self.parked.lock().contains(&ticket);
         is_parked || self.access.tenure().is_some_and(|tenure| tenure.runs(ticket))
     }
 
@@ -338,7 +338,7 @@ impl Executor {
             return Err(Refusal::NotLeader);
         }
         self.has_proposed.store(false, Relaxed);
-        *locked(&self.leader) = Some(Arc::new(Leader {
+        *self.leader.lock() = Some(Arc::new(Leader {
             env: Arc::clone(self.replica.env()),
             applied: Arc::clone(&self.applied),
             access: Arc::clone(&self.access),
@@ -353,7 +353,7 @@ impl Executor {
         let role = Arc::clone(&self.applied.role);
         self.replica.spawn(async move {
             role.deposed(leader.term).await;
-            locked(&current).take_if(|leader| Arc::ptr_eq(&leader.tenure, &tenure));
+            current.lock().take_if(|leader| Arc::ptr_eq(&leader.tenure, &tenure));
         });
         Ok(())
     }

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use futures_util::FutureExt;
 use holdfast_raft::runtime::workers;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::LeaderHandle;
@@ -23,7 +24,6 @@ use crate::entry::tickets::SequenceState;
 use crate::protocol::delegate::Delegate;
 use crate::protocol::message::SequencedBatch;
 use crate::protocol::requests::Executed;
-use crate::sync::locked;
 
 /// A task lets the others of its worker run after this time. They may be those of Raft.
 const TURN_MAX: Duration = Duration::from_millis(1);
@@ -169,7 +169,7 @@ impl Forwarded {
     }
 
     pub(crate) fn push(self: &Arc<Self>, arrival: Arrival) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         let first = || Queued { count: 0, since: Instant::now() };
         state.queued.entry(arrival.place.ticket.number).or_insert_with(first).count += 1;
         state.arrived.push_back(arrival);
@@ -180,7 +180,7 @@ impl Forwarded {
     /// It does not say so at once, because a member of 0.7.0 suspects the batches that were running when their leader died.
     pub(crate) fn is_queued_for_long(&self, ticket: u64) -> bool {
         let long = self.leader.replica().peers().wait_timeout() / 2;
-        locked(&self.state).queued.get(&ticket).is_some_and(|queued| queued.since.elapsed() > long)
+        self.state.lock().queued.get(&ticket).is_some_and(|queued| queued.since.elapsed() > long)
     }
 
     fn stand_by(self: &Arc<Self>, state: &mut State) {
@@ -190,7 +190,7 @@ impl Forwarded {
     }
 
     fn take(self: &Arc<Self>, last: Option<u64>) -> Option<(Arrival, Option<SequenceState>)> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         state.has_standby &= last.is_some();
         let arrival = state.next(last)?;
         if let Entry::Occupied(mut queued) = state.queued.entry(arrival.place.ticket.number) {
@@ -224,7 +224,7 @@ impl Forwarded {
         place: &SequencedBatch,
         sequence: Option<SequenceState>,
     ) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         if let Some(sequence) = sequence {
             state.sequences.put_back(place, sequence);
         }
@@ -235,7 +235,7 @@ impl Forwarded {
 
     /// The next answer that may leave this node.
     pub(crate) fn poll_answer(&self, context: &mut Context<'_>) -> Poll<Answer<Executed>> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         if let Some(Answer { id, result, delegate }) = state.next_answer(context) {
             let result = result.map(|outcomes| self.leader.executed(outcomes));
             return Poll::Ready(Answer { id, result, delegate });

@@ -6,12 +6,13 @@
 //! Invariant: nothing else puts a kept job back, and the record that does ends its keeping. So it goes back once.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::keyspace::DeliveryId;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::versions::REDELIVERY_SINCE;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -22,7 +23,6 @@ use crate::entry::outcome::Refusal;
 use crate::entry::record::Kind;
 use crate::protocol::requests::ReportDeliveries;
 use crate::replica::Replica;
-use crate::sync::locked;
 
 /// Nodes also report their pending deliveries this often.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
@@ -140,7 +140,7 @@ impl Redelivery {
 
     fn restart(&self, ids: &[DeliveryId], ticks: u8) {
         let countdown = Countdown { ticks, began: self.replica.clock() };
-        locked(&self.countdowns).extend(ids.iter().map(|id| (*id, countdown)));
+        self.countdowns.lock().extend(ids.iter().map(|id| (*id, countdown)));
     }
 
     /// Runs until the process ends.
@@ -173,7 +173,7 @@ impl Redelivery {
         let running_since =
             replica.applied().access.tenure().and_then(|tenure| tenure.running_since());
         let new = Countdown { ticks: TIMEOUT_TICKS, began: replica.clock() };
-        let mut countdowns = locked(&self.countdowns);
+        let mut countdowns = self.countdowns.lock();
         let advance = |id| {
             let Countdown { ticks, began } = countdowns.get(&id).copied().unwrap_or(new);
             // A long script may follow the pop in its pipeline, and keep the reply from its node.
@@ -188,7 +188,9 @@ impl Redelivery {
 
     async fn return_due(&self) {
         // The newest go back first, so that a list has them in their old order.
-        let due: Vec<_> = locked(&self.countdowns)
+        let due: Vec<_> = self
+            .countdowns
+            .lock()
             .iter()
             .rev()
             .filter(|(_, countdown)| countdown.ticks == 0)

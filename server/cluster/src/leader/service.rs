@@ -1,19 +1,19 @@
 //! Queues the waiters of a replica, and has those served whose keys no running command has made ready.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_blocking::{Key, Place, Queues, SWEEP_INTERVAL, Waiter};
 use holdfast_raft::runtime::tasks;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::executor::Executor;
 use super::uncommitted::Woken;
 use crate::machine::readers::serve_readers;
 use crate::replica::Replica;
-use crate::sync::locked;
 
 /// Delay before keys are served again while a tenure begins or ends.
 const RETRY: Duration = Duration::from_millis(10);
@@ -109,9 +109,9 @@ impl Service {
             }
             return;
         }
-        ready.retain(|key| locked(&self.deferred).insert(key.clone()));
+        ready.retain(|key| self.deferred.lock().insert(key.clone()));
         sleep(RETRY).await;
-        ready.iter().for_each(|key| _ = locked(&self.deferred).remove(key));
+        ready.iter().for_each(|key| _ = self.deferred.lock().remove(key));
         self.wake(ready);
     }
 

@@ -1,6 +1,6 @@
 //! The production [`Leader`] alone, over a log in memory.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -12,6 +12,7 @@ use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::sim::TempDir;
 use holdfast_raft::types::LeaderId;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
@@ -27,7 +28,6 @@ use crate::state::applied::Applied;
 use crate::state::commits::Rest;
 use crate::state::snapshot::Store;
 use crate::state::tenure::{Size, Tenure};
-use crate::sync::locked;
 use crate::tests::bare;
 
 const NOW: UnixMillis = UnixMillis(1000);
@@ -45,7 +45,7 @@ impl Log for MemoryLog {
 
     fn confirm(self: Arc<Self>, _: u64) -> Confirmation {
         let (confirm, confirmed) = oneshot::channel();
-        locked(&self.unconfirmed).push(confirm);
+        self.unconfirmed.lock().push(confirm);
         confirmed.map(|confirmed| confirmed.map_err(|_| Refusal::NotLeader)).boxed()
     }
 
@@ -119,7 +119,7 @@ impl Rig {
     }
 
     fn confirm(&self) {
-        locked(&self.log.unconfirmed).drain(..).for_each(|confirm| _ = confirm.send(()));
+        self.log.unconfirmed.lock().drain(..).for_each(|confirm| _ = confirm.send(()));
     }
 }
 
@@ -264,7 +264,7 @@ async fn a_deposal_cuts_the_replies_behind_the_last_record_that_survives() {
                 places.chunk_by(|nth, _| breaks >> nth & 1 == 0).map(run).collect();
             rig.commit(kept);
             rig.leader.tenure.end(Rest::Lost);
-            locked(&rig.log.unconfirmed).clear();
+            rig.log.unconfirmed.lock().clear();
             let mut outcomes = Vec::new();
             for (count, ran) in batches {
                 outcomes.extend(released(ran).await.unwrap_or_else(|refusal| {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use holdfast_raft::transport::frame::{Connection, FrameReader, FrameWriter};
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::types::NodeId;
 use holdfast_raft::wire::Malformed;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -37,7 +38,6 @@ use crate::protocol::requests::{
     ReadIndex, SubmitBlocking,
 };
 use crate::protocol::rpc::{RpcError, RpcReply, respond};
-use crate::sync::locked;
 
 /// A forwarded message waits at most this long for earlier messages of its client. The member that
 /// forwarded it may give up sooner, and then does not count the receivers on this node.
@@ -56,7 +56,7 @@ struct Member {
 impl Member {
     fn delegate(&self, group: &LocalGroup, id: u64, request: Delegate) {
         let reporter = group.leader.delegations().begin(request, id, &self.liveness);
-        locked(&self.parked).insert(id, reporter);
+        self.parked.lock().insert(id, reporter);
     }
 }
 
@@ -152,20 +152,20 @@ async fn read(
             _ if !staleness.admits(&request) => break,
             Request::Parked(_) if id == PING => liveness.note_ping_answered(),
             Request::Parked(report) => {
-                if let Some(reporter) = locked(parked).get(&id) {
+                if let Some(reporter) = parked.lock().get(&id) {
                     reporter.report(report.map(|wait| wait.0));
                 }
                 if report.is_none() {
-                    locked(parked).remove(&id);
+                    parked.lock().remove(&id);
                 }
             }
             Request::Delegate(delegate) => member.delegate(group, id, *delegate),
             Request::Resume(ticket) => {
-                locked(parked).insert(id, group.leader.delegations().resume(ticket, id, liveness));
+                parked.lock().insert(id, group.leader.delegations().resume(ticket, id, liveness));
             }
             Request::Park(park) => {
                 let (tell, reports) = mpsc::unbounded_channel();
-                locked(parked).insert(id, tell.into());
+                parked.lock().insert(id, tell.into());
                 let answers = answers.clone();
                 tasks::spawn(keep_place(
                     Arc::clone(&group.leader),

@@ -19,9 +19,9 @@ mod tests;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_raft::log::LogStore;
@@ -29,6 +29,7 @@ use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::types::Entry;
 use marks::Marks;
 use openraft::EntryPayload;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::VERSION;
@@ -101,15 +102,11 @@ pub(crate) struct Hold {
     snapshot_wanted: AtomicU64,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Hold {
     /// Where this node has stopped, if it has.
     #[must_use]
     pub(crate) fn get(&self) -> Option<Held> {
-        if self.is_on.load(Acquire) { locked(&self.held).clone() } else { None }
+        if self.is_on.load(Acquire) { self.held.lock().clone() } else { None }
     }
 
     /// The error for clients while the node is held.
@@ -122,7 +119,7 @@ impl Hold {
             tracing::error!("{held}");
         }
         let is_on = held.is_some();
-        *locked(&self.held) = held;
+        *self.held.lock() = held;
         self.is_on.store(is_on, Release);
     }
 
@@ -138,7 +135,7 @@ impl Hold {
 
     /// Records that applying this entry panicked, then ends the process as a crash would.
     fn abort(&self, entry: u64) -> ! {
-        if let Some(marks) = &mut *locked(&self.marks) {
+        if let Some(marks) = &mut *self.marks.lock() {
             marks.begin(entry);
         }
         tracing::error!("applying entry {entry} of the Raft log panicked: the process ends");
@@ -147,7 +144,7 @@ impl Hold {
 
     /// Records that the process ends on request, so that the entry being applied is not blamed.
     pub(crate) fn end(&self) {
-        if let Some(mut marks) = locked(&self.marks).take() {
+        if let Some(mut marks) = self.marks.lock().take() {
             marks.rest();
         }
     }
@@ -174,7 +171,7 @@ impl Guard {
     pub(crate) fn open(dir: &Path, log: LogStore) -> io::Result<Self> {
         let (marks, suspect) = Marks::open(&dir.join("applying"))?;
         let hold = Arc::new(Hold::default());
-        *locked(&hold.marks) = Some(marks);
+        *hold.marks.lock() = Some(marks);
         let path = dir.join("skipped");
         let left_out = marks::read_left_out(&path)?;
         let watched = Some((log.last_index(), Instant::now() + WATCHED_FOR));
@@ -206,7 +203,7 @@ impl Guard {
         if index > last && Instant::now() > until {
             self.watched = None;
             self.rest();
-        } else if let Some(marks) = &mut *locked(&self.hold.marks) {
+        } else if let Some(marks) = &mut *self.hold.marks.lock() {
             marks.begin(index);
         }
     }
@@ -214,7 +211,7 @@ impl Guard {
     /// Records which proposal is being applied, if its entry has ended the process before.
     pub(crate) fn begin_item(&self, index: u64, item: u64) {
         if self.watched.is_some()
-            && let Some(marks) = &mut *locked(&self.hold.marks)
+            && let Some(marks) = &mut *self.hold.marks.lock()
         {
             marks.begin_item(index, item);
         }
@@ -222,7 +219,7 @@ impl Guard {
 
     /// Notes that nothing is being applied.
     fn rest(&self) {
-        if let Some(marks) = &mut *locked(&self.hold.marks) {
+        if let Some(marks) = &mut *self.hold.marks.lock() {
             marks.rest();
         }
     }

@@ -1,7 +1,7 @@
 //! Runs one proposal on the engine: ahead of the log at the leader, or on every member at its commit.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use holdfast_engine::command::Args;
@@ -19,6 +19,7 @@ use holdfast_engine::transaction::Step;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::peers::versions::{RECORDS_SINCE, REDELIVERY_SINCE};
 use holdfast_raft::types::NodeId;
+use parking_lot::Mutex;
 
 use super::command_host::{CommandHost, Leading};
 
@@ -43,7 +44,7 @@ struct Collector(Mutex<Tracked>);
 
 impl TrackedClient for Collector {
     fn runs(&self, args: &[&[u8]]) {
-        let mut tracked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tracked = self.0.lock();
         if tracked.reads_tracked {
             tracked.commands.push(args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect());
         }
@@ -166,7 +167,7 @@ impl<'a> Run<'a> {
     /// The tracking client of the proposal that has run ahead, with what it has read.
     pub(crate) fn take_tracked(&mut self) -> Option<Tracked> {
         let collector = self.collector.take()?;
-        Some(collector.0.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Some(collector.0.lock().clone())
     }
 
     /// Lets `work` run commands with the host that fits the place where they run.

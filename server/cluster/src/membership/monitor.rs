@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Release};
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use holdfast_raft::log::room;
@@ -213,7 +213,7 @@ impl Monitor {
     /// Logs members that are lost and those that are back.
     fn log_lost_members(&self) {
         let status = self.status();
-        let mut lost = self.replica.contacts().lost.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lost = self.replica.contacts().lost.lock();
         for other in &status.members {
             let Some(silent) = self.replica.contacts().silent_for(other.id) else { continue };
             let addr = &other.member.client_addr;

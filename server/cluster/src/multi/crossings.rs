@@ -1,7 +1,8 @@
 //! Counts by prefix the commands of this node's clients that have needed several groups.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// A prefix stays in the table if it has more than this part of all commands (Misra and Gries).
 const COUNTED_MAX: usize = 64;
@@ -17,7 +18,7 @@ impl Crossings {
     pub(crate) fn note(&self, key: &[u8]) {
         let len = key.iter().position(|byte| *byte == b':').map_or(key.len(), |at| at + 1);
         let prefix = &key[..len.min(PREFIX_LEN_MAX)];
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         if counts.len() < COUNTED_MAX || counts.contains_key(prefix) {
             *counts.entry(prefix.to_vec()).or_default() += 1;
         } else {
@@ -29,7 +30,7 @@ impl Crossings {
     /// A few prefixes in printable form with their counts, the greatest first.
     #[must_use]
     pub fn most(&self) -> Vec<(String, u64)> {
-        let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = self.0.lock();
         // INFO separates its fields by these two.
         let text = |prefix: &[u8]| {
             prefix.escape_ascii().to_string().replace(',', "\\x2c").replace('=', "\\x3d")

@@ -12,7 +12,7 @@
 //! will. `tests/models` checks this protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use futures_util::future::join_all;
 use holdfast_engine::transaction::Replies;
 use holdfast_raft::runtime::tasks::random;
 use holdfast_raft::types::GroupId;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::merge;
@@ -32,7 +33,6 @@ use crate::groups::retry::pause;
 use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::request::job::{Form, Job};
-use crate::sync::locked;
 
 /// A prepared group asks the coordinator after this time, and after some more for each group and key.
 pub(super) const PREPARED_PATIENCE: Duration = Duration::from_secs(2);
@@ -136,7 +136,7 @@ impl Transactions {
                     ));
                 }
                 Some(Answer::Outdated { epoch }) => {
-                    locked(&self.epochs).insert(attempt.coordinator, epoch);
+                    self.epochs.lock().insert(attempt.coordinator, epoch);
                     Ok(AGAIN)
                 }
                 Some(Answer::Repeated { reply }) => Ok(reply.into()),
@@ -157,7 +157,7 @@ impl Transactions {
 
     /// A new attempt.
     pub(crate) fn attempt(&self, coordinator: GroupId, patience: Duration) -> Attempt {
-        let epoch = locked(&self.epochs).get(&coordinator).copied().unwrap_or(0);
+        let epoch = self.epochs.lock().get(&coordinator).copied().unwrap_or(0);
         Attempt { id: random(), coordinator, epoch, patience_ms: patience.as_millis() as i64 }
     }
 

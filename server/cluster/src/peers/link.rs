@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::io;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::transport::frame::{self, Connection, FrameReader, FrameWriter};
 use holdfast_raft::transport::{message as msg, watch};
 use holdfast_raft::types::NodeId;
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
@@ -27,7 +28,6 @@ use crate::entry::codec::Wire;
 use crate::entry::outcome::Outcome;
 use crate::protocol::message::{PING, PaddedWait, Request, Response, put_with_id, split_id};
 use crate::protocol::rpc::RpcError;
-use crate::sync::locked;
 
 /// Frames are collected up to this many bytes before they are written.
 pub(crate) const WRITE_LEN_AIM: usize = 256 << 10;
@@ -69,7 +69,7 @@ struct Broken {
 impl Shared {
     /// Queues a request about `id`, or with a new id, which is returned. `rest` is appended to it.
     fn send(&self, id: Option<u64>, request: &Request, rest: &[u8]) -> Result<u64, RpcError> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         if self.is_closed.load(Acquire) {
             return Err(RpcError::NotSent);
         }
@@ -92,7 +92,7 @@ impl Shared {
             drop(state);
             let mut frame = Vec::new();
             run_copy(len, || put(&mut frame))?;
-            state = locked(&self.state);
+            state = self.state.lock();
             state.unsent.push_back(frame);
         }
         if id.is_none() {
@@ -104,7 +104,7 @@ impl Shared {
 
     /// Wakes all that wait for an answer, in the order of their requests.
     fn wake_all(&self) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         let waiting =
             state.by_id.iter_mut().filter_map(|(id, inbox)| Some((*id, inbox.waker.take()?)));
         waiting.collect::<BTreeMap<_, _>>().into_values().for_each(Waker::wake);
@@ -122,7 +122,7 @@ impl Shared {
             if id == PING {
                 let _ = self.send(Some(id), &Request::Parked(None), &[]);
             }
-            let mut state = locked(&self.state);
+            let mut state = self.state.lock();
             state.heard += 1;
             if let Some(inbox) = state.by_id.get_mut(&id) {
                 inbox.answers.push(answer);
@@ -135,7 +135,7 @@ impl Shared {
     async fn write(&self, mut writer: FrameWriter) -> io::Result<()> {
         loop {
             poll_fn(|context| {
-                let mut state = locked(&self.state);
+                let mut state = self.state.lock();
                 if state.unsent.iter().any(|frames| !frames.is_empty()) {
                     return Poll::Ready(());
                 }
@@ -146,7 +146,7 @@ impl Shared {
             // So that the other tasks that are ready share the packet.
             tokio::task::yield_now().await;
             {
-                let unsent = &mut locked(&self.state).unsent;
+                let unsent = &mut self.state.lock().unsent;
                 writer.take(&mut unsent[0]);
                 if unsent.len() > 1 {
                     unsent.pop_front();
@@ -183,7 +183,7 @@ impl Link {
                 tracing::debug!("the connection for clients' requests ended: {error}");
             }
             shared.is_closed.store(true, Release);
-            locked(&shared.state).unsent.clear();
+            shared.state.lock().unsent.clear();
             shared.wake_all();
             // The reader keeps the socket open meanwhile. Its end would wait behind the same bytes anyway.
             if let Some(Broken { reach, node }) = shared.broken.get()
@@ -203,7 +203,7 @@ impl Link {
     /// Number of answers received. If it stops growing while requests are pending, the member hangs
     /// or is cut off.
     pub(crate) fn heard(&self) -> u64 {
-        locked(&self.shared.state).heard
+        self.shared.state.lock().heard
     }
 
     /// Closes it. Pending requests get no further answer.
@@ -233,14 +233,14 @@ impl Link {
 
     /// Alarms all requests so far when `timer` ends, or an earlier one. So no request needs a timer of its own until then.
     pub(crate) fn watch(self: &Arc<Self>, timer: impl FnOnce() -> BoxFuture<'static, ()>) {
-        if std::mem::replace(&mut locked(&self.shared.state).is_watched, true) {
+        if std::mem::replace(&mut self.shared.state.lock().is_watched, true) {
             return;
         }
         let link = Arc::clone(self);
         let timer = timer();
         tasks::spawn(async move {
             timer.await;
-            locked(&link.shared.state).is_watched = false;
+            link.shared.state.lock().is_watched = false;
             link.alarms.fetch_add(1, Release);
             link.shared.wake_all();
         });
@@ -264,7 +264,7 @@ pub(crate) struct Line {
 impl Line {
     /// The next answer; `None` if the connection has ended.
     pub(crate) fn poll_next(&self, context: &Context<'_>) -> Poll<Option<Response>> {
-        let mut state = locked(&self.link.shared.state);
+        let mut state = self.link.shared.state.lock();
         let inbox = state.by_id.get_mut(&self.id).expect("Invariant: a line has an inbox");
         if !inbox.answers.is_empty() {
             return Poll::Ready(Some(inbox.answers.remove(0)));
@@ -303,7 +303,7 @@ impl Drop for Line {
         if self.is_parked {
             self.report(None);
         }
-        locked(&self.link.shared.state).by_id.remove(&self.id);
+        self.link.shared.state.lock().by_id.remove(&self.id);
     }
 }
 

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_raft::transport::frame::Connection;
 use holdfast_raft::types::{GroupId, NodeId};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::link::Link;
 use crate::protocol::rpc::RpcError;
-use crate::sync::locked;
 
 /// Delay before connecting is tried again after a failure.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -71,16 +71,16 @@ impl Target {
 impl Links {
     /// Records that a member did not answer. It gets no requests for 1 s.
     pub(crate) fn note_silence(&self, to: Target) {
-        let place = locked(&self.places).get(&(to, Lane::Small)).map(Arc::clone);
+        let place = self.places.lock().get(&(to, Lane::Small)).map(Arc::clone);
         if let Some(mut place) = place.as_ref().and_then(|place| place.try_lock().ok()) {
-            locked(&self.open).remove(&(to, Lane::Small));
+            self.open.lock().remove(&(to, Lane::Small));
             place.silent_until = Some(Instant::now() + SILENCE);
         }
     }
 
     /// The connection to a member for requests of `len` bytes.
     pub(super) fn if_open(&self, to: Target, len: usize) -> Option<Arc<Link>> {
-        locked(&self.open).get(&(to, Lane::of(len))).filter(|link| link.is_alive()).cloned()
+        self.open.lock().get(&(to, Lane::of(len))).filter(|link| link.is_alive()).cloned()
     }
 
     /// Returns the connection to a member for requests of `len` bytes, and opens it if necessary.
@@ -94,7 +94,7 @@ impl Links {
         open: impl FnOnce() -> BoxFuture<'a, io::Result<Connection>>,
     ) -> Result<Arc<Link>, RpcError> {
         let lane = Lane::of(len);
-        let place = Arc::clone(locked(&self.places).entry((to, lane)).or_default());
+        let place = Arc::clone(self.places.lock().entry((to, lane)).or_default());
         let mut place = place.lock().await;
         if let Some(link) = self.if_open(to, len) {
             return Ok(link);
@@ -108,7 +108,7 @@ impl Links {
             Ok(connection) => {
                 let link = Link::begin(connection);
                 place.failed = None;
-                locked(&self.open).insert((to, lane), Arc::clone(&link));
+                self.open.lock().insert((to, lane), Arc::clone(&link));
                 Ok(link)
             }
             Err(error) => {

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use holdfast_raft::types::{Member, NodeId};
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use crate::state::applied::ERA_TERMS;
@@ -36,7 +36,7 @@ pub struct KnownLeader {
 impl KnownLeader {
     /// Returns whether it is news. If so, `adapt` gets the earlier state before anybody sees the new one.
     pub(crate) fn update(&self, now: &Leadership, adapt: impl FnOnce(&Leadership)) -> bool {
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.write();
         if *current == *now {
             return false;
         }
@@ -48,7 +48,7 @@ impl KnownLeader {
         self.term.store(now.term, Release);
         adapt(&current);
         if now.leader.is_some() {
-            self.last.write().unwrap_or_else(PoisonError::into_inner).clone_from(&now.leader);
+            self.last.write().clone_from(&now.leader);
         }
         current.clone_from(now);
         drop(current);
@@ -64,19 +64,19 @@ impl KnownLeader {
     /// Who leads, as far as this node knows.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().clone()
     }
 
     /// The leader of this term, if that is another node.
     pub(crate) fn other_in(&self, term: u64) -> Option<NodeId> {
-        let known = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.current.read();
         known.leader.as_ref().filter(|_| known.term == term && !known.here).map(|(id, _)| *id)
     }
 
     /// The leader, or the last known one while there is none.
     #[must_use]
     pub fn last_leader(&self) -> Option<(NodeId, Member)> {
-        self.last.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last.read().clone()
     }
 
     /// Waits until a leader is known, or until `limit` is over.

@@ -2,17 +2,17 @@
 //!
 //! Rounds overlap, because the answer to an earlier one may be too old for a read that has arrived since.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use holdfast_raft::runtime::tasks;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use crate::entry::outcome::Refusal;
-use crate::sync::locked;
 
 /// Maximum number of concurrent rounds.
 const ROUNDS_MAX: usize = 64;
@@ -49,7 +49,7 @@ impl<T: Clone + Send + Sync + 'static> SharedRounds<T> {
         (Self { next: Arc::downgrade(&next), joined: Arc::clone(&joined) }, async move {
             let (free, mut spaced_at) = (Arc::new(Semaphore::new(ROUNDS_MAX)), Instant::now());
             loop {
-                while locked(&next).is_none() {
+                while next.lock().is_none() {
                     joined.notified().await;
                 }
                 // The requests that have arrived meanwhile can share this round.
@@ -64,7 +64,7 @@ impl<T: Clone + Send + Sync + 'static> SharedRounds<T> {
                     }
                 }
                 let Ok(permit) = Arc::clone(&free).acquire_owned().await else { return };
-                let Some(NextRound { result, .. }) = locked(&next).take() else { continue };
+                let Some(NextRound { result, .. }) = next.lock().take() else { continue };
                 spaced_at = Instant::now() + SPACING;
                 let round = round();
                 tasks::spawn(async move {
@@ -83,7 +83,7 @@ impl<T: Clone + Send + Sync + 'static> SharedRounds<T> {
             NextRound { result, round: round.shared() }
         };
         let Some(next) = self.next.upgrade() else { return begin().round };
-        let round = locked(&next).get_or_insert_with(begin).round.clone();
+        let round = next.lock().get_or_insert_with(begin).round.clone();
         self.joined.notify_one();
         round
     }

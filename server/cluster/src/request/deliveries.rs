@@ -6,12 +6,13 @@
 //! Invariant: a delivery is reported as pending for as long as it is held, so a slow client causes no repeat.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::Reply;
 use holdfast_engine::keyspace::DeliveryId;
 use holdfast_raft::runtime::tasks;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -21,7 +22,6 @@ use crate::entry::delivery;
 use crate::leader::redelivery::TICK;
 use crate::peers::outages::Moment;
 use crate::protocol::requests::ReportDeliveries;
-use crate::sync::locked;
 
 /// A report waits this long for further deliveries, because it costs an entry of the log.
 const GATHER_TIME: Duration = Duration::from_millis(5);
@@ -68,7 +68,7 @@ impl Delivery {
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        let mut state = locked(&self.all.state);
+        let mut state = self.all.state.lock();
         state.pending.remove(&self.progress.id);
         state.ended.push(self.progress);
         self.all.wakeup.notify_one();
@@ -108,7 +108,7 @@ impl Deliveries {
     }
 
     fn open(self: &Arc<Self>, id: DeliveryId) -> Delivery {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         state.pending.insert(id);
         if !std::mem::replace(&mut state.has_reporter, true) {
             tasks::spawn(Arc::clone(self).report_all());
@@ -123,13 +123,13 @@ impl Deliveries {
     /// Whether some delivery has not ended yet.
     #[must_use]
     pub fn any_pending(&self) -> bool {
-        !locked(&self.state).pending.is_empty()
+        !self.state.lock().pending.is_empty()
     }
 
     /// Whether a leader has acknowledged all deliveries that have ended.
     #[must_use]
     pub fn are_reported(&self) -> bool {
-        locked(&self.state).ended.is_empty()
+        self.state.lock().ended.is_empty()
     }
 
     async fn report_all(self: Arc<Self>) {
@@ -143,7 +143,7 @@ impl Deliveries {
             let count = report.confirmed.len() + report.failed.len();
             let renews = Instant::now() >= renew_at;
             if renews {
-                report.pending.extend(&locked(&self.state).pending);
+                report.pending.extend(&self.state.lock().pending);
             }
             if count + report.pending.len() > 0 && self.send(&report).await.is_none() {
                 sleep(RETRY).await;
@@ -152,7 +152,7 @@ impl Deliveries {
             if renews {
                 renew_at = Instant::now() + TICK;
             }
-            let mut state = locked(&self.state);
+            let mut state = self.state.lock();
             state.ended = state.ended.split_off(count);
             if state.pending.is_empty() && state.ended.is_empty() {
                 state.has_reporter = false;
@@ -167,7 +167,7 @@ impl Deliveries {
         let now = outages.now();
         let mut report =
             ReportDeliveries { confirmed: Vec::new(), failed: Vec::new(), pending: Vec::new() };
-        for &Progress { id, began, end } in &locked(&self.state).ended {
+        for &Progress { id, began, end } in &self.state.lock().ended {
             let has_served =
                 !outages.was_isolated(began, now) && outages.held(began, began, now) <= OUTAGE_MAX;
             match end {

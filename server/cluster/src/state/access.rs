@@ -4,10 +4,11 @@
 //! [`WriteBarrier`]. Then no command runs, and all records are committed.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_raft::types::LeaderId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 
 use super::tenure::Tenure;
@@ -76,7 +77,7 @@ impl Drop for WriteBarrier {
 
 impl WriteAccess {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn tenure(&self) -> Option<Arc<Tenure>> {

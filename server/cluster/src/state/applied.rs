@@ -4,13 +4,14 @@
 //! log's time to its stamp, unless that is earlier.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::versions::{OURS, RECORDS_SINCE};
 use holdfast_raft::types::{LeaderId, LogId, StoredMembership};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -150,10 +151,6 @@ impl Default for Applied {
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Applied {
     pub(crate) fn count_unchanged_waits(&self, replies: usize) {
         self.unchanged_waits.fetch_add(replies as u64, SeqCst);
@@ -193,7 +190,7 @@ impl Applied {
 
     /// The transactions across groups in which this group takes part.
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        locked(&self.ledger)
+        self.ledger.lock()
     }
 
     /// Whether only the commands of a source remove what has expired in this group.
@@ -205,15 +202,15 @@ impl Applied {
 
     /// The replies of tagged commands.
     pub(crate) fn once(&self) -> MutexGuard<'_, Once> {
-        locked(&self.once)
+        self.once.lock()
     }
 
     pub(crate) fn receipts(&self) -> MutexGuard<'_, Receipts> {
-        locked(&self.receipts)
+        self.receipts.lock()
     }
 
     pub(crate) fn try_once(&self) -> Option<MutexGuard<'_, Once>> {
-        self.once.try_lock().ok()
+        self.once.try_lock()
     }
 
     /// The time up to which expiry is final. A key that has expired later may still be renewed by a
@@ -256,34 +253,34 @@ impl Applied {
     }
 
     pub(crate) fn records(&self) -> u64 {
-        locked(&self.position).records
+        self.position.lock().records
     }
 
     /// A copy of the position.
     #[must_use]
     pub fn position(&self) -> Position {
-        locked(&self.position).clone()
+        self.position.lock().clone()
     }
 
     /// The last applied entry.
     pub(crate) fn last(&self) -> Option<LogId> {
-        locked(&self.position).last
+        self.position.lock().last
     }
 
     /// The leader that has made the last applied entry.
     pub(crate) fn last_leader(&self) -> Option<LeaderId> {
-        locked(&self.position).last.map(|last| last.leader_id)
+        self.position.lock().last.map(|last| last.leader_id)
     }
 
     /// The sequence number and the id of the next new member.
     pub(crate) fn numbers(&self) -> (u64, u64) {
-        let position = locked(&self.position);
+        let position = self.position.lock();
         (position.sequence, position.next_member)
     }
 
     /// Changes the position and publishes the new time and index.
     pub(crate) fn move_on<T>(&self, monotonic_us: u64, work: impl FnOnce(&mut Position) -> T) -> T {
-        let mut position = locked(&self.position);
+        let mut position = self.position.lock();
         let before = (position.now_ms, position.sequence);
         let done = work(&mut position);
         // Otherwise the entry has no stamp, or has done nothing by it.
@@ -309,7 +306,7 @@ impl Applied {
 
     #[cold]
     fn release(&self, next: u64) {
-        let mut awaited = locked(&self.awaited);
+        let mut awaited = self.awaited.lock();
         let later = awaited.split_off(&(next + 1));
         let reached = std::mem::replace(&mut *awaited, later);
         let least = awaited.first_key_value().map_or(u64::MAX, |(index, _)| *index);
@@ -328,7 +325,7 @@ impl Applied {
         }
         let (tell, told) = oneshot::channel();
         {
-            let mut awaited = locked(&self.awaited);
+            let mut awaited = self.awaited.lock();
             awaited.entry(next).or_default().push(tell);
             let least = awaited.first_key_value().map_or(u64::MAX, |(index, _)| *index);
             self.least_awaited.store(least, SeqCst);
@@ -345,7 +342,7 @@ impl Applied {
     }
 
     pub(crate) fn note_installed(&self, index: u64) {
-        *locked(&self.installed) = Some((index, Instant::now()));
+        *self.installed.lock() = Some((index, Instant::now()));
     }
 
     /// Notes that the effects of all applied entries have been sent to this node's clients.

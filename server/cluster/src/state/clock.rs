@@ -8,11 +8,12 @@
 //! Invariant: a replica's clock is never ahead of that of the latest leader that it knows of. So an
 //! election can lengthen a TTL by the time that a message takes, and never shortens one.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::vitals::Reading;
 use holdfast_raft::types::LeaderId;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::role::{CurrentRole, Role};
 
@@ -94,7 +95,7 @@ impl Clock {
     }
 
     fn at(&self, monotonic_us: u64) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.advance(monotonic_us, &self.role);
         state
     }

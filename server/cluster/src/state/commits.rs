@@ -6,13 +6,12 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Release};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use holdfast_raft::runtime::tasks;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
-
-use crate::sync::locked;
 
 /// How far the records of a tenure have come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +75,7 @@ impl Commits {
     }
 
     fn wake_until(&self, record: u64) {
-        let waiting = &mut locked(&self.queue).waiting;
+        let waiting = &mut self.queue.lock().waiting;
         let count = waiting.partition_point(|one| one.record <= record);
         waiting.drain(..count).for_each(|one| one.waker.wake());
     }
@@ -86,7 +85,7 @@ impl Commits {
     }
 
     fn enqueue(self: &Arc<Self>, waiting: Waiting) {
-        let mut queue = locked(&self.queue);
+        let mut queue = self.queue.lock();
         if let Some(deadline) = waiting.deadline
             && queue.watched_until.is_none_or(|until| deadline < until)
         {
@@ -104,7 +103,7 @@ impl Commits {
     async fn watch(self: Arc<Self>, mut until: Instant) {
         loop {
             sleep_until(until).await;
-            let mut queue = locked(&self.queue);
+            let mut queue = self.queue.lock();
             if queue.watched_until != Some(until) {
                 return;
             }

@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use holdfast_raft::log::LogNumber;
 use holdfast_raft::types::{GroupId, LeaderId, LogId};
 use holdfast_store::files;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::snapshot::{Loaded, Store};
@@ -105,12 +106,12 @@ impl Directory {
 
     /// May wait as long as a split takes.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Places> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places.lock()
     }
 
     /// What splits have cut off, by the new group.
     pub(crate) fn halves(&self) -> MutexGuard<'_, BTreeMap<GroupId, Half>> {
-        self.halves.lock().unwrap_or_else(PoisonError::into_inner)
+        self.halves.lock()
     }
 
     /// Says that a replica is new, or has other slots, other members or another leader.

@@ -4,15 +4,15 @@
 //! write, and no read of a client that has had an unknown outcome.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use holdfast_blocking::BlockingCommand;
 use holdfast_raft::types::GroupId;
+use parking_lot::Mutex;
 
 use crate::entry::outcome::Outcome;
 use crate::entry::tickets::Ticket;
-use crate::sync::locked;
 
 /// How long a node tries to find out what was taken for a client that is gone, and then to give that back.
 pub(crate) const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(600);
@@ -33,13 +33,13 @@ pub(crate) struct Unrevoked(Arc<GivenUp>, TicketId);
 impl GivenUp {
     pub(crate) fn enter(self: &Arc<Self>, group: GroupId, ticket: Ticket) -> Unrevoked {
         let id = (group, ticket.term, ticket.number);
-        locked(&self.unrevoked).insert(id);
+        self.unrevoked.lock().insert(id);
         Unrevoked(Arc::clone(self), id)
     }
 
     /// Whether the leader of this term could still run one. A later leader cannot.
     pub(crate) fn may_run_in(&self, group: GroupId, term: u64) -> bool {
-        locked(&self.unrevoked).range((group, term, 0)..=(group, term, u64::MAX)).next().is_some()
+        self.unrevoked.lock().range((group, term, 0)..=(group, term, u64::MAX)).next().is_some()
     }
 
     /// Sets who runs the commands that give something back. Their keys may have moved to another group.
@@ -60,6 +60,6 @@ impl GivenUp {
 
 impl Drop for Unrevoked {
     fn drop(&mut self) {
-        locked(&self.0.unrevoked).remove(&self.1);
+        self.0.unrevoked.lock().remove(&self.1);
     }
 }

@@ -1,9 +1,10 @@
 //! What a node knows of the autopilot, of operators' long commands and of the backup. None of it is replicated.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 use crate::entry::codec::{Wire, wire_struct};
@@ -54,7 +55,7 @@ impl Operations {
 
     /// This node's report if it leads group 0, or else its copy of the leader's.
     pub fn report(&self) -> MutexGuard<'_, Report> {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+        self.report.lock()
     }
 
     pub(crate) fn note_action(&self, unix_ms: i64, text: String) {

@@ -5,16 +5,15 @@
 //! every member, and are part of snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
 use bytes::Bytes;
 use holdfast_engine::CommandError;
 use holdfast_raft::wire::{self, Malformed, Reader};
+use parking_lot::Mutex;
 
 use super::ledger::Saved;
 use crate::entry::codec::{Wire, wire_struct};
 use crate::host::Environment;
-use crate::sync::locked;
 
 /// Logs that this node refuses a setting. If another member accepts it, the two run different
 /// releases, or have different files.
@@ -49,7 +48,7 @@ pub(crate) struct UsersInForce {
 impl UsersInForce {
     /// Applies these users to this node, unless it has later ones.
     pub(crate) fn replace(&self, users: &Users, node: &Environment) {
-        let mut next = locked(&self.next);
+        let mut next = self.next.lock();
         if users.next <= *next {
             return;
         }
@@ -69,7 +68,7 @@ impl UsersInForce {
         name_and_rules: &[&[u8]],
         node: &Environment,
     ) -> Result<(), CommandError> {
-        let mut next = locked(&self.next);
+        let mut next = self.next.lock();
         if index < *next {
             return Ok(());
         }

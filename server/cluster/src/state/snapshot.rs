@@ -9,9 +9,9 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_alloc::buffers::Buffer;
@@ -26,6 +26,7 @@ use holdfast_store::durations::Durations;
 use holdfast_store::files::{self, InSteps};
 use holdfast_store::{FollowedDir, reclaim};
 use openraft::storage::{RaftSnapshotBuilder, Snapshot};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
 use super::applied::Position;
@@ -297,7 +298,7 @@ impl Store {
 
     /// The current snapshot's last index and number of records. They change before Raft knows of a new one.
     pub(crate) fn current_end(&self) -> (u64, u64) {
-        *self.end.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.end.lock()
     }
 
     /// The time since the current snapshot was written; `None` if there is none.
@@ -308,7 +309,7 @@ impl Store {
     }
 
     fn names(&self) -> MutexGuard<'_, ()> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.names.lock()
     }
 
     /// Opens the current snapshot, which a newer one may replace at any time.
@@ -448,7 +449,7 @@ impl Store {
         drop(names);
         self.len.store(len, Relaxed);
         let end = (position.last.map_or(0, |last| last.index), position.records);
-        *self.end.lock().unwrap_or_else(PoisonError::into_inner) = end;
+        *self.end.lock() = end;
         Ok(SnapshotFile { path: name, len })
     }
 

@@ -5,9 +5,9 @@
 //! in their order. So one number says which of them are committed.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_raft::extra_time;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::LeaderId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::commits::{CommitWait, Commits, Progress, Rest};
@@ -138,7 +139,7 @@ impl Tenure {
     }
 
     fn outbox(&self) -> MutexGuard<'_, Outbox> {
-        self.outbox.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outbox.lock()
     }
 
     /// The time of commands. It never goes back.

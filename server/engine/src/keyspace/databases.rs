@@ -4,12 +4,13 @@ use std::cell::Cell;
 use std::hash::Hasher;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, TryLockError};
+use std::sync::{Arc, OnceLock};
 
 use dashmap::{DashMap, RwLockReadGuard};
 use foldhash::SharedSeed;
 use foldhash::fast::{FixedState, FoldHasher};
 use holdfast_alloc::buffers::{Buffer, Charge};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use super::capture::Orphan;
 use super::feeds::Feeds;
@@ -249,16 +250,12 @@ impl Keyspace {
     }
 
     pub(super) fn guard_creation(&self) -> MutexGuard<'_, ()> {
-        self.creating.lock().unwrap_or_else(PoisonError::into_inner)
+        self.creating.lock()
     }
 
     /// `guard_creation` without waiting; `None` if it is locked.
     pub(super) fn try_guard_creation(&self) -> Option<MutexGuard<'_, ()>> {
-        match self.creating.try_lock() {
-            Ok(guard) => Some(guard),
-            Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
+        self.creating.try_lock()
     }
 
     /// The database, created if this is its first use. Must not be called while shards are locked.
@@ -415,12 +412,12 @@ impl Keyspace {
     /// The change feeds.
     #[must_use]
     pub fn feeds(&self) -> Arc<Feeds> {
-        Arc::clone(&self.feeds.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.feeds.read())
     }
 
     /// The greatest id of the feeds that were dropped here.
     pub(super) fn last_dropped_id(&self) -> MutexGuard<'_, StreamId> {
-        self.last_dropped_id.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_dropped_id.lock()
     }
 
     /// Replaces the index of the feeds. All shards must be locked, or no client served yet.
@@ -429,7 +426,7 @@ impl Keyspace {
             0 => self.hooks.fetch_and(!hooks::FEEDS, Release),
             _ => self.hooks.fetch_or(hooks::FEEDS, Release),
         };
-        *self.feeds.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(feeds);
+        *self.feeds.write() = Arc::new(feeds);
     }
 
     /// Notes in that index that a key now has this rule, or none.
@@ -441,12 +438,12 @@ impl Keyspace {
     /// The current libraries.
     #[must_use]
     pub fn libraries(&self) -> Arc<Libraries> {
-        Arc::clone(&self.libraries.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.libraries.read())
     }
 
     /// Replaces all libraries. All shards must be locked, or no client served yet.
     pub fn set_libraries(&self, libraries: Libraries) {
-        *self.libraries.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(libraries);
+        *self.libraries.write() = Arc::new(libraries);
     }
 }
 

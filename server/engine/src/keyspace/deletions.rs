@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The number of shared marks. Snapshots contain them, so it cannot change.
 pub(super) const SHARED_MARKS: usize = 16;
@@ -73,7 +74,7 @@ pub(super) struct Deletions {
 
 impl Deletions {
     fn watched(&self) -> MutexGuard<'_, BTreeMap<u64, Watched>> {
-        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watched.lock()
     }
 
     /// The bits that choose the mark choose neither the shard nor the slot in its table.

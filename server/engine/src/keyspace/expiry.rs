@@ -4,7 +4,7 @@
 //! expires. This module only frees the memory. It removes a bounded number of keys per lock, so
 //! that a million keys that expire at once stall no client.
 
-use std::sync::{MutexGuard, PoisonError};
+use parking_lot::MutexGuard;
 
 use super::databases::Keyspace;
 use super::lock::all_places;
@@ -22,7 +22,7 @@ impl Keyspace {
     /// Waits until no other thread sweeps expired keys. A sweep skips busy shards, so a write that needs room would
     /// otherwise pass over the key that is being removed, and evict another one. The holder must wait for no shard.
     pub fn begin_sweep(&self) -> MutexGuard<'_, ()> {
-        self.sweeping.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sweeping.lock()
     }
 
     /// Removes about `limit` keys, at most, that have expired at `now`. Returns whether there are

@@ -7,10 +7,10 @@
 //! that has waited for long is no longer overtaken.
 
 use std::ops::{Deref, DerefMut};
-use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use dashmap::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
 use super::databases::{Db, Keyspace};

@@ -11,7 +11,6 @@ mod lost;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::slots::SlotRange;
 use crate::time::{DbIndex, UnixMillis};
@@ -19,6 +18,7 @@ use crate::time::{DbIndex, UnixMillis};
 pub(crate) use copies::Joining;
 pub use copies::Terms;
 use lost::Lost;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Tokens stay below this. FENCE lets clients raise the counter, and they must not exhaust it; and
 /// JavaScript clients read integers as doubles, which are exact up to 2^53.
@@ -106,7 +106,7 @@ pub fn count(counter: &AtomicU64, n: usize) {
 
 impl Locks {
     fn leases(&self) -> MutexGuard<'_, Leases> {
-        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leases.lock()
     }
 
     /// The highest token issued.

@@ -1,7 +1,9 @@
 //! The data of a shard that belongs to no single key.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::deletions::{Deletions, SHARED_MARKS};
 use super::evictable::Index;
@@ -57,7 +59,7 @@ pub(super) struct Earliest {
 impl Earliest {
     /// Whether a key or a field in one of the database's `sides` has expired at `now`.
     pub(super) fn has_come(&self, sides: &[Side], now: UnixMillis) -> bool {
-        let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reading = self.reading.lock();
         if self.ms.0.load(Ordering::Acquire) > now.0 {
             return false;
         }
@@ -175,7 +177,7 @@ impl Side {
     }
 
     pub(super) fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Whether a key here expires at or before `now`.

@@ -9,8 +9,8 @@
 //! Invariant: each key of the cut is emitted exactly once: by the walk, by its first change, or
 //! with the table of a flushed shard.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use holdfast_alloc::buffers::{Buffer, Charge};
 
@@ -230,7 +230,7 @@ impl Keyspace {
 
     /// Receives the table of a flushed shard that a snapshot still needs.
     pub(super) fn adopt(&self, capture: Box<Capture>, table: Table) {
-        self.orphans.lock().unwrap_or_else(PoisonError::into_inner).push(Orphan { capture, table });
+        self.orphans.lock().push(Orphan { capture, table });
     }
 }
 
@@ -281,7 +281,7 @@ impl Snapshot<'_> {
             if self.left == 0 {
                 return None;
             }
-            let orphan = self.keyspace.orphans.lock().unwrap_or_else(PoisonError::into_inner).pop();
+            let orphan = self.keyspace.orphans.lock().pop();
             match orphan {
                 Some(orphan) => self.emit_orphan(orphan),
                 None => self.visit(),
@@ -392,7 +392,7 @@ impl Drop for Snapshot<'_> {
                 }
             }
         }
-        keyspace.orphans.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        keyspace.orphans.lock().clear();
         keyspace.snapshotting.store(false, Ordering::Release);
     }
 }

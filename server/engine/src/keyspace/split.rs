@@ -5,9 +5,10 @@
 //! than for few, and a command waits at most for the keys of its own shards.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use dashmap::SharedValue;
+use parking_lot::Mutex;
 
 use super::databases::Keyspace;
 use super::hooks;
@@ -49,12 +50,12 @@ impl Keyspace {
     /// The rules by which its keys have their slots.
     #[must_use]
     pub fn colocation(&self) -> Colocation {
-        self.colocation.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.colocation.read().clone()
     }
 
     /// Replaces those rules.
     pub fn set_colocation(&self, colocation: Colocation) {
-        *self.colocation.write().unwrap_or_else(PoisonError::into_inner) = colocation;
+        *self.colocation.write() = colocation;
     }
 
     /// Whether it owns the slot of a key.
@@ -214,7 +215,7 @@ impl Uncut for Share {
     }
 
     fn cut(self: Box<Self>) -> (Table, Inner) {
-        let mut both = self.both.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut both = self.both.lock();
         both.sort();
         std::mem::take(&mut both.halves[self.half])
     }

@@ -3,10 +3,12 @@
 //! Such a thread first leaves its other tasks to a new one. So that there is no thread for each client,
 //! the server parks a command as a task while many threads are stalled and its shards are busy.
 
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, ThreadId};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// From this many stalled threads on, further commands should not wait on their threads.
 const THREADS_MAX: usize = 8;
@@ -70,7 +72,7 @@ impl Stalls {
     }
 
     fn waiting(&self) -> MutexGuard<'_, Vec<ThreadId>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     /// Whether this thread is in [`Self::wait`].

@@ -16,8 +16,9 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::place::{Plan, SHARDS, ShardId};
 
@@ -141,7 +142,7 @@ impl Turns {
     }
 
     fn line(&self) -> MutexGuard<'_, Vec<Entered>> {
-        self.line.lock().unwrap_or_else(PoisonError::into_inner)
+        self.line.lock()
     }
 
     /// Updates what commands outside the queue read, after the queue has changed.

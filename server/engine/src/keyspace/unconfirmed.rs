@@ -4,7 +4,9 @@
 //! the key's shard is locked. So a flush or a snapshot finds it in exactly one of the two places.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::context::Touch;
 use crate::dump::journal::{Call, Changes, Reader};
@@ -38,7 +40,7 @@ pub struct Unconfirmed(Mutex<State>);
 
 impl Unconfirmed {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The number of jobs.

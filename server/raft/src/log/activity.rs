@@ -1,12 +1,11 @@
 //! What the writer of the log is doing: how far it has synced, and how long that takes.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::index::locked;
 use crate::extra_time;
 
 /// A slow write counts for this long after its end.
@@ -31,12 +30,12 @@ pub struct Activity {
 impl Activity {
     /// Notes that a write of `len` bytes begins.
     pub(super) fn begin(&self, len: usize) {
-        locked(&self.state).due.get_or_insert_with(|| Instant::now() + extra_time(len));
+        self.state.lock().due.get_or_insert_with(|| Instant::now() + extra_time(len));
     }
 
     /// Notes the end of that write.
     pub(super) fn end(&self) {
-        let (mut state, now) = (locked(&self.state), Instant::now());
+        let (mut state, now) = (self.state.lock(), Instant::now());
         let took = state.due.take().map_or(Duration::ZERO, |due| now - due);
         if state.slowest.is_none_or(|(most, at)| took >= most || now - at > REMEMBERED_FOR) {
             state.slowest = Some((took, now));
@@ -45,7 +44,7 @@ impl Activity {
 
     /// Notes that all frames before this one are on disk.
     pub(super) fn note_synced(&self, next_frame: u64) {
-        locked(&self.state).next_frame = next_frame;
+        self.state.lock().next_frame = next_frame;
         self.synced.notify_waiters();
     }
 
@@ -62,17 +61,17 @@ impl Activity {
 
     /// The number of the first frame that may not be on disk.
     pub fn next_frame(&self) -> u64 {
-        locked(&self.state).next_frame
+        self.state.lock().next_frame
     }
 
     /// How long the write that is under way has taken, beyond what its length explains.
     pub fn stalled_for(&self) -> Duration {
-        locked(&self.state).due.map_or(Duration::ZERO, |due| due.elapsed())
+        self.state.lock().due.map_or(Duration::ZERO, |due| due.elapsed())
     }
 
     /// How long a write may take at present.
     pub fn sync_time(&self) -> Duration {
-        let slowest = locked(&self.state).slowest.filter(|(_, at)| at.elapsed() <= REMEMBERED_FOR);
+        let slowest = self.state.lock().slowest.filter(|(_, at)| at.elapsed() <= REMEMBERED_FOR);
         slowest.map_or(Duration::ZERO, |(took, _)| took).max(self.stalled_for())
     }
 }

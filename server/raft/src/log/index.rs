@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_alloc::block_len;
 use holdfast_alloc::buffers::{Buffer, Charge};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::extent::{EntryPlace, Extents};
 use super::record::LogNumber;
@@ -116,7 +117,7 @@ pub(super) struct Index {
 
 /// Locks the index, even if a thread panicked while it held the lock.
 pub(super) fn locked<T>(index: &Mutex<T>) -> MutexGuard<'_, T> {
-    index.lock().unwrap_or_else(PoisonError::into_inner)
+    index.lock()
 }
 
 impl Index {

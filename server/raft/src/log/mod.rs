@@ -37,7 +37,7 @@ use std::ops::{Bound, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use self::found::Purged;
@@ -46,9 +46,10 @@ pub use error::LogError;
 use holdfast_os::durations::Durations;
 use holdfast_os::{FollowedDir, files};
 pub use index::fit_cache_to;
-use index::{Greatest, Index, Segments, locked};
+use index::{Greatest, Index, Segments};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
+use parking_lot::Mutex;
 use queue::Queue;
 pub use read::{READ_LEN_MAX, ReadAhead};
 pub use record::LogNumber;
@@ -190,20 +191,20 @@ impl LogStore {
     /// The number of entries in the log, and the bytes of those in memory.
     #[must_use]
     pub fn sizes(&self) -> (usize, usize) {
-        let index = locked(&self.index);
+        let index = self.index.lock();
         (index.indexes().count(), index.cache.len_bytes())
     }
 
     /// About the bytes of the entries after `index`. Purged entries do not count.
     #[must_use]
     pub fn len_after(&self, index: u64) -> u64 {
-        let log = locked(&self.index);
+        let log = self.index.lock();
         let unwritten = log.cache.range(log.unwritten_from().max(index + 1)..u64::MAX);
         let unwritten = unwritten.map(wire::entry_len).sum::<usize>() as u64;
         let mut written = log.extents.from(index + 1);
         let Some(first) = written.next() else { return unwritten };
         let last = written.next_back().unwrap_or(first);
-        let files = locked(&self.segments).files.range(first.segment..last.segment).count() as u64;
+        let files = self.segments.lock().files.range(first.segment..last.segment).count() as u64;
         let begin = first.offset_of(first.indexes.start.max(index + 1));
         unwritten + (files * segment::full_len() + last.bytes.end).saturating_sub(begin)
     }
@@ -234,26 +235,26 @@ impl LogStore {
     /// The last entry that it knows to be committed.
     #[must_use]
     pub fn committed(&self) -> Option<LogId> {
-        locked(&self.index).committed
+        self.index.lock().committed
     }
 
     /// The error text once the reserve is used up, too. Appended entries wait until it has.
     #[must_use]
     pub fn waits_for_room(&self) -> Option<String> {
-        self.no_room.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.no_room.lock().clone()
     }
 
     /// The number of segment files, and the length of each in bytes.
     #[must_use]
     pub fn segments(&self) -> (u64, u64) {
-        (locked(&self.segments).files.len() as u64, segment::full_len())
+        (self.segments.lock().files.len() as u64, segment::full_len())
     }
 
     /// A segment that the log still needs, and that somebody has deleted. A rename or a purge during
     /// the call can make it name one by mistake.
     #[must_use]
     pub fn missing_segment(&self) -> Option<PathBuf> {
-        let numbers: Vec<u64> = locked(&self.segments).files.keys().copied().collect();
+        let numbers: Vec<u64> = self.segments.lock().files.keys().copied().collect();
         let dir = self.dir.path();
         let mut paths = numbers.into_iter().map(|number| segment::path(&dir, number));
         paths.find(|path| files::is_missing(path))
@@ -262,14 +263,14 @@ impl LogStore {
     /// Whether it has never held a vote or an entry.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        let index = locked(&self.index);
+        let index = self.index.lock();
         index.vote.is_none() && index.last().is_none()
     }
 
     /// Has the commit index written if no entry has taken it along. It is only a hint for the next
     /// start, and not worth waking the writer for each time that it changes.
     pub fn flush_commit(&self) {
-        if locked(&self.index).is_commit_unsent {
+        if self.index.lock().is_commit_unsent {
             // If the writer has ended, the next append reports it.
             let _ = self.send(Vec::new(), None);
         }
@@ -278,12 +279,12 @@ impl LogStore {
     /// Frees most entries that are in memory, and with them the allocator's pages around them. Members that
     /// still lack them get them from the disk.
     pub fn shrink_cache(&self) {
-        locked(&self.index).shrink_cache(index::SHARED_CACHE_LEN_MAX);
+        self.index.lock().shrink_cache(index::SHARED_CACHE_LEN_MAX);
     }
 
     fn send(&self, mut records: Vec<Record>, done: Option<writer::Done>) -> io::Result<()> {
         // Locked until the order is sent, so that commit indexes keep their order.
-        let mut index = locked(&self.index);
+        let mut index = self.index.lock();
         if std::mem::take(&mut index.is_commit_unsent) {
             records.insert(0, Record::Committed(index.committed));
         }
@@ -298,7 +299,7 @@ impl LogStore {
 
     /// The vote and the id of the last entry.
     pub fn end(&self) -> (Option<Vote>, Option<LogId>) {
-        let index = locked(&self.index);
+        let index = self.index.lock();
         (index.vote, index.last())
     }
 
@@ -310,7 +311,7 @@ impl LogStore {
     pub fn append_offline(&self, vote: Vote, entries: Vec<Entry>) -> io::Result<()> {
         let last = entries.last().map(|entry| entry.log_id);
         {
-            let mut index = locked(&self.index);
+            let mut index = self.index.lock();
             index.vote = Some(vote);
             index.committed = last;
             entries.iter().for_each(|entry| index.cache.push(entry.clone()));
@@ -329,7 +330,7 @@ impl LogStore {
     /// The index of the last entry, purged or not; 0 if there was none.
     #[must_use]
     pub fn last_index(&self) -> u64 {
-        locked(&self.index).last().map_or(0, |last| last.index)
+        self.index.lock().last().map_or(0, |last| last.index)
     }
 }
 
@@ -355,7 +356,7 @@ impl<C: Types> RaftLogReader<C> for LogStore {
         let (from, to) = bounds(range);
         let entries = self.entries(from..to, usize::MAX)?;
         // The state machine outlives its Raft, and must not take no entries for those that it has asked for.
-        match locked(&self.index).is_discarded {
+        match self.index.lock().is_discarded {
             true => Err(io::Error::other("the log is discarded")),
             false => Ok(entries),
         }
@@ -366,7 +367,7 @@ impl<C: Types> RaftLogReader<C> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(locked(&self.index).vote)
+        Ok(self.index.lock().vote)
     }
 }
 
@@ -377,7 +378,7 @@ where
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
-        let index = locked(&self.index);
+        let index = self.index.lock();
         Ok(LogState { last_purged_log_id: index.purged, last_log_id: index.last() })
     }
 
@@ -387,19 +388,19 @@ where
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (done, written) = futures_channel();
-        locked(&self.index).vote = Some(*vote);
+        self.index.lock().vote = Some(*vote);
         self.send(vec![Record::Vote(*vote)], Some(done))?;
         written.await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        let mut index = locked(&self.index);
+        let mut index = self.index.lock();
         (index.committed, index.is_commit_unsent) = (committed, true);
         Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(locked(&self.index).committed)
+        Ok(self.index.lock().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<C>) -> io::Result<()>
@@ -409,7 +410,7 @@ where
     {
         let mut records = Vec::new();
         {
-            let mut index = locked(&self.index);
+            let mut index = self.index.lock();
             for entry in entries {
                 self.written.fetch_add(wire::entry_len(&entry) as u64, Relaxed);
                 index.cache.push(entry.clone());
@@ -423,14 +424,14 @@ where
         // Must be on disk before openraft continues: after a crash, a snapshot that replaces the
         // log must not be found beside entries that contradict it.
         let (done, written) = futures_channel();
-        locked(&self.index).truncate_after(last);
+        self.index.lock().truncate_after(last);
         self.send(vec![Record::Truncate(last)], Some(done))?;
         written.await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         self.keep_purged(upto);
-        locked(&self.index).purge(upto);
+        self.index.lock().purge(upto);
         self.send(vec![Record::Purge(upto)], None)
     }
 }

@@ -1,9 +1,9 @@
 //! Notices that the disk of the log has become slow, so that a member with a faster one can lead.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_os::durations::Counts;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The average is that of the syncs within this time.
@@ -32,7 +32,7 @@ struct Window {
 impl Pace {
     /// Takes note of all syncs so far. To be called every second.
     pub fn note(&self, syncs: &Counts, now: Instant) {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.0.lock();
         let (count, sum_s) = (syncs.count(), syncs.sum_s);
         let average = match &*window {
             Some(last) if now.duration_since(last.began) < WINDOW => return,
@@ -47,7 +47,7 @@ impl Pace {
 
     /// The average duration of a sync; `None` if there were too few of late.
     pub fn average(&self) -> Option<Duration> {
-        let window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let window = self.0.lock();
         window.as_ref().and_then(|window| window.average)
     }
 

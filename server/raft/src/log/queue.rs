@@ -1,9 +1,10 @@
 //! The orders on their way to the writer, from the logs of all groups.
 
 use std::io;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 
-use super::index::locked;
+use parking_lot::Mutex;
+
 use super::writer::Order;
 use crate::runtime::tasks;
 
@@ -28,14 +29,14 @@ impl Queue {
 
     /// Gives the writer an order now.
     pub(super) fn send(&self, order: Order) -> io::Result<()> {
-        locked(&self.waiting).push(order);
+        self.waiting.lock().push(order);
         self.flush()
     }
 
     /// Gives the writer an order once the other tasks have had their turn. Entries of several groups
     /// tend to come together, and then share a sync.
     pub(super) fn send_with_others(self: &Arc<Self>, order: Order) {
-        let mut waiting = locked(&self.waiting);
+        let mut waiting = self.waiting.lock();
         waiting.push(order);
         if waiting.len() == 1 {
             let queue = Arc::clone(self);
@@ -48,7 +49,7 @@ impl Queue {
     }
 
     fn flush(&self) -> io::Result<()> {
-        let mut waiting = locked(&self.waiting);
+        let mut waiting = self.waiting.lock();
         if waiting.is_empty() {
             return Ok(());
         }

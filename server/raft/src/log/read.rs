@@ -10,7 +10,7 @@ use openraft::EntryPayload;
 use super::LogStore;
 use super::extent::EXTENT_LEN_MAX;
 use super::found::{Found, take_len};
-use super::index::{Index, locked};
+use super::index::Index;
 use crate::runtime::threads::run_copy;
 use crate::types::{Batch, Entry, LogId};
 
@@ -29,7 +29,7 @@ impl LogStore {
     /// # Errors
     /// I/O errors.
     pub fn read(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
-        let from = from.max(locked(&self.index).indexes().start);
+        let from = from.max(self.index.lock().indexes().start);
         self.entries(from..to.min(from + READ_COUNT_MAX), READ_LEN_MAX)
     }
 
@@ -59,11 +59,11 @@ impl LogStore {
     pub fn read_recent(&self, wanted: Range<u64>, len_max: usize) -> io::Result<Vec<Entry>> {
         assert!(len_max <= READ_LEN_MAX, "Invariant: a backup gets its entries with their content");
         let wanted = wanted.start..wanted.end.min(wanted.start + READ_COUNT_MAX);
-        let index = locked(&self.index);
+        let index = self.index.lock();
         let found = if index.indexes().contains(&wanted.start) {
             take_len(self.find(&index, wanted, index.cache.first_index()), len_max)
         } else {
-            locked(&self.purged).find(&wanted, len_max)
+            self.purged.lock().find(&wanted, len_max)
         };
         drop(index);
         self.load(found)
@@ -71,14 +71,14 @@ impl LogStore {
 
     /// Sets how long purged entries stay readable, and drops the older ones. A full disk keeps none.
     pub fn keep_purged_for(&self, time: Duration) {
-        let mut purged = locked(&self.purged);
+        let mut purged = self.purged.lock();
         purged.kept_for = if self.room.is_full() { Duration::ZERO } else { time };
         purged.trim();
     }
 
     pub(super) fn keep_purged(&self, upto: LogId) {
-        let index = locked(&self.index);
-        let mut purged = locked(&self.purged);
+        let index = self.index.lock();
+        let mut purged = self.purged.lock();
         // A snapshot of the leader may replace entries that were never committed.
         if !purged.kept_for.is_zero() && index.id_at(upto.index) == Some(upto) {
             purged.extend(self.find(&index, 0..upto.index + 1, Some(index.unwritten_from())));
@@ -87,7 +87,7 @@ impl LogStore {
 
     /// Returns those of these entries that the log has, until they reach `len_max` bytes.
     pub(super) fn entries(&self, wanted: Range<u64>, len_max: usize) -> io::Result<Vec<Entry>> {
-        let index = locked(&self.index);
+        let index = self.index.lock();
         let found = take_len(self.find(&index, wanted, index.cache.first_index()), len_max);
         drop(index);
         self.load(found)
@@ -106,7 +106,7 @@ impl LogStore {
         let extents = (!written.is_empty()).then(|| index.extents.from(written.start));
         let in_segments = extents.into_iter().flatten().map_while(move |extent| {
             let extent = extent.within(&written)?;
-            let file = locked(&self.segments).files.get(&extent.segment).map(Arc::clone);
+            let file = self.segments.lock().files.get(&extent.segment).map(Arc::clone);
             Some(Found::There(file.expect("Invariant: a segment stays until it is purged"), extent))
         });
         in_segments.chain(cached.cloned().map(Found::Here))

@@ -8,18 +8,19 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_os::durations::Durations;
 use holdfast_os::{files, pacing};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::activity::Activity;
 use super::extent::EntryPlace;
 use super::frame::Frame;
-use super::index::{Greatest, Segments, locked};
+use super::index::{Greatest, Segments};
 use super::record::{LogNumber, Record, SEGMENT_HEADER_LEN, State};
 use super::room::lacks_room;
 use super::spares::Spares;
@@ -172,7 +173,7 @@ impl Writer {
         let mut is_full = false;
         loop {
             let written = self.write_frame(group);
-            let mut no_room = self.no_room.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut no_room = self.no_room.lock();
             let Err(Trouble::NoRoom(error)) = written else {
                 if std::mem::take(&mut *no_room).is_some() {
                     tracing::warn!("the Raft log is written again");
@@ -260,8 +261,8 @@ impl Writer {
     fn note_place(&mut self, of: LogNumber, id: LogId, place: EntryPlace) {
         let greatest = self.greatest.entry(place.segment).or_default().entry(of).or_default();
         *greatest = id.index.max(*greatest);
-        let Some(index) = locked(&self.segments).logs.get(&of).map(Arc::clone) else { return };
-        let mut index = locked(&index);
+        let Some(index) = self.segments.lock().logs.get(&of).map(Arc::clone) else { return };
+        let mut index = index.lock();
         index.is_shared = self.states.len() > 1;
         index.written(id, place);
     }
@@ -304,7 +305,7 @@ impl Writer {
         }
         self.segment = segment;
         self.greatest.insert(segment, Greatest::new());
-        locked(&self.segments).files.insert(segment, file);
+        self.segments.lock().files.insert(segment, file);
         Ok(())
     }
 
@@ -317,7 +318,7 @@ impl Writer {
                 let purged = self.states.get(of)?.purged;
                 purged.is_none_or(|purged| purged.index < *greatest).then_some(*of)
             };
-            let mut segments = locked(&self.segments);
+            let mut segments = self.segments.lock();
             segments.holding.clear();
             segments.holding.extend(greatest.iter().filter_map(needs));
             if !segments.holding.is_empty() {
@@ -327,7 +328,7 @@ impl Writer {
 
             let oldest = *oldest;
             self.greatest.remove(&oldest);
-            let file = locked(&self.segments).files.remove(&oldest);
+            let file = self.segments.lock().files.remove(&oldest);
             self.spares.retire(oldest, file.expect("Invariant: every segment is open"))?;
         }
         Ok(())

@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use signal_hook::consts::SIGABRT;
 use signal_hook::{SigId, flag, low_level};
 use tokio::sync::watch;
@@ -35,7 +36,7 @@ pub struct Aborts {
 
 impl Aborts {
     fn actions(&self) -> MutexGuard<'_, Actions> {
-        self.actions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.actions.lock()
     }
 
     /// Has an abort reported to a node on this connection, and closes its earlier one.

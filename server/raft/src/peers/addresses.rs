@@ -1,10 +1,11 @@
 //! Where the members are now, and how far away.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_os::durations::Durations;
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use crate::types::{Membership, NodeId};
@@ -55,9 +56,9 @@ pub struct RoundTrips(Arc<RwLock<BTreeMap<NodeId, Arc<Durations>>>>);
 impl RoundTrips {
     /// Counts one.
     pub fn note(&self, id: NodeId, took: Duration) {
-        let known = self.0.read().unwrap_or_else(PoisonError::into_inner).get(&id).map(Arc::clone);
+        let known = self.0.read().get(&id).map(Arc::clone);
         let durations = known.unwrap_or_else(|| {
-            let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.0.write();
             Arc::clone(all.entry(id).or_default())
         });
         durations.note(took);
@@ -66,6 +67,6 @@ impl RoundTrips {
     /// Those to a member; `None` if there were none.
     #[must_use]
     pub fn to(&self, id: NodeId) -> Option<Arc<Durations>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(&id).map(Arc::clone)
+        self.0.read().get(&id).map(Arc::clone)
     }
 }

@@ -2,9 +2,9 @@
 //! `watch` keeps it up to date on every member.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::types::NodeId;
@@ -63,53 +63,53 @@ impl Contacts {
     /// Time since a member last answered the leader; `None` if unknown.
     #[must_use]
     pub fn silent_for(&self, id: NodeId) -> Option<Duration> {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.heard.lock();
         heard.get(&id).map(|(at, _)| at.elapsed())
     }
 
     /// What the leader last reported about a member.
     #[must_use]
     pub fn report(&self, id: NodeId) -> Option<Report> {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.heard.lock();
         heard.get(&id).map(|(_, report)| report.clone())
     }
 
     /// Notes that news of a node have just arrived.
     pub fn note_news(&self, id: NodeId) {
-        self.news.lock().unwrap_or_else(PoisonError::into_inner).insert(id, Instant::now());
+        self.news.lock().insert(id, Instant::now());
     }
 
     /// Whether a node has sent news within this time. That is known even while group 0 has no leader.
     pub fn has_news_within(&self, id: NodeId, time: Duration) -> bool {
-        let news = self.news.lock().unwrap_or_else(PoisonError::into_inner);
+        let news = self.news.lock();
         news.get(&id).is_some_and(|at| at.elapsed() < time)
     }
 
     /// Notes that the leader has sent something.
     pub fn note_leader(&self) {
-        *self.leader.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.leader.lock() = Some(Instant::now());
     }
 
     /// Time since the leader last sent something to this node, or since `began` if that is later.
     pub fn leader_silent_for(&self, began: Instant) -> Duration {
-        let heard = *self.leader.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = *self.leader.lock();
         heard.map_or(began, |heard| heard.max(began)).elapsed()
     }
 
     /// Notes what a member tells about itself.
     pub fn note_own(&self, id: NodeId, own: Own) {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner).insert(id, (Instant::now(), own));
+        self.told.lock().insert(id, (Instant::now(), own));
     }
 
     /// What a member has told this node about itself; empty if it has not.
     pub fn own_of(&self, id: NodeId) -> Own {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let told = self.told.lock();
         told.get(&id).map(|(_, own)| own.clone()).unwrap_or_default()
     }
 
     /// Whether a member has told this node about itself within this time.
     pub fn has_told_within(&self, id: NodeId, time: Duration) -> bool {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let told = self.told.lock();
         told.get(&id).is_some_and(|(at, _)| at.elapsed() < time)
     }
 
@@ -120,6 +120,6 @@ impl Contacts {
             let at = now.checked_sub(Duration::from_millis(report.silent_ms))?;
             Some((report.id, (at, report)))
         });
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = heard.collect();
+        *self.heard.lock() = heard.collect();
     }
 }

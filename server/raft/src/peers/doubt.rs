@@ -9,12 +9,13 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use holdfast_os::files;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::vitals::Mark;
@@ -103,7 +104,7 @@ impl Doubt {
     }
 
     fn why(&self) -> MutexGuard<'_, Option<String>> {
-        self.why.lock().unwrap_or_else(PoisonError::into_inner)
+        self.why.lock()
     }
 
     fn raise(&self, why: String) {
@@ -143,7 +144,7 @@ impl Doubt {
     }
 
     fn save(&self, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
-        let _saving = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
+        let _saving = self.saving.lock();
         files::replace(&self.path, write)
     }
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::types::NodeId;
 
@@ -19,7 +20,7 @@ impl FullDisks {
     /// Replaces what is known.
     pub fn set(&self, nodes: BTreeSet<NodeId>) {
         self.any.store(!nodes.is_empty(), Relaxed);
-        *self.nodes.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
+        *self.nodes.lock() = nodes;
     }
 
     /// Whether there is such a node.
@@ -30,6 +31,6 @@ impl FullDisks {
 
     /// Whether this node is one.
     pub fn has(&self, id: NodeId) -> bool {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner).contains(&id)
+        self.nodes.lock().contains(&id)
     }
 }

@@ -4,9 +4,9 @@
 //! stands itself. From then on it promises no earlier leader anything, and as such a leader it has no lease.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -63,7 +63,7 @@ impl Promises {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Promises a leader, for which this replica has last voted, to help no other for a while. Returns `false` if

@@ -1,9 +1,9 @@
 //! What a replica has heard of leaders and candidates, and whether its group rests. A cluster of one
 //! group never rests.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -38,7 +38,7 @@ pub struct Pulses {
 
 impl Pulses {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Notes that the leader has work.

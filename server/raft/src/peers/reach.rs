@@ -9,9 +9,10 @@
 //! long to wait.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::aborts::Aborts;
@@ -99,7 +100,7 @@ pub struct Reach {
 
 impl Reach {
     fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, Peer>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.peers.lock()
     }
 
     fn change<T>(&self, id: NodeId, work: impl FnOnce(&mut Peer) -> T) -> T {

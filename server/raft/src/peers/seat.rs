@@ -3,10 +3,11 @@
 //! Invariant: between [`Seat::question`] and [`Seat::confirm`], the process connects to others only to ask who has the seat.
 //! It answers the members that call it, because only the member itself gets their calls.
 
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -31,7 +32,7 @@ struct Times {
 
 impl Seat {
     fn times(&self) -> MutexGuard<'_, Times> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+        self.times.lock()
     }
 
     /// Holds back the connections of a process that starts from a member's files.

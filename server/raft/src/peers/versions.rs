@@ -8,7 +8,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use crate::types::NodeId;
 
@@ -81,17 +83,17 @@ pub struct Spoken(Arc<RwLock<BTreeMap<NodeId, u8>>>);
 impl Spoken {
     /// Notes the version of a new connection to a member.
     pub fn note(&self, id: NodeId, version: u8) {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).insert(id, version);
+        self.0.write().insert(id, version);
     }
 
     /// The version in which this node talks with a member; `None` if it has not been heard of.
     pub fn with(&self, id: NodeId) -> Option<u8> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(&id).copied()
+        self.0.read().get(&id).copied()
     }
 
     /// The newest version that all these members speak; `None` if one has not been heard of.
     pub fn by_all(&self, mut members: impl Iterator<Item = NodeId>) -> Option<u8> {
-        let spoken = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let spoken = self.0.read();
         members.try_fold(OURS.newest, |newest, id| Some(newest.min(*spoken.get(&id)?)))
     }
 }

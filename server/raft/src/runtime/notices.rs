@@ -4,8 +4,9 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The same text is not logged again within this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
@@ -31,7 +32,7 @@ pub fn warn(text: String) {
 
 /// Logs a warning, unless one with this topic was logged within the last minute.
 pub fn warn_about(topic: &str, text: impl Display) {
-    let mut told = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut told = LOGGED.lock();
     let is_due = is_due(told.get_or_insert_default(), topic, Instant::now());
     drop(told);
     if is_due {

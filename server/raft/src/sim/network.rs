@@ -4,10 +4,11 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_os::Delivery;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -74,15 +75,15 @@ pub struct Meter(Arc<Mutex<Delivery>>);
 
 impl Meter {
     pub(crate) fn read(&self) -> Delivery {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 
     fn note_sent(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_waiting = true;
+        self.0.lock().is_waiting = true;
     }
 
     fn note_acknowledged(&self, len: usize) {
-        let mut delivery = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut delivery = self.0.lock();
         delivery.acknowledged_len += len as u64;
         delivery.is_waiting = false;
     }

@@ -1,6 +1,6 @@
 //! What a follower has acknowledged, so that it can answer heartbeats without asking openraft.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::types::{LogId, Vote};
 
@@ -18,7 +18,7 @@ pub struct Acknowledged(Mutex<State>);
 
 impl Acknowledged {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Notes that the leader with this vote is told that the log is on disk up to `last`.

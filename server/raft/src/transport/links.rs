@@ -2,8 +2,10 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::types::NodeId;
 
@@ -38,7 +40,7 @@ static RECEIVED: AtomicU64 = AtomicU64::new(0);
 static SENT: AtomicU64 = AtomicU64::new(0);
 
 fn links() -> MutexGuard<'static, Vec<Weak<Link>>> {
-    LINKS.lock().unwrap_or_else(PoisonError::into_inner)
+    LINKS.lock()
 }
 
 impl Link {

@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::channel::{Channel, Trunk};
@@ -163,7 +164,7 @@ impl Trunks {
     }
 
     fn place(&self, node: NodeId, traffic: Traffic) -> Place {
-        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut places = self.places.lock();
         Arc::clone(places.entry((node, traffic)).or_default())
     }
 

@@ -2,13 +2,13 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received, encode};
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::wait::wait_until_blocked;
 use holdfast_tests::wire::Reply;
+use parking_lot::Mutex;
 
 /// Clients with writes in flight when the majority is lost.
 const CLIENTS: usize = 8;
@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(8);
 /// Runs one check at a time, because each of them needs the whole machine.
 fn alone(check: impl FnOnce()) {
     static ALONE: Mutex<()> = Mutex::new(());
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _alone = ALONE.lock();
     check();
 }
 
@@ -198,7 +198,7 @@ fn write_until_refused(mut client: Client, number: usize, told: &Mutex<Told>) {
         let Received::Reply(reply) = client.receive(PATIENCE) else {
             panic!("no answer after {:?}", began.elapsed());
         };
-        let mut told = told.lock().unwrap();
+        let mut told = told.lock();
         if reply.is_ok() {
             told.done.insert(key);
         } else if reply.is_error("UNKNOWN") {
@@ -228,7 +228,7 @@ fn writes_in_flight_at_the_loss_of_the_majority_get_true_replies() {
                 cluster.nodes[place].kill();
             }
         });
-        let told = told.into_inner().unwrap();
+        let told = told.into_inner();
         let (done, refused, unknown) = (told.done.len(), told.refused.len(), told.unknown.len());
         println!("{done} acknowledged, {refused} refused, {unknown} unknown");
         assert!(done > 0 && refused == CLIENTS, "{told:?}");

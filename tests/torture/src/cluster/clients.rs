@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::Scope;
@@ -11,13 +10,14 @@ use std::time::Duration;
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::random::Random;
 use holdfast_tests::wire::Reply;
+use parking_lot::Mutex;
 
 use super::caller::{Caller, REPLY_TIMEOUT, Told, words};
 use super::time::TimeJudge;
 use super::{Plan, Report};
 use crate::faults::CLOCK_PPM_MAX;
 use crate::history::{Event, Held, Op, Token, overlaps, tokens_out_of_order, violations};
-use crate::timeline::{Timeline, locked, wall_time};
+use crate::timeline::{Timeline, wall_time};
 
 /// Number of concurrent clients.
 const CLIENTS: u64 = 8;
@@ -106,12 +106,12 @@ impl Shared {
 
     /// Forgets what a dead node has said about the time, because it loses its data.
     pub(super) fn forget_time(&self, node: usize) {
-        *locked(&self.times[node]) = Some(Duration::ZERO);
+        *self.times[node].lock() = Some(Duration::ZERO);
     }
 
     /// Does not ask a node for the time until [`Shared::forget_time`]. Outside a cluster it has its own.
     pub(super) fn ignore_time(&self, node: usize) {
-        *locked(&self.times[node]) = None;
+        *self.times[node].lock() = None;
     }
 
     fn watch_time(&self, node: usize) {
@@ -119,7 +119,7 @@ impl Shared {
         while !self.ends.load(Relaxed) {
             std::thread::sleep(POLL_INTERVAL);
             // Held while asking, so that a reply from before `forget_time` is not noted after it.
-            let mut last = locked(&self.times[node]);
+            let mut last = self.times[node].lock();
             let (Some(last), asked) = (last.as_mut(), wall_time()) else { continue };
             client = client.or_else(|| Client::connect(self.addrs[node]).ok());
             let Some(time) = client.as_mut().and_then(ask_time) else {
@@ -132,8 +132,8 @@ impl Shared {
             }
             *last = time;
             let wall = asked..wall_time();
-            locked(&self.seen).time_readings += 1;
-            let mut judge = locked(&self.time_judge);
+            self.seen.lock().time_readings += 1;
+            let mut judge = self.time_judge.lock();
             let before = judge.greatest_offset();
             let text =
                 || format!("TIME is off by {:.2?} on host {}", time.abs_diff(asked), node + 1);
@@ -147,7 +147,7 @@ impl Shared {
 
     /// Judges what the clients have seen, and counts it.
     pub(super) fn check(&self, report: &mut Report) {
-        let seen = locked(&self.seen);
+        let seen = self.seen.lock();
         report.unknown = seen.events.iter().filter(|event| event.returned.is_none()).count();
         report.answered = seen.events.len() - report.unknown;
         report.refused = seen.refused;
@@ -156,7 +156,7 @@ impl Shared {
         report.locks = seen.held.values().map(Vec::len).sum();
         report.tokens = seen.tokens.values().map(Vec::len).sum();
         report.time_readings = seen.time_readings;
-        let time_judge = locked(&self.time_judge);
+        let time_judge = self.time_judge.lock();
         report.time_offset_max = time_judge.greatest_offset();
         for key in violations(&seen.events) {
             self.timeline.fail(&format!("the history of {key} is not linearizable"));
@@ -201,7 +201,7 @@ impl Worker<'_> {
     }
 
     fn note(&self, key: &str, op: Op, called: u64, returned: Option<u64>) {
-        locked(&self.shared.seen).events.push(Event { key: key.to_owned(), op, called, returned });
+        self.shared.seen.lock().events.push(Event { key: key.to_owned(), op, called, returned });
     }
 
     fn work(&mut self) {
@@ -267,7 +267,7 @@ impl Worker<'_> {
         let called = self.now();
         let reply = match self.caller.command_in_any_way(args) {
             Told::Refused => {
-                locked(&self.shared.seen).refused += 1;
+                self.shared.seen.lock().refused += 1;
                 return None;
             }
             Told::Unknown => {
@@ -318,7 +318,7 @@ impl Worker<'_> {
         let returned = self.now();
         if is_native {
             let token = Token { called, returned, token: reply.elements()[0].int() };
-            locked(&self.shared.seen).tokens.entry(name.clone()).or_default().push(token);
+            self.shared.seen.lock().tokens.entry(name.clone()).or_default().push(token);
         }
         // Milliseconds times parts per million are nanoseconds. Servers count whole milliseconds.
         let mut until = called + (ttl_ms - 1) * (1_000_000 - CLOCK_PPM_MAX - SLEW_PPM_MAX);
@@ -329,7 +329,7 @@ impl Worker<'_> {
         }
         if until > returned {
             let held = Held { called, returned, until };
-            locked(&self.shared.seen).held.entry(name).or_default().push(held);
+            self.shared.seen.lock().held.entry(name).or_default().push(held);
         }
     }
 }

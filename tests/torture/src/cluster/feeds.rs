@@ -1,7 +1,6 @@
 //! A writer of watched keys, and readers of a change feed that resume at any node.
 //! [`holdfast_models::feed`] has the rules.
 
-use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{Scope, sleep};
@@ -12,11 +11,11 @@ use holdfast_tests::client::{Client, Received};
 use holdfast_tests::random::Random;
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
 use holdfast_tests::wire::Reply;
+use parking_lot::Mutex;
 
 use super::caller::{Caller, REPLY_TIMEOUT, Told, connect_any, read_all, words};
 use super::clients::Shared;
 use super::{FeedCounts, Plan, Report};
-use crate::timeline::locked;
 
 const READERS: usize = 2;
 
@@ -79,7 +78,7 @@ impl<'a> Feeds<'a> {
         *number += 1;
         let line = feed::write(*number, |bound| random.below(bound));
         if let Told::Reply(_) = caller.command(&words(&line)) {
-            locked(&self.history).acknowledge(*number, &line);
+            self.history.lock().acknowledge(*number, &line);
         }
         let interval_us = (WRITE_INTERVAL + self.plan.pause).as_micros() as u64;
         sleep(Duration::from_micros(random.between(0, 2 * interval_us)));
@@ -95,7 +94,7 @@ impl<'a> Feeds<'a> {
             });
             client.send(&words(&line)).ok()?;
             let Received::Reply(reply) = client.receive(REPLY_TIMEOUT) else { return None };
-            let (mut history, timeline) = (locked(&self.history), &self.shared.timeline);
+            let (mut history, timeline) = (self.history.lock(), &self.shared.timeline);
             match (Told::of(reply), position.as_mut()) {
                 (Ok(Told::Reply(reply)), None) => *position = Some(history.begin(texts(&reply))),
                 (Ok(Told::Reply(reply)), Some(last)) => {
@@ -121,7 +120,7 @@ impl<'a> Feeds<'a> {
     /// If the cluster does not serve.
     pub(super) fn check(&self, report: &mut Report) {
         let read = |line: String| texts(&read_all(self.shared.addrs[0], &[line])[0]);
-        let (mut history, mut all) = (locked(&self.history), Vec::<Entry>::new());
+        let (mut history, mut all) = (self.history.lock(), Vec::<Entry>::new());
         history.begin(read(feed::read_keys()));
         // If an expiry stays away, the check says which.
         let _ = is_true_within(TIME_LIMIT, || {

@@ -6,7 +6,6 @@
 mod history;
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{Scope, sleep};
@@ -14,11 +13,11 @@ use std::time::Duration;
 
 use holdfast_tests::random::Random;
 use holdfast_tests::wire::Reply;
+use parking_lot::Mutex;
 
 use super::caller::{Caller, Told, numbers, read_all, words};
 use super::clients::Shared;
 use super::{Plan, Report};
-use crate::timeline::locked;
 use history::{Pushed, Queue};
 
 const CONSUMERS: usize = 4;
@@ -58,7 +57,7 @@ impl<'a> Jobs<'a> {
     }
 
     fn note(&self, generation: u64, change: impl FnOnce(&mut Queue)) {
-        change(locked(&self.queues).entry(generation).or_default());
+        change(self.queues.lock().entry(generation).or_default());
     }
 
     fn produce(&self, caller: &mut Caller<'_>, random: &mut Random, next: &mut usize) {
@@ -104,7 +103,7 @@ impl<'a> Jobs<'a> {
     /// # Panics
     /// If the cluster does not serve.
     pub(super) fn check(&self, report: &mut Report) {
-        let (queues, timeline) = (locked(&self.queues), &self.shared.timeline);
+        let (queues, timeline) = (self.queues.lock(), &self.shared.timeline);
         let lines: Vec<_> = queues.keys().map(|it| format!("LRANGE {} 0 -1", key(*it))).collect();
         for ((generation, queue), left) in queues.iter().zip(read_all(self.shared.addrs[0], &lines))
         {

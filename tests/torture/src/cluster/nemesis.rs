@@ -16,7 +16,6 @@ use super::{Plan, Report};
 use crate::conditions::{Conditions, Life};
 use crate::faults::{KINDS, Kind, Needs, Target};
 use crate::machines::{Machines, ask};
-use crate::timeline::locked;
 
 /// Most faults in force at once.
 const OVERLAP_MAX: usize = 3;
@@ -133,7 +132,7 @@ impl<'a> Nemesis<'a> {
             conditions: &self.machines.conditions,
             has_outage: self.is_in_outage,
         };
-        locked(&self.shared.time_judge).note_period(&period);
+        self.shared.time_judge.lock().note_period(&period);
     }
 
     fn count(&mut self, name: &'static str, details: &str) {

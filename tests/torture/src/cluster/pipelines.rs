@@ -5,7 +5,6 @@ mod connection;
 mod history;
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{Scope, sleep};
@@ -14,11 +13,11 @@ use std::time::{Duration, Instant};
 use holdfast_tests::client::Received;
 use holdfast_tests::random::Random;
 use holdfast_tests::wait::wait_until;
+use parking_lot::Mutex;
 
 use super::caller::{connect_any, numbers, read_all};
 use super::clients::{POLL_INTERVAL, Shared};
 use super::{Plan, Report};
-use crate::timeline::locked;
 use connection::{CHANNEL, Connection, End, Names, keys_of, now_us};
 use history::{Key, Outcome, Step, Values, Violation, check, check_messages};
 
@@ -76,7 +75,7 @@ impl<'a> Pipelines<'a> {
         if let Err(End::WrongReplies(text)) = self.send_volleys(&mut connection, random) {
             timeline.fail(&format!("pipeline {number}: {text}"));
         }
-        locked(&self.histories).insert(number, connection.into_steps());
+        self.histories.lock().insert(number, connection.into_steps());
     }
 
     fn send_volleys(&self, connection: &mut Connection, random: &mut Random) -> Result<(), End> {
@@ -115,7 +114,7 @@ impl<'a> Pipelines<'a> {
                 Received::Reply(_) | Received::Closed => is_open = false,
             }
         }
-        locked(&self.heard).extend(heard);
+        self.heard.lock().extend(heard);
         // A node that loads its data may refuse at once.
         sleep(POLL_INTERVAL / 10);
     }
@@ -125,7 +124,7 @@ impl<'a> Pipelines<'a> {
     /// # Panics
     /// If the cluster does not serve.
     pub(super) fn check(&self, report: &mut Report) {
-        let (histories, timeline) = (locked(&self.histories), &self.shared.timeline);
+        let (histories, timeline) = (self.histories.lock(), &self.shared.timeline);
         let fail = |number: usize, steps: &[Step], Violation { step, what }| {
             timeline.fail(&format!("pipeline {number}: step {step} {what}"));
             let near =
@@ -139,7 +138,7 @@ impl<'a> Pipelines<'a> {
                 timeline.note(&format!("    in the end: {values:?}"));
             }
         }
-        for (number, heard) in locked(&self.heard).iter() {
+        for (number, heard) in self.heard.lock().iter() {
             let steps = histories.get(number).map_or(&[][..], Vec::as_slice);
             if let Err(violation) = check_messages(steps, heard) {
                 fail(*number, steps, violation);

@@ -10,11 +10,13 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::Mutant;
 use crate::history::{Held, Token, overlaps, tokens_out_of_order};
-use crate::timeline::{Timeline, locked};
+use crate::timeline::Timeline;
 
 /// Registers whose names begin with this accept any token.
 pub(super) const UNFENCED: &str = "control";
@@ -70,7 +72,7 @@ impl Store {
         let numbers: Vec<u64> =
             words[2..].iter().map(|word| word.parse().expect("a number")).collect();
         let is_fenced = self.mutant != Some(Mutant::NoFencing) && !words[0].starts_with(UNFENCED);
-        let mut resources = locked(&self.resources);
+        let mut resources = self.resources.lock();
         let resource = resources.entry(words[0].to_owned()).or_default();
         match (words[1], &numbers[..]) {
             ("hold", &[token, called, returned, until]) => {
@@ -97,21 +99,21 @@ impl Store {
     }
 
     pub(crate) fn count(&self, name: &str, verb: &str) -> u64 {
-        locked(&self.resources).get(name).and_then(|it| it.counts.get(verb)).copied().unwrap_or(0)
+        self.resources.lock().get(name).and_then(|it| it.counts.get(verb)).copied().unwrap_or(0)
     }
 
     pub(super) fn lost_writes(&self, name: &str) -> u64 {
-        locked(&self.resources).get(name).map_or(0, Resource::lost_writes)
+        self.resources.lock().get(name).map_or(0, Resource::lost_writes)
     }
 
     pub(super) fn token_max(&self) -> u64 {
-        let resources = locked(&self.resources);
+        let resources = self.resources.lock();
         resources.values().flat_map(|it| &it.tokens).map(|it| it.token as u64).max().unwrap_or(0)
     }
 
     /// Judges the holders, the tokens and the register of each lock.
     pub(crate) fn check(&self, timeline: &Timeline) {
-        for (name, resource) in locked(&self.resources).iter() {
+        for (name, resource) in self.resources.lock().iter() {
             let lost = resource.lost_writes();
             timeline.note(&format!("{name}: {:?}, {lost} writes lost", resource.counts));
             for overlap in overlaps(&resource.held) {

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_raft::types::Entry;
 use openraft::EntryPayload;
 
-use super::{Held, Why, locked};
+use super::{Held, Why};
 use crate::entry::batch::{Decoder, Proposal};
 use crate::entry::outcome::Outcome;
 use crate::machine::StateMachine;
@@ -135,7 +135,7 @@ impl StateMachine {
             Some(held) => return Err(held.to_string()),
             None => return Err("this node is not held: it applies the log".to_owned()),
         }
-        if let Some(marks) = &mut *locked(&guard.hold.marks) {
+        if let Some(marks) = &mut *guard.hold.marks.lock() {
             marks.forget();
         }
         let next = guard.last_not_applied + 1;

@@ -21,7 +21,6 @@ use super::{RecordChanges, Streams};
 use crate::groups::map::Route;
 use crate::host::Changes;
 use crate::replica::Replica;
-use crate::sync::locked;
 
 /// How often a node asks the others to go on recording.
 const RENEW_EVERY: Duration = Duration::from_secs(1);
@@ -38,7 +37,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 impl Streams {
     /// Begins or renews this node's recording. Returns its number, which is not 0.
     pub(crate) fn record_changes(&self) -> u64 {
-        let mut recording = locked(&self.tracking.recording);
+        let mut recording = self.tracking.recording.lock();
         let id = recording.map_or_else(|| tasks::random() | 1, |(id, _)| id);
         *recording = Some((id, Instant::now()));
         self.tracking.is_recording.store(true, SeqCst);
@@ -46,7 +45,7 @@ impl Streams {
     }
 
     pub(super) fn end_unused_recording(&self) {
-        let mut recording = locked(&self.tracking.recording);
+        let mut recording = self.tracking.recording.lock();
         if recording.take_if(|(_, at)| at.elapsed() > UNUSED_MAX).is_some() {
             self.tracking.is_recording.store(false, SeqCst);
         }
@@ -62,7 +61,7 @@ impl Streams {
     /// Keeps changes of the entry that `raft` is applying for the nodes without a replica.
     pub fn keep_changes(&self, raft: &Replica, changes: Changes) {
         let stream = self.stream(raft.group());
-        locked(&stream.kept).push_changes(raft.applied().delivered(), changes);
+        stream.kept.lock().push_changes(raft.applied().delivered(), changes);
         stream.grown.notify_waiters();
     }
 
@@ -123,7 +122,7 @@ impl Streams {
                 () = renew => {}
             }
             tracking.is_on.send_replace(false);
-            locked(&self.streams).values().for_each(|of| _ = of.tracked_at.send_replace(None));
+            self.streams.lock().values().for_each(|of| _ = of.tracked_at.send_replace(None));
         }
     }
 
@@ -161,14 +160,14 @@ impl Streams {
 
     /// Notes the recording of a node. Returns whether all keys were invalidated since it began.
     fn is_older_than_caches(&self, node: NodeId, id: u64) -> bool {
-        let mut recordings = locked(&self.tracking.recordings);
+        let mut recordings = self.tracking.recordings.lock();
         let known = recordings.entry(node).or_default();
         *known = (id, *known == (id, true));
         known.1
     }
 
     pub(super) fn drop_caches(&self) {
-        let mut recordings = locked(&self.tracking.recordings);
+        let mut recordings = self.tracking.recordings.lock();
         self.groups.home().env().invalidate(Changes { is_flush: true, ..Changes::default() });
         recordings.values_mut().for_each(|(_, is_older)| *is_older = true);
     }

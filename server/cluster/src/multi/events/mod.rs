@@ -7,13 +7,14 @@ mod changes;
 pub(crate) mod stream;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,7 +30,6 @@ use crate::protocol::message::Publication;
 use crate::protocol::rpc::{EncodedReply, numbered_requests};
 use crate::replica::Replica;
 use crate::state::applied::ERA_TERMS;
-use crate::sync::locked;
 
 /// A leader without messages answers after this time.
 const POLL: Duration = Duration::from_secs(1);
@@ -42,8 +42,8 @@ const RETRY: Duration = Duration::from_millis(50);
 
 impl Stream {
     fn of_replica(&self, raft: &Replica) -> MutexGuard<'_, Recent> {
-        let mut kept = locked(&self.kept);
-        if let Some((index, at)) = *locked(&raft.applied().installed) {
+        let mut kept = self.kept.lock();
+        if let Some((index, at)) = *raft.applied().installed.lock() {
             kept.skip(index, at);
         }
         kept
@@ -101,11 +101,11 @@ impl Streams {
     }
 
     pub(crate) fn stream(&self, group: GroupId) -> Arc<Stream> {
-        Arc::clone(locked(&self.streams).entry(group).or_default())
+        Arc::clone(self.streams.lock().entry(group).or_default())
     }
 
     pub(crate) fn trim_events(&self, group: GroupId) {
-        locked(&self.stream(group).kept).trim();
+        self.stream(group).kept.lock().trim();
         self.end_unused_recording();
     }
 
@@ -121,7 +121,7 @@ impl Streams {
                 .map()
                 .group(raft.group())
                 .is_some_and(|of| of.view.voters.len() >= nodes);
-        let mut kept = locked(&stream.kept);
+        let mut kept = stream.kept.lock();
         if is_everywhere && kept.followed_from.is_none() {
             kept.messages.skip(index, Instant::now());
         } else {
@@ -177,11 +177,11 @@ impl Streams {
 
     /// Begins to follow the groups in which this node does not vote. It has been a member since `joined`.
     pub(crate) fn follow_events(self: &Arc<Self>, map: &Map, joined: Instant) {
-        locked(&self.streams).retain(|group, _| !self.groups.is_retired(*group));
+        self.streams.lock().retain(|group, _| !self.groups.is_retired(*group));
         for route in map.all().filter(|route| route.group.local().is_none()) {
             let (group, stream) = (route.view.id, self.stream(route.view.id));
             let own = self.groups.replica(group).map_or(0, |raft| raft.applied().delivered());
-            let mut kept = locked(&stream.kept);
+            let mut kept = stream.kept.lock();
             if kept.followed_from.is_none() {
                 let from = own.max(kept.messages.end());
                 kept.followed_from = Some(from);
@@ -234,7 +234,7 @@ impl Streams {
                 until: 1.max(*awaited.borrow()),
                 recording: tracks.borrow_and_update().then_some(recording),
             };
-            locked(&stream.kept).trim();
+            stream.kept.lock().trim();
             if let Some(local) = route.group.local()
                 && self.hand_to_replica(&stream, local, subscription, &mut expiries).await
             {

@@ -1,10 +1,10 @@
 //! The latest messages, keyspace events and changed keys of a group, by log index. `Streams` reads them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 

@@ -1,12 +1,13 @@
 //! Carries the steps of a program to their groups, until the program is over.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::GroupId;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
@@ -23,7 +24,6 @@ use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::protocol::rpc::numbered_requests;
 use crate::request::retry::ROUTING_TIMEOUT;
-use crate::sync::locked;
 
 /// Delay before a step is sent again to a group that does not serve.
 const RETRY: Duration = Duration::from_millis(50);
@@ -62,7 +62,7 @@ impl Drivers {
     }
 
     pub(crate) fn drives(&self, number: u64) -> bool {
-        locked(&self.driven).contains(&number)
+        self.driven.lock().contains(&number)
     }
 
     /// Returns whether a program that has written nothing is known to be dropped.
@@ -87,7 +87,7 @@ pub(crate) struct Driver<'a> {
 
 impl Drop for Driver<'_> {
     fn drop(&mut self) {
-        locked(&self.drivers.driven).remove(&self.number);
+        self.drivers.driven.lock().remove(&self.number);
     }
 }
 
@@ -98,7 +98,7 @@ impl<'a> Driver<'a> {
         number: u64,
         client: Option<oneshot::Sender<JobResult>>,
     ) -> Self {
-        locked(&drivers.driven).insert(number);
+        drivers.driven.lock().insert(number);
         Self {
             drivers,
             number,

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -18,6 +18,7 @@ use holdfast_engine::command::Group;
 use holdfast_engine::effects::Wait;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::runtime::tasks;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
@@ -32,7 +33,6 @@ use crate::leader::waiter::{closed_until, items_of};
 use crate::machine::readers::serve_readers;
 use crate::protocol::requests::Origin;
 use crate::replica::Replica;
-use crate::sync::locked;
 
 /// A reply waits at most this long for the waiters that its command has woken.
 const SERVED_TIMEOUT: Duration = Duration::from_secs(1);
@@ -111,7 +111,9 @@ impl Turns {
             return None;
         }
         for key in ready.iter().filter(|(db, key)| self.queues().locks().is_awaited(*db, key)) {
-            let is_served = *locked(&self.served_locks)
+            let is_served = *self
+                .served_locks
+                .lock()
                 .entry(key.clone())
                 .and_modify(|is_touched| *is_touched = true)
                 .or_default();
@@ -139,13 +141,13 @@ impl Turns {
 
     fn wake_later(self: &Arc<Self>, arrival: u64) {
         let (turns, mut keys) = (Arc::clone(self), self.queues().keys_of(arrival));
-        keys.retain(|key| locked(&self.retried).insert(key.clone()));
+        keys.retain(|key| self.retried.lock().insert(key.clone()));
         if keys.is_empty() {
             return;
         }
         tasks::spawn(async move {
             sleep(RETRY).await;
-            keys.iter().for_each(|key| _ = locked(&turns.retried).remove(key));
+            keys.iter().for_each(|key| _ = turns.retried.lock().remove(key));
             turns.wake(keys);
         });
     }
@@ -216,7 +218,7 @@ impl Turns {
     async fn serve_lock(self: Arc<Self>, key: Key) {
         loop {
             self.grant_in_order(&key).await;
-            let mut served = locked(&self.served_locks);
+            let mut served = self.served_locks.lock();
             if !std::mem::take(served.get_mut(&key).expect("Invariant: one task serves a lock")) {
                 served.remove(&key);
                 return;

@@ -2,7 +2,7 @@
 //! There is one cluster, it becomes whole without a command, and it keeps every acknowledged write.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
@@ -10,6 +10,7 @@ use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::sim::executor::{self, below, on, sleep_below};
 use holdfast_raft::sim::network;
 use holdfast_raft::types::NodeId;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::clients::{Clients, numbers, send};
@@ -20,7 +21,6 @@ use super::server::ARGUMENTS;
 use crate::autopilot::{Former, Peer, Presence, Site};
 use crate::cluster::Cluster;
 use crate::error::OperationError;
-use crate::sync::locked;
 
 /// Nodes are known by their addresses here, which are not their ids in the cluster.
 struct World {
@@ -47,7 +47,7 @@ impl Site for Host {
             let is_cut = network::with(|network| network.cut.contains(&(executor::current(), at)));
             let node = self.world.nodes.running().get(&at).cloned().filter(|_| !is_cut);
             let card = node.and_then(|node| {
-                Some(locked(&self.world.presences).get(&at)?.card(Some(&node.gossip)))
+                Some(self.world.presences.lock().get(&at)?.card(Some(&node.gossip)))
             });
             sleep_below(30).await;
             Peer { addr: format!("{at}:1"), card: card.ok_or_else(|| "it is silent".into()) }
@@ -91,7 +91,7 @@ impl World {
             node: self.nodes.start(at).await,
             presence: Arc::new(Presence::new(&peers, peers.len())),
         };
-        locked(&self.presences).insert(at, Arc::clone(&host.presence));
+        self.presences.lock().insert(at, Arc::clone(&host.presence));
         drop(on(at, async move {
             panic!(
                 "node {at} must restart: {:?}",
@@ -103,7 +103,7 @@ impl World {
     fn crash(&self, at: NodeId) {
         self.assert_one_cluster();
         self.nodes.crash(at);
-        locked(&self.presences).remove(&at);
+        self.presences.lock().remove(&at);
     }
 
     async fn wipe(self: &Arc<Self>, at: NodeId) {
@@ -119,7 +119,7 @@ impl World {
             .ids()
             .into_iter()
             .filter_map(|at| Identity::load(&self.nodes.dir_of(at)).expect("an identity"));
-        let mut clusters = locked(&self.clusters);
+        let mut clusters = self.clusters.lock();
         clusters.extend(identities.filter(|of| of.member || of.id > 1).map(|of| of.cluster));
         assert!(clusters.len() <= 1, "two clusters");
     }
@@ -171,7 +171,7 @@ impl World {
                     .map(|(at, node)| {
                         format!(
                             "\n{:?} {:?}",
-                            locked(&self.presences)[at].waits_for(),
+                            self.presences.lock()[at].waits_for(),
                             node.home().operations.report()
                         )
                     })

@@ -2,9 +2,9 @@
 //! commands that depend on chance and time. The host compares the replicas after each entry.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
@@ -12,13 +12,13 @@ use holdfast_engine::Reply;
 use holdfast_raft::sim::executor::{self, below, on, sleep_below};
 use holdfast_raft::sim::network;
 use holdfast_raft::types::NodeId;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::clients::{insist, numbers, send, send_to};
 use super::cluster::{Counts, Nodes};
 use super::faults::strike;
 use crate::membership::changes::Change;
-use crate::sync::locked;
 
 const SEEDS: u64 = 40;
 /// A lock of 200 ms lasts at least this long: the cluster's clock counts whole milliseconds, and slews.
@@ -33,12 +33,12 @@ struct Grants {
 }
 
 async fn take_lock(nodes: &Nodes, grants: &Mutex<Grants>, owner: &str) {
-    let (asked, known) = (Instant::now(), locked(grants).token);
+    let (asked, known) = (Instant::now(), grants.lock().token);
     let Ok(reply @ Reply::Record(_)) = send(nodes, &format!("lock.acquire lock {owner} 200")).await
     else {
         return;
     };
-    let (token, mut grants) = (numbers(&reply)[0], locked(grants));
+    let (token, mut grants) = (numbers(&reply)[0], grants.lock());
     assert!(token > known, "token {token} after {known}");
     grants.token = grants.token.max(token);
     if asked.elapsed() < HELD_FOR {

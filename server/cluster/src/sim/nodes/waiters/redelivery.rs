@@ -1,8 +1,8 @@
 //! Under `redeliver-keys` no fault loses a popped job, and nothing but a fault repeats one.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
@@ -10,6 +10,7 @@ use holdfast_blocking::PauseScope;
 use holdfast_engine::Reply;
 use holdfast_raft::sim::executor::{self, below, on, sleep_below};
 use holdfast_raft::types::NodeId;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::batches::{blocked, jobs};
@@ -20,7 +21,6 @@ use crate::sim::nodes::cluster::{Counts, Nodes};
 use crate::sim::nodes::count_seeds;
 use crate::sim::nodes::faults::strike;
 use crate::sim::nodes::server::ARGUMENTS;
-use crate::sync::locked;
 use crate::{BlockedCommand, Cluster, Delivery, DeliveryEnd, KeyWait};
 
 const POPS: [&str; 6] = [
@@ -78,7 +78,7 @@ impl Workers {
         let end = [DeliveryEnd::Confirmed, DeliveryEnd::Presumed, DeliveryEnd::Failed]
             [below(5) as usize / 2];
         if end != DeliveryEnd::Failed {
-            locked(&self.ran).extend(jobs(&reply));
+            self.ran.lock().extend(jobs(&reply));
         }
         delivery.end(end);
         Some(())
@@ -127,13 +127,13 @@ async fn play(nodes: &Nodes, disturb: impl Future<Output = ()>) -> Vec<usize> {
                 "{missing:?} never run, or a job stays unconfirmed"
             );
             sleep(Duration::from_secs(1)).await;
-            missing.retain(|job| !locked(&workers.ran).contains(job));
+            missing.retain(|job| !workers.ran.lock().contains(job));
         }
         workers.is_over.store(true, Relaxed);
     };
     join(join_all((0..6).map(|_| workers.work(nodes))), director).await;
     nodes.settle().await;
-    std::mem::take(&mut locked(&workers.ran))
+    std::mem::take(&mut workers.ran.lock())
 }
 
 async fn play_with_faults() -> Counts {
