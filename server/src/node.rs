@@ -210,7 +210,8 @@ impl Node {
         let settings = Arc::clone(config.settings());
         let databases = u16::try_from(settings.databases()).unwrap_or(u16::MAX);
         // A cluster takes its time from the log.
-        let last = if settings.raft() { None } else { kept::read(&settings.dir()) };
+        let state_dir = claims.tenant().state_dir(&settings.dir());
+        let last = if settings.raft() { None } else { kept::read(&state_dir) };
         let clock = Clock::resumed_from(last);
         let log_time = settings.raft().then(Arc::default);
         let holders = Holders::new(settings.admin_port() != 0);

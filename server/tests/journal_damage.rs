@@ -194,7 +194,7 @@ fn new_records_follow_the_last_good_one() {
         let found = replay(&engine, &told.location, manifest, true, |_| {}).unwrap();
         assert_eq!(engine.keyspace().content_digest(NOW), last);
         let journal: Arc<Journal> = Arc::default();
-        journal.start(found.file, Policy::EverySecond, Arc::new(|_| {})).unwrap();
+        journal.start(found.tail.resume().unwrap(), Policy::EverySecond, Arc::new(|_| {})).unwrap();
         engine.keyspace().record_changes(true);
         run(&engine, 1000, "SET behind it", &Recorder(Arc::clone(&journal)));
         journal.stop();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 
 use super::directive::Directive;
+use super::durability;
 use super::error::ConfigError;
 use super::load::{Draft, Renaming, default_of};
 use super::settings::Settings;
@@ -50,7 +51,8 @@ impl std::fmt::Debug for Config {
 }
 
 impl Config {
-    pub(super) fn from_draft(draft: Draft, path: Option<PathBuf>) -> Result<Self, ConfigError> {
+    pub(super) fn from_draft(mut draft: Draft, path: Option<PathBuf>) -> Result<Self, ConfigError> {
+        durability::imply(&mut draft);
         let warnings = draft.judge()?;
         Ok(Self::assemble(draft, path, warnings))
     }
@@ -191,11 +193,19 @@ impl Config {
 
     /// Records the password of the user `default`, for CONFIG GET and CONFIG REWRITE. Runs no hook.
     pub fn note_requirepass(&self, password: &[u8]) {
-        const NAME: &str = "requirepass";
-        if let Some(index) = find(NAME.as_bytes()) {
+        self.note_text("requirepass", password);
+    }
+
+    /// Gives the snapshot another name, because a second server shares the directory. Runs no hook.
+    pub fn note_dbfilename(&self, name: &[u8]) {
+        self.note_text("dbfilename", name);
+    }
+
+    fn note_text(&self, name: &str, text: &[u8]) {
+        if let Some(index) = find(name.as_bytes()) {
             let mut values = self.values.write();
-            values[index] = Value::Text(password.into());
-            self.settings.store(NAME, &values[index]);
+            values[index] = Value::Text(text.into());
+            self.settings.store(name, &values[index]);
         }
     }
 

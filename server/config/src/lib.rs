@@ -14,6 +14,7 @@ mod args;
 pub mod commands;
 mod config;
 pub mod directive;
+mod durability;
 pub mod duration;
 mod error;
 mod form;

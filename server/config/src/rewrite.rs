@@ -12,6 +12,7 @@ use holdfast_engine::error::CommandError;
 use holdfast_engine::reply::{CommandResult, Reply};
 
 use super::config::Config;
+use super::durability;
 use super::load::default_of;
 use super::special::reason_of;
 use super::table::{find, rows};
@@ -31,11 +32,10 @@ pub fn rewrite(config: &Config, users: &[Vec<u8>]) -> CommandResult {
         return Err(CommandError::known("ERR The server is running without a config file"));
     };
     let _changing = config.changing.lock();
-    let values = config.values.read().clone();
     let written = match fs::read(path) {
-        Ok(old) => replace(path, &rewritten(&old, &values, users)),
+        Ok(old) => replace(path, &rewritten(&old, config, users)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            replace(path, &rewritten(b"", &values, users))
+            replace(path, &rewritten(b"", config, users))
         }
         Err(error) => Err(error),
     };
@@ -52,8 +52,9 @@ pub fn rewrite(config: &Config, users: &[Vec<u8>]) -> CommandResult {
     }
 }
 
-/// The new content of the file: `old` changed so that it sets `values` and these users.
-fn rewritten(old: &[u8], values: &[Value], users: &[Vec<u8>]) -> Vec<u8> {
+/// The new content of the file: `old` changed so that it sets the current values and these users.
+fn rewritten(old: &[u8], config: &Config, users: &[Vec<u8>]) -> Vec<u8> {
+    let values = config.values.read().clone();
     let old = words::text_of(old).unwrap_or(old.into());
     let mut lines: Vec<Option<Vec<u8>>> =
         old.split(|b| *b == b'\n').map(|line| Some(line.to_vec())).collect();
@@ -77,7 +78,8 @@ fn rewritten(old: &[u8], values: &[Value], users: &[Vec<u8>]) -> Vec<u8> {
         if !places.is_empty() && value_set_by(index, places, &lines).as_ref() == Some(value) {
             continue;
         }
-        if places.is_empty() && *value == default_of(row) {
+        let needs_line = durability::needs_line(config, row.name);
+        if places.is_empty() && !needs_line.unwrap_or_else(|| *value != default_of(row)) {
             continue;
         }
         put(&mut lines, places, row.lines(value), &mut signed);

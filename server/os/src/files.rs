@@ -5,7 +5,7 @@ use std::borrow::Borrow;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::pacing::Pacer;
@@ -20,6 +20,23 @@ pub fn naming(path: &Path) -> impl Fn(io::Error) -> io::Error + Copy {
 pub fn is_missing(path: &Path) -> bool {
     let is_absent = |kind| matches!(kind, io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
     fs::metadata(path).is_err_and(|error| is_absent(error.kind()))
+}
+
+/// Whether `path` leads to another file than this open one, such as a copy. It is `false` if the system cannot tell.
+#[must_use]
+pub fn is_replaced(file: &File, path: &Path) -> bool {
+    let (Ok(open), Ok(named)) = (file.metadata(), fs::metadata(path)) else { return false };
+    (open.dev(), open.ino()) != (named.dev(), named.ino())
+}
+
+/// Makes the next reads of a file return what the disk has.
+///
+/// After a failed write, the page cache holds bytes that no later sync writes. A log that continued after
+/// them would have a hole at the next boot.
+pub fn distrust_cache(file: &File) {
+    // Only clean pages can be dropped. If this sync fails too, the reads show what has arrived.
+    let _ = file.sync_data();
+    crate::drop_cached_pages(file);
 }
 
 /// Makes the creation, renaming and removal of files in a directory durable.
@@ -45,7 +62,7 @@ pub fn private() -> OpenOptions {
 /// # Errors
 /// I/O errors of the operating system.
 pub fn create(path: &Path) -> io::Result<File> {
-    private().write(true).create(true).truncate(true).open(path).map_err(naming(path))
+    private().read(true).write(true).create(true).truncate(true).open(path).map_err(naming(path))
 }
 
 /// Creates a state directory and its missing parents, with mode 0700. They survive a power failure,

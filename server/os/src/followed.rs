@@ -19,12 +19,6 @@ impl FollowedDir {
         Self { first_path: dir.to_owned(), handle: File::open(dir).ok().map(Arc::new) }
     }
 
-    /// Where it was at first.
-    #[must_use]
-    pub fn first_path(&self) -> &Path {
-        &self.first_path
-    }
-
     /// Where it is now. A directory at its first path always wins, because the next start looks there.
     /// That path is also the answer once the directory is deleted.
     #[must_use]

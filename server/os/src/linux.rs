@@ -29,6 +29,12 @@ pub fn clear_file(file: &fs::File, part: Range<u64>) -> io::Result<()> {
     )?)
 }
 
+/// Drops the clean pages of a file from the page cache.
+pub fn drop_cached_pages(file: &fs::File) {
+    // It fails only for files that have no cache, such as pipes.
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+}
+
 /// The present path of an open file. That of a deleted one leads nowhere.
 #[must_use]
 pub fn path_of(file: &fs::File) -> Option<PathBuf> {

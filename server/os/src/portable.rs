@@ -56,6 +56,9 @@ pub fn is_open_only_here(_: &File) -> bool {
     false
 }
 
+/// The page cache cannot be told to drop a file.
+pub fn drop_cached_pages(_: &File) {}
+
 /// A file cannot be cleared without writing it.
 ///
 /// # Errors

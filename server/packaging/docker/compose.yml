@@ -8,8 +8,7 @@ services:
       context: ../../..
       dockerfile: server/packaging/docker/Dockerfile
     image: holdfast
-    command: [--appendonly, "yes", --appendfsync, always, --save, "",
-              --activedefrag, "yes", --active-defrag-cycle-max, "90"]
+    command: [--activedefrag, "yes", --active-defrag-cycle-max, "90"]
     environment:
       HOLDFAST_PASSWORD: ${HOLDFAST_PASSWORD:?set a password for the clients}
       # For redis-cli in the container.

@@ -12,7 +12,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::run_long;
 
-use crate::lifecycle::{profile, shared_settings};
+use crate::lifecycle::{profile, shared_settings, stored_data};
 use crate::node::memory_limits::MemoryLimit;
 use crate::route::cluster::{agreement, shared};
 use crate::route::waiting::Later;
@@ -127,7 +127,11 @@ fn rewrite_file(call: &mut Call<'_>) -> Answer {
         true => crate::acl::file::configuration(&node.acl),
         false => Vec::new(),
     };
-    let rewritten = run_long(|| rewrite(&node.config, &users));
+    let rewritten = run_long(|| {
+        stored_data::prepare_next_start(node)
+            .map_err(|error| CommandError::new(format!("ERR Rewriting config file: {error}")))?;
+        rewrite(&node.config, &users)
+    });
     // With Raft the files stay until the log has their content.
     if rewritten.is_ok() && !node.settings.raft() {
         profile::forget(node, profile::SETTINGS);

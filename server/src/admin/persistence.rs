@@ -22,8 +22,8 @@ use super::server::timeout;
 use crate::backup;
 use crate::lifecycle::limits;
 use crate::lifecycle::saves::{
-    After, DeletedJournal, in_background, kept_by_raft, load_at_start, prepare_end, save_now,
-    save_once, wait_for_place,
+    After, DeletedJournal, in_background, kept_by_raft, lacks_journal, on_failure, prepare_end,
+    save_now, save_once, wait_for_place,
 };
 use crate::node::Node;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, WantedCopies, deliver};
@@ -53,7 +53,14 @@ fn bgsave(call: &mut Call<'_>) -> Answer {
     };
     match call.node.persist.begin(Job::BackgroundSave, call.node.clock.monotonic_us()) {
         Ok(()) => match in_background(call.node, Job::BackgroundSave) {
-            Ok(()) => Reply::simple("Background saving started").into(),
+            Ok(cut) => {
+                // What the client changes next must not be in the file. A transaction holds the keys for which the
+                // snapshot waits.
+                if !call.in_transaction {
+                    run_long(|| cut.wait());
+                }
+                Reply::simple("Background saving started").into()
+            }
             Err(error) => CommandError::new(format!("ERR {error}")).into(),
         },
         Err(Job::Rewrite) if schedule => {
@@ -84,7 +91,7 @@ fn bgrewriteaof(call: &mut Call<'_>) -> Answer {
     let persist = &call.node.persist;
     match persist.begin(Job::Rewrite, call.node.clock.monotonic_us()) {
         Ok(()) => match in_background(call.node, Job::Rewrite) {
-            Ok(()) => Reply::simple(started).into(),
+            Ok(_) => Reply::simple(started).into(),
             Err(error) => CommandError::new(format!("ERR {error}")).into(),
         },
         Err(Job::Rewrite) => {
@@ -157,12 +164,13 @@ fn waitaof(call: &mut Call<'_>) -> Answer {
 /// rules, and ends the process; the journal is synced in any case.
 fn shutdown(call: &mut Call<'_>) -> Answer {
     let (mut save, mut nosave, mut force, mut abort) = (false, false, false, false);
+    let mut now = false;
     for option in &call.args[1..] {
         match option.to_ascii_lowercase().as_slice() {
             b"nosave" => nosave = true,
             b"save" => save = true,
             b"force" => force = true,
-            b"now" => {}
+            b"now" => now = true,
             b"abort" => abort = true,
             _ => return CommandError::SYNTAX.into(),
         }
@@ -173,11 +181,12 @@ fn shutdown(call: &mut Call<'_>) -> Answer {
     if abort {
         return CommandError::known("ERR No shutdown in progress.").into();
     }
-    let flags = ShutdownFlags { save, nosave, now: false, force };
+    let flags = ShutdownFlags { save, nosave, now, force };
     let journal = if nosave { DeletedJournal::GivenUp } else { DeletedJournal::Replaced };
     if !run_long(|| prepare_end(call.node, flags, journal)) {
         return CommandError::known("ERR Errors trying to SHUTDOWN. Check logs.").into();
     }
+    call.node.backlog.skips_wait.store(now, Relaxed);
     call.session.closing = true;
     call.node.begin_shutdown();
     Answer::Many(Vec::new())
@@ -258,12 +267,15 @@ pub(super) fn loadaof(call: &mut Call<'_>) -> Answer {
         let records = node.persist.journal.is_on();
         node.persist.stop_journal(&node.replica.engine);
         empty(node)?;
-        if records {
-            return load_at_start(node);
-        }
-        let loaded = node.persist.load_journal(&node.replica.engine);
+        let engine = &node.replica.engine;
+        let replayed = node.persist.load_journal(engine, node.now());
         limits::hand_over(node, &node.settings);
-        loaded
+        if records {
+            node.persist.resume_journal(engine, &replayed?, on_failure(node))?;
+            node.persist.record_limits(engine);
+            return Ok(());
+        }
+        replayed.map(drop)
     });
     match loaded {
         Ok(()) => {
@@ -312,6 +324,7 @@ pub(super) fn info(node: &Node, out: &mut String) {
     };
     let saving = running_s(|job| job == Job::BackgroundSave);
     let rewriting = running_s(|job| job == Job::Rewrite);
+    let is_beginning = !loading && lacks_journal(node);
     let word = |ok| if ok { "ok" } else { "err" };
     let (saved, to_save) = node.persist.saving.progress();
     lines!(out,
@@ -334,9 +347,9 @@ pub(super) fn info(node: &Node, out: &mut String) {
         "rdb_last_load_keys_expired": report.last_load.1,
         "rdb_last_load_keys_loaded": report.last_load.0,
         // The Raft log is the append-only file of a member. Tools take 0 to mean that a crash loses data.
-        "aof_enabled": u8::from(journal.is_on() || node.settings.raft()),
+        "aof_enabled": u8::from(journal.is_on() || is_beginning || node.settings.raft()),
         "aof_rewrite_in_progress": u8::from(rewriting >= 0),
-        "aof_rewrite_scheduled": u8::from(report.rewrite_scheduled),
+        "aof_rewrite_scheduled": u8::from(report.rewrite_scheduled || is_beginning && rewriting < 0),
         "aof_last_rewrite_time_sec": report.last_rewrite_took_s,
         "aof_current_rewrite_time_sec": rewriting,
         "aof_last_bgrewrite_status": word(report.rewrite_failures == 0),

@@ -11,7 +11,7 @@ use holdfast_engine::{CommandError, Reply};
 use tokio::sync::oneshot;
 
 use crate::lifecycle::profile;
-use crate::lifecycle::saves::{functions_for_client, snapshot_for_client};
+use crate::lifecycle::saves::{Reader, functions_for_client, snapshot_for_client};
 use crate::node::backlog::{Named, Place};
 use crate::node::source::Stage;
 use crate::node::{Node, random_hex};
@@ -24,11 +24,12 @@ use crate::session::SnapshotContent;
 /// Writes a snapshot. Calls `at_cut` at the moment whose state it holds.
 fn snapshot(
     node: &Arc<Node>,
+    reader: Reader,
     profile: String,
     at_cut: impl FnOnce() + Send + 'static,
 ) -> LaterFile {
     let node = Arc::clone(node);
-    in_background(move || snapshot_for_client(&node, profile, at_cut))
+    in_background(move || snapshot_for_client(&node, reader, profile, at_cut))
 }
 
 fn in_background(write: impl FnOnce() -> io::Result<File> + Send + 'static) -> LaterFile {
@@ -52,7 +53,7 @@ fn begin(call: &Call<'_>, tells_place: bool) -> Answer {
         };
         let _ = tell.send(node.backlog.begin(client, named, record));
     };
-    let file = snapshot(call.node, String::new(), at_cut);
+    let file = snapshot(call.node, Reader::AnyRedis, String::new(), at_cut);
     Answer::Wait(Waiting::Feed(Feeding::Begins { place: tells_place.then_some(place), file }))
 }
 
@@ -102,6 +103,7 @@ fn sync(call: &mut Call<'_>) -> Answer {
         }
         return Answer::Wait(Waiting::File(snapshot(
             call.node,
+            Reader::Client,
             profile.unwrap_or_default(),
             || {},
         )));

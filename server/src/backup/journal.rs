@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::format::{Position, Records};
 use super::history::History;
-use crate::lifecycle::saves::snapshot_for_client;
+use crate::lifecycle::saves::{Reader, snapshot_for_client};
 use crate::node::{Node, random_u64};
 
 /// Has the id by which a backup knows its server.
@@ -31,7 +31,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The id of this server. The first call on a directory chooses it.
 pub(super) fn owner(node: &Node) -> io::Result<u64> {
-    let path = node.settings.dir().join(ID_FILE);
+    let path = node.persist.state_dir().join(ID_FILE);
     if !path.exists() {
         files::replace(&path, |file| writeln!(file, "{:016x}", random_u64()))?;
     }
@@ -73,7 +73,7 @@ impl Journaled {
             node: Arc::clone(node),
             run: random_u64(),
             round: Mutex::default(),
-            history: History::read(&node.settings.dir()).into(),
+            history: History::read(&node.persist.state_dir()).into(),
         }
     }
 
@@ -87,7 +87,7 @@ impl Journaled {
     pub(super) fn snapshot(&self) -> io::Result<(UnixMillis, Vec<u8>, Box<dyn Read + Send>)> {
         let (node, (tell, cut)) = (Arc::clone(&self.node), mpsc::channel());
         let thread = std::thread::Builder::new().name("snapshot".into()).spawn(move || {
-            snapshot_for_client(&node, String::new(), || {
+            snapshot_for_client(&node, Reader::AnyRedis, String::new(), || {
                 let offset = node.persist.journal.appended();
                 node.persist.journal.tap.begin(offset);
                 node.persist.record_limits(&node.replica.engine);

@@ -1,13 +1,14 @@
-//! Notices that somebody has deleted the files of the running server. Writes to an open file succeed all the
+//! Notices that somebody has deleted or replaced the files of the running server. Writes to an open file succeed all the
 //! same, so nothing else would, until the next start finds no data.
 //!
-//! This only tells the operator, and never stops a write: the data in memory may be the only copy.
+//! This never stops a write: the data in memory may be the only copy.
 
 use std::path::{Path, PathBuf};
 
 use holdfast_cluster::{deletion, marks};
 use holdfast_raft::runtime::notices;
-use holdfast_store::files;
+use holdfast_store::rewrite::Loss;
+use holdfast_store::{Job, files};
 
 use super::raft::raft_dir;
 use crate::node::Node;
@@ -24,7 +25,9 @@ pub(super) fn missing(node: &Node) -> Option<PathBuf> {
         Some(cluster) if is_member(node) => {
             cluster.groups.replicas().iter().find_map(|replica| deletion::missing_file(replica))
         }
-        _ if node.persist.journal.is_on() => node.persist.missing_journal_file(),
+        _ if node.persist.journal.is_on() => {
+            node.persist.journal_loss().map(|(Loss::Deleted(path) | Loss::Replaced(path))| path)
+        }
         _ => None,
     };
     // The server replaces its own files now and then, which can mislead one look.
@@ -62,10 +65,6 @@ pub(crate) fn check_founding(node: &Node) -> Result<(), String> {
 /// The periodic check.
 #[derive(Debug, Default)]
 pub(crate) struct DeletionWatch {
-    /// The RDB file, once it has existed while it was the only place for the data.
-    seen_rdb: Option<PathBuf>,
-    /// The number of saves at the last look; `None` before the first.
-    saves: Option<u64>,
     has_missed_files: bool,
     is_renamed: bool,
 }
@@ -73,11 +72,14 @@ pub(crate) struct DeletionWatch {
 impl DeletionWatch {
     /// To be called every second, on a thread that may wait for the disk.
     pub(crate) fn look(&mut self, node: &Node) {
-        let missing = missing(node).or_else(|| self.missing_rdb(node));
+        let missing = missing(node).or_else(|| missing_rdb(node));
         // A single miss may be a move that is under way.
         let had_missed = std::mem::replace(&mut self.has_missed_files, missing.is_some());
         match missing {
-            Some(path) if had_missed => report(node, &path),
+            Some(path) if had_missed => {
+                report(node, &path);
+                rewrite_if_replaced(node);
+            }
             Some(_) => {}
             None => {
                 self.look_for_rename(node);
@@ -91,33 +93,16 @@ impl DeletionWatch {
         }
     }
 
-    fn missing_rdb(&mut self, node: &Node) -> Option<PathBuf> {
-        let (settings, report) = (&node.settings, node.persist.report());
-        // The file may have come and gone between two looks.
-        let was_written = match self.saves.replace(report.saves) {
-            Some(before) => report.saves > before,
-            None => report.saves > 0 || report.last_load.0 > 0,
-        };
-        if settings.raft() || node.persist.journal.is_on() || settings.save_points().is_empty() {
-            self.seen_rdb = None;
-            return None;
-        }
-        let path = node.persist.rdb_path();
-        if was_written || path.is_file() {
-            self.seen_rdb = Some(path.clone());
-        }
-        let is_deleted = self.seen_rdb.as_ref() == Some(&path) && files::is_missing(&path);
-        is_deleted.then_some(path)
-    }
-
     /// Warns once if the files are complete, but not where the next start would look for them.
     fn look_for_rename(&mut self, node: &Node) {
         let settings = &node.settings;
         let expected = if is_member(node) {
             Some(raft_dir(settings))
         } else {
-            let moved_dir = || Some(settings.dir()).filter(|dir| *dir != node.persist.dir());
-            node.persist.first_journal_dir().or_else(moved_dir)
+            let moved_dir =
+                || Some(node.persist.state_dir()).filter(|dir| *dir != node.persist.dir());
+            let journal = node.persist.journal.is_on().then(|| node.persist.journal_name());
+            journal.or_else(moved_dir)
         };
         let renamed = expected.filter(|dir| files::is_missing(dir));
         let was_renamed = std::mem::replace(&mut self.is_renamed, renamed.is_some());
@@ -128,6 +113,28 @@ impl DeletionWatch {
                 expected.display()
             );
         }
+    }
+}
+
+/// The dump, if it was the only place for the data.
+fn missing_rdb(node: &Node) -> Option<PathBuf> {
+    let settings = &node.settings;
+    if settings.raft() || node.persist.journal.is_on() || settings.save_points().is_empty() {
+        return None;
+    }
+    Some(node.persist.rdb_path())
+        .filter(|path| node.persist.has_used_dump() && files::is_missing(path))
+}
+
+/// A copy in the journal's place looks whole, but gets none of the later changes. Files that were only deleted
+/// are not written again unasked, because whoever deletes them may be clearing up.
+fn rewrite_if_replaced(node: &Node) {
+    let report = node.persist.report();
+    if matches!(node.persist.journal_loss(), Some(Loss::Replaced(_)))
+        && report.running.is_none()
+        && report.rewrite_failures == 0
+    {
+        node.persist.schedule(Job::Rewrite);
     }
 }
 

@@ -4,7 +4,7 @@
 //! `appendfsync always`, and after a clean end. If it is missing for another reason, readers only get a
 //! needless `reset`.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub fn distrust_journal(dir: &Path) -> io::Result<()> {
 }
 
 fn trust_journal(dir: &Path) {
-    if let Err(error) = File::create(dir.join(FILE)).and_then(|_| files::sync_dir(dir)) {
+    if let Err(error) = files::create(&dir.join(FILE)).and_then(|_| files::sync_dir(dir)) {
         tracing::warn!(
             "{FILE} cannot be written, so change feeds get a reset at the next start: {error}"
         );
@@ -57,7 +57,7 @@ fn trust_journal(dir: &Path) {
 /// # Errors
 /// If the file cannot be removed.
 pub(super) fn open(node: &Arc<Node>) -> io::Result<()> {
-    let (dir, keyspace) = (node.settings.dir(), node.replica.engine.keyspace());
+    let (dir, keyspace) = (node.persist.state_dir(), node.replica.engine.keyspace());
     let is_whole = node.persist.replayed_whole() && dir.join(FILE).exists();
     if !is_whole || !is_synced(&node.settings) {
         distrust_journal(&dir)?;

@@ -4,18 +4,18 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use holdfast_raft::peers::identity::Identity;
-use holdfast_store::journal::Manifest;
+use holdfast_store::choice::Source;
 use holdfast_store::rdb::{self, Expired, Loaded, Pick, ReadOptions};
 
 use super::raft::raft_dir;
 use super::redis_aof;
 use crate::node::Node;
 
-const ADVICE: &str = "To import it, start a single server with --appendonly yes on a copy in an empty directory, \
+const ADVICE: &str = "To import it, start a single server on a copy in an empty directory, \
      and move the data from there with holdfast-server --migrate. If it is imported already, move it away";
 
 /// For a node that belongs to a cluster, or returns to one.
@@ -26,38 +26,37 @@ pub(super) fn warn_on_member(node: &Node) {
         let written_by = field(head, b"raft-cluster-id");
         head.is_joined() || cluster.as_ref().is_some_and(|id| written_by == Some(id.as_bytes()))
     };
-    warn_of_later_files(node, &dir, is_own, "a member takes its data only from its cluster");
-}
-
-/// For any other node, before it loads its data.
-pub(super) fn warn_on_single_server(node: &Node) {
-    let journal = node.persist.location();
-    let manifest = Manifest::read(&journal.dir, &journal.names).ok().flatten();
-    if !node.settings.appendonly() {
-        for path in redis_aof::present(node) {
-            tracing::warn!(
-                "WARNING {} is not loaded, because 'appendonly' is 'no'. To import it, start with --appendonly yes",
-                path.display()
-            );
-        }
-    } else if manifest.is_some_and(|manifest| !manifest.is_empty()) {
-        let is_own = |head: &Loaded| field(head, b"holdfast-ver").is_some();
-        warn_of_later_files(node, &journal.dir, is_own, "this server has a journal already");
-    }
-}
-
-/// `store` is the directory from which this node takes its data instead.
-fn warn_of_later_files(node: &Node, store: &Path, is_own: impl Fn(&Loaded) -> bool, reason: &str) {
-    let mut ignored = redis_aof::present(node);
-    // An import renames the directory of Redis 7, but leaves the single file of earlier versions.
-    ignored.retain(|path| path.is_dir() || !was_there_before(path, store));
+    let mut ignored = later_aofs(node, &dir);
     let snapshot = node.persist.rdb_path();
     if snapshot.is_file()
-        && !was_there_before(&snapshot, store)
+        && !was_there_before(&snapshot, &dir)
         && !read_head(node, &snapshot).is_some_and(|head| is_own(&head))
     {
         ignored.push(snapshot);
     }
+    warn(&ignored, "a member takes its data only from its cluster");
+}
+
+/// For any other node, which has loaded its data from `source`.
+pub(super) fn warn_on_single_server(node: &Node, source: Source) {
+    match source {
+        Source::Journal => {
+            let ignored = later_aofs(node, &node.persist.location().dir);
+            warn(&ignored, "this server has a journal already");
+        }
+        _ => warn(&redis_aof::places(node), "the snapshot is newer"),
+    }
+}
+
+/// `store` is the directory from which this node takes its data instead.
+fn later_aofs(node: &Node, store: &Path) -> Vec<PathBuf> {
+    let mut ignored = redis_aof::places(node);
+    // An import sets the directory of Redis 7 aside, but leaves the single file of earlier versions.
+    ignored.retain(|path| path.is_dir() || !was_there_before(path, store));
+    ignored
+}
+
+fn warn(ignored: &[PathBuf], reason: &str) {
     for path in ignored {
         tracing::warn!("WARNING {} is not loaded, because {reason}. {ADVICE}", path.display());
     }

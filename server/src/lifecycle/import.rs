@@ -48,8 +48,7 @@ pub(super) fn is_needed(node: &Node) -> bool {
     let settings = &node.settings;
     settings.raft_groups() > 1
         && settings.raft_expect() > settings.raft_replicas() as usize
-        && node.persist.rdb_path().is_file()
-        && !node.persist.location().dir.exists()
+        && !settings.appendonly()
 }
 
 /// Reads the RDB file, and loads the picked keys into `engine`.

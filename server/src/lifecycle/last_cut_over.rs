@@ -21,7 +21,7 @@ const VERSION: &[u8] = b"holdfast-cut-over 1\n";
 pub(super) fn keep(node: &Node) {
     // A single server that founds a cluster takes the record along.
     let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());
-    if !is_member && let Ok(text) = fs::read(node.settings.dir().join(FILE)) {
+    if !is_member && let Ok(text) = fs::read(node.persist.state_dir().join(FILE)) {
         let set = |record| shared_settings::set(node, &[SETTING.as_bytes(), record], Origin::Local);
         if text.strip_prefix(VERSION).is_none_or(|record| set(record).is_err()) {
             tracing::warn!("{FILE} is ignored, because it is damaged or of a later release");
@@ -30,8 +30,9 @@ pub(super) fn keep(node: &Node) {
     if node.settings.raft() {
         return;
     }
-    node.config.on_change(&[SETTING], |settings| {
-        let path = settings.dir().join(FILE);
+    let claims = std::sync::Arc::clone(&node.persist.claims);
+    node.config.on_change(&[SETTING], move |settings| {
+        let path = claims.tenant().state_dir(&settings.dir()).join(FILE);
         let text = [VERSION, &settings.last_cut_over()].concat();
         // A server without a writable directory still knows the record for as long as it runs.
         if let Err(error) = files::replace(&path, |file| file.write_all(&text)) {

@@ -40,7 +40,7 @@ pub fn open(node: &Arc<Node>) -> std::io::Result<()> {
         }
     });
     let policy = Policy::parse(&node.settings.lock_quarantine()).unwrap_or(Policy::Auto);
-    let (dir, now_us) = (node.settings.dir(), steady_us());
+    let (dir, now_us) = (node.persist.state_dir(), steady_us());
     let keyspace = node.replica.engine.keyspace();
     let held_ms = held_locks(node, None).longest_ms();
     let (left_ms, tokens) = node.quarantine.open(&dir, policy, recovery, held_ms, now_us)?;

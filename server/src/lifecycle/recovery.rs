@@ -8,6 +8,7 @@ use std::sync::Arc;
 use holdfast_cluster::marks;
 use holdfast_cluster::membership::disaster::{self, TOKEN_GAP};
 use holdfast_config::Config;
+use holdfast_engine::dump::record::Detail;
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::identity::Identity;
@@ -81,7 +82,12 @@ fn restore_file(node: &Arc<Node>, file: &Path, source: &Path) -> Result<String, 
             copy.end().map(drop)
         })
     } else {
-        let path = SnapshotPath { path: &target, checksum: Checksum::Yes, about: &[] };
+        let path = SnapshotPath {
+            path: &target,
+            checksum: Checksum::Yes,
+            about: &[],
+            detail: Detail::Dump,
+        };
         node.persist.write_snapshot(engine, &Live::new(node), path, || {}).map(drop)
     };
     written.map_err(|error| format!("{} cannot be written: {error}", target.display()))?;

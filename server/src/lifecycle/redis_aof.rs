@@ -1,20 +1,22 @@
 //! Loads an append-only file of Redis at the start, once. The journal then begins with that data.
 //!
 //! Both forms are read: the directory of Redis 7 with its manifest, and the single file before
-//! that. Nothing in them is changed. The directory is renamed to `….importing` first, because the
-//! journal uses the same names, and to `….redis` once the journal is complete. A crash in between
-//! leaves `….importing`, from which the next start begins again.
+//! that. Nothing in them is changed. The journal uses the same names as the directory, and sets its
+//! files aside once it is complete.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use bytes::BytesMut;
+use holdfast_config::settings::path;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::UnixMillis;
 use holdfast_resp::CommandReader;
-use holdfast_store::journal::Manifest;
+use holdfast_store::journal::Location;
+use holdfast_store::load::last_change;
 use holdfast_store::rdb::{self, Expired, ReadOptions};
 
 use crate::node::Node;
@@ -25,23 +27,26 @@ const READ_LEN: usize = 1 << 20;
 /// Every key that the file has not deleted exists at this time, whatever its expiry.
 const BEFORE_ALL_EXPIRIES: UnixMillis = UnixMillis(1000);
 
-/// The files of an append-only file, in order.
+/// An append-only file of Redis.
 #[derive(Debug)]
 pub(super) struct Files {
-    paths: Vec<PathBuf>,
-    /// The directory that holds them, and its name once it is imported.
-    dirs: Option<(PathBuf, PathBuf)>,
+    /// Its directory, or the single file.
+    pub(super) place: PathBuf,
+    manifest: Option<PathBuf>,
 }
 
 impl Files {
-    /// Marks them as imported.
-    pub(super) fn note_imported(&self) -> io::Result<()> {
-        if let Some((from, to)) = &self.dirs {
-            fs::rename(from, to).map_err(|error| named(&error, from))?;
-            holdfast_store::files::sync_dir(&holdfast_store::files::dir_of(to))?;
-            tracing::info!("The append-only file of Redis is kept in {}", to.display());
-        }
-        Ok(())
+    /// Its files, in order.
+    fn paths(&self) -> io::Result<Vec<PathBuf>> {
+        let Some(manifest) = &self.manifest else { return Ok(vec![self.place.clone()]) };
+        let text = fs::read_to_string(manifest).map_err(|error| named(&error, manifest))?;
+        let names = files_of(&text).map_err(|what| invalid(manifest, &what))?;
+        Ok(names.iter().map(|name| self.place.join(name)).collect())
+    }
+
+    /// When it was last changed. One that is incomplete must not stop a start that does not need it.
+    pub(super) fn last_change(&self) -> io::Result<SystemTime> {
+        self.paths().and_then(last_change).or_else(|_| last_change([&self.place]))
     }
 }
 
@@ -53,73 +58,32 @@ fn invalid(path: &Path, what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{}: {what}", path.display()))
 }
 
-fn with_ending(path: &Path, ending: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(ending);
-    name.into()
+/// The append-only files of Redis in the data directory, in either form.
+fn present(node: &Node) -> impl Iterator<Item = Files> {
+    let Location { dir, names } = node.persist.location();
+    // Earlier releases left the directory under this name if its import did not finish.
+    let mut importing = dir.clone().into_os_string();
+    importing.push(".importing");
+    let dirs = [dir, importing.into()].map(|dir| Location { dir, names: names.clone() });
+    let dirs = dirs.into_iter().filter(Location::is_of_redis).map(|Location { dir, names }| {
+        Files { manifest: Some(dir.join(names.manifest())), place: dir }
+    });
+    let single = node.persist.dir().join(path(&node.settings.appendfilename()));
+    dirs.chain(single.is_file().then_some(Files { place: single, manifest: None }))
 }
 
-fn single_path(node: &Node) -> PathBuf {
-    node.settings.dir().join(holdfast_config::settings::path(&node.settings.appendfilename()))
+/// The one that Redis would load.
+pub(super) fn find(node: &Node) -> Option<Files> {
+    present(node).next()
 }
 
-fn is_of_redis(manifest: &str) -> bool {
-    manifest.starts_with("file ")
-}
-
-/// The append-only files of Redis in `dir`, in either form. Unlike [`find`], this renames nothing.
-pub(super) fn present(node: &Node) -> Vec<PathBuf> {
-    let location = node.persist.location();
-    let manifest = location.names.manifest();
+/// The directories and single files that are there.
+pub(super) fn places(node: &Node) -> Vec<PathBuf> {
+    let Location { dir, names } = node.persist.location();
     // `cp -r` puts Redis's directory inside the journal's, if that exists.
-    let nested = location.dir.join(location.dir.file_name().unwrap_or_default());
-    let mut found = vec![location.dir, nested];
-    found
-        .retain(|dir| fs::read_to_string(dir.join(&manifest)).is_ok_and(|text| is_of_redis(&text)));
-    found.extend(Some(single_path(node)).filter(|path| path.is_file()));
-    found
-}
-
-/// Finds an append-only file of Redis that is not imported yet.
-///
-/// # Errors
-/// If a file cannot be read, or the manifest is malformed.
-pub(super) fn find(node: &Node) -> io::Result<Option<Files>> {
-    let location = node.persist.location();
-    let manifest = location.names.manifest();
-    let (importing, imported) =
-        (with_ending(&location.dir, ".importing"), with_ending(&location.dir, ".redis"));
-    if !importing.join(&manifest).exists() {
-        let path = location.dir.join(&manifest);
-        match fs::read_to_string(&path) {
-            Ok(text) if is_of_redis(&text) => {
-                // Malformed manifests are found before anything is renamed.
-                files_of(&text).map_err(|what| invalid(&path, &what))?;
-                if imported.exists() {
-                    let what = format!("{} exists already: move it away", imported.display());
-                    return Err(invalid(&path, &what));
-                }
-                node.persist.claim_dir()?;
-                fs::rename(&location.dir, &importing).map_err(|error| named(&error, &path))?;
-            }
-            Ok(_) | Err(_) => return find_single(node, &location.dir),
-        }
-    }
-    let path = importing.join(&manifest);
-    let text = fs::read_to_string(&path).map_err(|error| named(&error, &path))?;
-    let names = files_of(&text).map_err(|what| invalid(&path, &what))?;
-    let paths = names.iter().map(|name| importing.join(name)).collect();
-    Ok(Some(Files { paths, dirs: Some((importing, imported)) }))
-}
-
-/// Finds the single file of Redis before version 7. A journal takes precedence, because it began
-/// with that file.
-fn find_single(node: &Node, journal_dir: &Path) -> io::Result<Option<Files>> {
-    let has_journal = Manifest::read(journal_dir, &node.persist.location().names)?
-        .is_some_and(|manifest| !manifest.is_empty());
-    let path = single_path(node);
-    let found = !has_journal && path.is_file();
-    Ok(found.then(|| Files { paths: vec![path], dirs: None }))
+    let nested = Location { dir: dir.join(dir.file_name().unwrap_or_default()), names };
+    let nested = nested.is_of_redis().then_some(nested.dir);
+    present(node).map(|files| files.place).chain(nested).collect()
 }
 
 /// The names of the files that a manifest lists, in the order in which they are loaded. Its lines
@@ -155,17 +119,18 @@ pub fn files_of(manifest: &str) -> Result<Vec<String>, String> {
 /// # Errors
 /// If a file is damaged or cannot be read, or has a command that is not supported here.
 pub(super) fn load(node: &Arc<Node>, files: &Files) -> io::Result<()> {
+    let paths = files.paths()?;
     let mut total = 0;
-    for path in &files.paths {
+    for path in &paths {
         total += fs::metadata(path).map_err(|error| named(&error, path))?.len();
     }
     node.persist.loading.set_total(total);
     let mut replay = Replay::new(node);
     replay.set_time(SourceTime::After(BEFORE_ALL_EXPIRIES));
     let mut done = 0;
-    for (nth, path) in files.paths.iter().enumerate() {
+    for (nth, path) in paths.iter().enumerate() {
         tracing::info!("Loading {}, an append-only file of Redis", path.display());
-        let is_last = nth + 1 == files.paths.len();
+        let is_last = nth + 1 == paths.len();
         let mut file = File::open(path).map_err(|error| named(&error, path))?;
         let start = load_snapshot(node, path, &mut file)?;
         let rest = Commands { node, path, done: done + start, offset: start };

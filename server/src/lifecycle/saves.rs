@@ -1,11 +1,11 @@
 //! Saves the data set and rewrites the journal: on command, by the `save` rules and at the end of
-//! the process. Loads both at the start.
+//! the process.
 
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use holdfast_blocking::PauseScope;
@@ -13,6 +13,7 @@ use holdfast_cluster::Paused;
 use holdfast_config::settings::ShutdownFlags;
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
+use holdfast_engine::dump::record::Detail;
 use holdfast_engine::keyspace::Keyspace;
 use holdfast_raft::runtime::threads::run_long;
 use holdfast_store::journal::OnFailure;
@@ -20,7 +21,7 @@ use holdfast_store::rdb::{Written, write_functions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 use holdfast_store::{Job, JobEnd, files};
 
-use super::{deleted_files, ignored_files, import, limits, profile, redis_aof};
+use super::{deleted_files, profile};
 use crate::context::next_sequence;
 use crate::node::Node;
 use crate::route::deliver;
@@ -97,13 +98,25 @@ fn between_entries(node: &Node) -> io::Result<Option<(About, Paused)>> {
     Ok(Some((about, paused)))
 }
 
+/// Who an RDB file is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reader {
+    /// The next start of this server.
+    NextStart,
+    /// A client that wants a backup.
+    Client,
+    /// A replica, which may be Redis 7.0, or the continuous backup.
+    AnyRedis,
+}
+
 /// Writes an RDB file. On a member of a cluster it holds the state between two entries of the log.
 /// `at_cut` is called at the moment whose state is saved.
 fn write(
     node: &Arc<Node>,
     path: &Path,
+    reader: Reader,
     profile: String,
-    at_cut: impl FnOnce(),
+    at_cut: impl FnOnce() + Send,
 ) -> io::Result<Written> {
     if node.import.is_active() {
         // The file would be incomplete, and might replace the one that has the missing keys.
@@ -115,27 +128,46 @@ fn write(
     if let Some(cluster) = node.groups.get().filter(|_| node.replica.engine.keyspace().is_partial())
     {
         let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
-        at_cut();
         return files::replace(path, |file| {
-            runtime.block_on(cluster.backups.back_up(&about, &mut files::InSteps::new(&*file)))
+            let mut out = files::InSteps::new(&*file);
+            runtime.block_on(cluster.backups.back_up(&about, &mut out, Box::new(at_cut)))
         });
     }
     let (place, mut paused) = between_entries(node)?.unzip();
     about.extend(place.into_iter().flatten());
     let checksum = if node.settings.rdbchecksum() { Checksum::Yes } else { Checksum::No };
-    let file = SnapshotPath { path, checksum, about: &about };
-    node.persist.write_snapshot(&node.replica.engine, &Live::new(node), file, || {
+    let detail = if reader == Reader::AnyRedis { Detail::Plain } else { Detail::Dump };
+    let file = SnapshotPath { path, checksum, about: &about, detail };
+    let at_cut = || {
         at_cut();
         // The log is applied again while the file is written.
         drop(paused.take());
-    })
+    };
+    let (engine, live) = (&node.replica.engine, Live::new(node));
+    match reader {
+        Reader::NextStart => node.persist.write_dump(engine, &live, file, at_cut),
+        Reader::Client | Reader::AnyRedis => {
+            node.persist.write_snapshot(engine, &live, file, at_cut)
+        }
+    }
 }
 
 /// Saves to the RDB file. The caller has begun the job.
 pub(crate) fn save_now(node: &Arc<Node>, job: Job, after: After) -> io::Result<()> {
+    save_and_tell(node, job, after, || {})
+}
+
+/// As [`save_now`]. Calls `at_cut` at the moment whose state is saved.
+fn save_and_tell(
+    node: &Arc<Node>,
+    job: Job,
+    after: After,
+    at_cut: impl FnOnce() + Send,
+) -> io::Result<()> {
     let path = node.persist.rdb_path();
     let mut changes = 0;
-    let saved = write(node, &path, profile::of(node), || {
+    let saved = write(node, &path, Reader::NextStart, profile::of(node), || {
+        at_cut();
         changes = node.changes.load(Relaxed);
         if after == After::Sealed {
             node.persist.seal(&node.replica.engine, true);
@@ -161,10 +193,11 @@ pub(crate) fn save_now(node: &Arc<Node>, job: Job, after: After) -> io::Result<(
 /// whose state it holds. The file has no name any more, so it is gone once it is closed.
 pub(crate) fn snapshot_for_client(
     node: &Arc<Node>,
+    reader: Reader,
     profile: String,
-    at_cut: impl FnOnce(),
+    at_cut: impl FnOnce() + Send,
 ) -> io::Result<File> {
-    file_for_client(node, |path| write(node, path, profile, at_cut).map(drop))
+    file_for_client(node, |path| write(node, path, reader, profile, at_cut).map(drop))
 }
 
 /// Writes a snapshot without keys for a client.
@@ -194,15 +227,26 @@ fn file_for_client(
     file
 }
 
+/// Whether the settings ask for a journal that has not begun yet.
+pub(crate) fn lacks_journal(node: &Node) -> bool {
+    node.settings.appendonly() && !node.persist.journal.is_on() && kept_by_raft(node).is_none()
+}
+
 /// Returns whether it has succeeded. The caller has begun the job.
 fn rewrite_now(node: &Arc<Node>) -> bool {
     let rewritten = if node.persist.journal.is_on() {
         node.persist.rewrite(&node.replica.engine, &Live::new(node))
+    } else if lacks_journal(node) {
+        node.persist.start_journal(&node.replica.engine, &Live::new(node), on_failure(node))
     } else {
         node.persist.write_journal(&node.replica.engine, &Live::new(node))
     };
     let now_us = node.clock.monotonic_us();
     node.persist.finish(Job::Rewrite, JobEnd::from(&rewritten), now_us, node.clock.now_ms() / 1000);
+    if !node.settings.appendonly() && node.persist.journal.is_on() {
+        // The journal was turned off again before it had begun.
+        node.persist.stop_journal(&node.replica.engine);
+    }
     match &rewritten {
         Ok(written) => tracing::info!(
             "the journal was rewritten: {} keys, {} bytes",
@@ -214,8 +258,20 @@ fn rewrite_now(node: &Arc<Node>) -> bool {
     rewritten.is_ok()
 }
 
+/// The moment whose state a background save holds.
+#[derive(Debug)]
+pub(crate) struct Cut(mpsc::Receiver<()>);
+
+impl Cut {
+    /// Blocks until it has passed, or the save has failed before it.
+    pub(crate) fn wait(self) {
+        let _ = self.0.recv();
+    }
+}
+
 /// Runs a job on a thread of its own. The caller has begun it.
-pub(crate) fn in_background(node: &Arc<Node>, job: Job) -> io::Result<()> {
+pub(crate) fn in_background(node: &Arc<Node>, job: Job) -> io::Result<Cut> {
+    let (before_cut, cut) = mpsc::channel();
     let shared = Arc::clone(node);
     let runtime = tokio::runtime::Handle::try_current();
     let spawned = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
@@ -223,10 +279,12 @@ pub(crate) fn in_background(node: &Arc<Node>, job: Job) -> io::Result<()> {
         let _entered = runtime.as_ref().map(tokio::runtime::Handle::enter);
         match job {
             Job::Rewrite => _ = rewrite_now(&shared),
-            Job::Save | Job::BackgroundSave => drop(save_now(&shared, job, After::GoesOn)),
+            Job::Save | Job::BackgroundSave => {
+                drop(save_and_tell(&shared, job, After::GoesOn, || drop(before_cut)));
+            }
         }
     });
-    spawned.map(drop).inspect_err(|error| {
+    spawned.map(|_| Cut(cut)).inspect_err(|error| {
         let now_us = node.clock.monotonic_us();
         node.persist.finish(job, JobEnd::Failed, now_us, node.clock.now_ms() / 1000);
         tracing::warn!("no thread could be started for a snapshot: {error}");
@@ -247,7 +305,11 @@ pub fn tick(node: &Arc<Node>) {
             let _ = in_background(node, job);
         }
     };
-    if report.rewrite_scheduled {
+    // Each failed rewrite leaves another log behind, so the delay grows.
+    let rewrite_retry_us = RETRY_AFTER_US << report.rewrite_failures.min(10);
+    let may_rewrite = report.rewrite_failures == 0
+        || now_us.saturating_sub(report.last_rewrite_try_us) > rewrite_retry_us;
+    if report.rewrite_scheduled || may_rewrite && lacks_journal(node) {
         return start(Job::Rewrite);
     }
     if report.save_scheduled {
@@ -264,15 +326,12 @@ pub fn tick(node: &Arc<Node>) {
     }
     let percentage = node.settings.auto_aof_rewrite_percentage();
     let (base, log) = node.persist.journal.sizes();
-    // Each failed rewrite leaves another log behind, so the delay grows.
-    let rewrite_retry_us = RETRY_AFTER_US << report.rewrite_failures.min(10);
     let grown = log.saturating_mul(100) / base.max(1);
     if node.persist.journal.is_on()
         && percentage > 0
         && base + log > node.settings.auto_aof_rewrite_min_size()
         && grown >= percentage
-        && (report.rewrite_failures == 0
-            || now_us.saturating_sub(report.last_rewrite_try_us) > rewrite_retry_us)
+        && may_rewrite
     {
         tracing::info!("Starting automatic rewriting of the journal on {grown}% growth");
         start(Job::Rewrite);
@@ -332,9 +391,10 @@ fn switch_journal(node: &Arc<Node>, on: bool) -> Result<(), String> {
         return Ok(());
     }
     let now_us = node.clock.monotonic_us();
-    node.persist
-        .begin(Job::Rewrite, now_us)
-        .map_err(|_| "a snapshot is being written; try again when it is done".to_owned())?;
+    if node.persist.begin(Job::Rewrite, now_us).is_err() {
+        tracing::info!("the journal begins once the running snapshot is written");
+        return Ok(());
+    }
     let started = run_long(|| {
         node.persist.start_journal(&node.replica.engine, &Live::new(node), on_failure(node))
     });
@@ -358,7 +418,7 @@ pub(crate) fn replace_data(node: &Arc<Node>, staged: &Keyspace) -> io::Result<()
             name.escape_ascii()
         );
     }
-    let records = node.settings.appendonly();
+    let records = node.persist.journal.is_on();
     if records {
         wait_for_place(node, Job::Rewrite);
         node.persist.stop_journal(&node.replica.engine);
@@ -379,36 +439,22 @@ pub(crate) fn replace_data(node: &Arc<Node>, staged: &Keyspace) -> io::Result<()
     replaced
 }
 
-/// Loads the data set from its files. Call it once, before the first command is admitted.
-///
-/// # Errors
-/// If a file is damaged. The text says what to do.
-pub fn load_at_start(node: &Arc<Node>) -> io::Result<()> {
-    if node.replica.raft().is_some_and(|raft| raft.running().is_some()) {
-        // A member's data is in its Raft log. Other files are from before it joined.
-        ignored_files::warn_on_member(node);
-        return Ok(());
+/// For a node that has become a member: its journal must not come back if its Raft directory is removed.
+pub(super) fn retire_files(node: &Node) {
+    if let Err(error) = node.persist.retire_files() {
+        tracing::warn!(
+            "the journal from before this node was a member is not marked as old: {error}"
+        );
     }
-    ignored_files::warn_on_single_server(node);
-    import::forget(node);
-    if node.settings.appendonly()
-        && let Some(files) = redis_aof::find(node)?
-    {
-        redis_aof::load(node, &files)?;
-        let engine = &node.replica.engine;
-        node.persist.start_journal(engine, &Live::new(node), on_failure(node))?;
-        return files.note_imported();
+}
+
+/// Saves after a FLUSHALL, as Redis does, or a crash would bring the keys back.
+pub(crate) fn save_flush(node: &Arc<Node>) {
+    let has_rules = !node.settings.save_points().is_empty();
+    if has_rules && !node.persist.journal.is_on() && kept_by_raft(node).is_none() {
+        // A failure is logged, and the rules try again.
+        let _ = run_long(|| save_once(node));
     }
-    if import::is_needed(node) {
-        return import::load_core(node);
-    }
-    let now = node.now();
-    let loaded =
-        node.persist.load_at_start(&node.replica.engine, &Live::new(node), now, on_failure(node));
-    // Replaying a journal sets the limits of the time when it was written.
-    limits::hand_over(node, &node.settings);
-    node.persist.record_limits(&node.replica.engine);
-    loaded
 }
 
 /// What an end does about a journal whose files were deleted.
@@ -434,10 +480,8 @@ pub fn prepare_end(node: &Arc<Node>, flags: ShutdownFlags, journal: DeletedJourn
     let is_deleted = node.replica.log_time().is_none() && deleted_files::missing(node).is_some();
     if is_deleted && journal == DeletedJournal::GivenUp {
         tracing::warn!("files of the journal are gone, and NOSAVE gives their data up");
-    } else if is_deleted {
-        tracing::warn!(
-            "files of the journal are gone, so a whole new one is written before exiting"
-        );
+    } else if is_deleted || lacks_journal(node) && !node.persist.loading.is_active() {
+        tracing::warn!("the journal is incomplete, so a whole new one is written before exiting");
         // An earlier attempt to end may have cancelled all jobs.
         node.persist.cancel(false);
         wait_for_place(node, Job::Rewrite);

@@ -89,6 +89,9 @@ pub async fn enter<T>(
         // From here on the Raft log keeps the data set.
         node.persist.stop_journal(&node.replica.engine);
     }
+    if started.is_ok() {
+        super::saves::retire_files(node);
+    }
     let early = std::mem::take(&mut *early);
     if how == Entering::Joins || started.is_err() {
         for name in dropped {

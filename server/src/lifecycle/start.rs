@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::restart::{Files, restart};
 use super::{
     failure, feeds, groups, ignored_files, import, last_cut_over, limits, logins, raft, saves,
+    stored_data,
 };
 use crate::acl::Catalogue;
 use crate::node::{Node, random_u64};
@@ -72,9 +73,15 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
         return Ok(());
     }
     let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());
-    saves::load_at_start(node)
-        .and_then(|()| if is_member { Ok(()) } else { feeds::open(node) })
-        .map_err(|error| format!("Fatal error loading the data set: {error}. Exiting."))?;
+    if is_member {
+        // A member's data is in its Raft log. Other files are from before it joined.
+        ignored_files::warn_on_member(node);
+        saves::retire_files(node);
+    } else {
+        stored_data::load(node)
+            .and_then(|()| feeds::open(node))
+            .map_err(|error| format!("Fatal error loading the data set: {error}. Exiting."))?;
+    }
     import::start(node);
     if !is_member {
         memory::warn_if_data_does_not_fit(node);

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use holdfast_alloc::buffers::{Buffer, Charge};
 use holdfast_config::Settings;
@@ -117,6 +118,8 @@ impl Ring {
 /// The changes, and the replicas that are fed with them.
 #[derive(Debug)]
 pub struct Backlog {
+    /// Whether the process ends without waiting for the replicas: SHUTDOWN NOW.
+    pub skips_wait: AtomicBool,
     settings: Arc<Settings>,
     ring: Mutex<Ring>,
     grown: Notify,
@@ -162,7 +165,12 @@ impl Backlog {
     /// Without replicas.
     #[must_use]
     pub fn new(settings: Arc<Settings>) -> Self {
-        Self { settings, ring: Mutex::default(), grown: Notify::new() }
+        Self {
+            skips_wait: AtomicBool::new(false),
+            settings,
+            ring: Mutex::default(),
+            grown: Notify::new(),
+        }
     }
 
     /// Begins to feed a replica, whose client has this id, after a snapshot of this moment. Call it
@@ -267,9 +275,18 @@ impl Backlog {
 
     /// Appends a PING, by which replicas see that the connection is alive.
     pub fn ping(&self) {
+        self.tell_replicas(b"*1\r\n$4\r\nPING\r\n");
+    }
+
+    /// Makes the replicas say how far they are as soon as they get here, instead of once a second.
+    pub fn ask_for_offsets(&self) {
+        self.tell_replicas(b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n");
+    }
+
+    fn tell_replicas(&self, command: &[u8]) {
         let mut ring = self.ring.lock();
         if !ring.replicas.is_empty() {
-            ring.push(b"*1\r\n$4\r\nPING\r\n");
+            ring.push(command);
             drop(ring);
             self.grown.notify_waiters();
         }

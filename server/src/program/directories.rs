@@ -1,10 +1,15 @@
 //! Enters, checks and locks the directories of a server before anything is read from them.
 
-use holdfast_config::Settings;
+use std::io;
+
+use holdfast_config::settings::{FsyncPolicy, path};
+use holdfast_config::{Config, Settings};
 use holdfast_raft::peers::identity::Identity;
 use holdfast_store::claim::Claims;
-use holdfast_store::quarantine::Quarantine;
+use holdfast_store::sharing::{self, DirChoice, Tenant};
+use rustix::fs::{Access, AtFlags, CWD, accessat};
 
+use super::image;
 use crate::lifecycle::raft::raft_dir;
 use crate::{backup, forming};
 
@@ -30,13 +35,75 @@ pub(super) fn check_raft_dir(settings: &Settings) -> Result<(), String> {
 }
 
 /// Enters the data directory and locks the directories in which state will be kept.
-pub(super) fn claim_dirs(settings: &Settings) -> Result<Claims, String> {
+pub(super) fn claim_dirs(config: &Config) -> Result<Claims, String> {
+    let settings = config.settings();
     enter_dir(settings)?;
-    let granted = Quarantine::was_used(&settings.dir());
-    let claims = Claims::at_start(settings, &raft_dir(settings), granted);
-    let claims = claims.map_err(|error| error.to_string())?;
+    let choice = match config.is_given("dir") || image::is_in_image() {
+        true => DirChoice::Chosen,
+        false => DirChoice::WorkingDirectory,
+    };
+    let claims = sharing::settle(config, choice).map_err(|error| unusable(settings, &error))?;
+    if settings.raft() && raft_dir(settings).is_dir() {
+        claims.take_raft_dir(&raft_dir(settings)).map_err(|error| error.to_string())?;
+    }
     check_raft_dir(settings)?;
     forming::check(settings)?;
     backup::check(settings)?;
+    if sharing::keeps_data(settings) {
+        check_writable(settings)?;
+    }
+    log_place(settings, claims.tenant());
     Ok(claims)
+}
+
+fn unusable(settings: &Settings, error: &io::Error) -> String {
+    if settings.raft() || error.kind() == io::ErrorKind::ResourceBusy {
+        return error.to_string();
+    }
+    format!(
+        "the data cannot be kept in {}: {error}. Name a writable directory with --dir, or run a cache \
+         that keeps nothing with --save \"\"",
+        settings.dir().display()
+    )
+}
+
+/// Refuses a directory in which a server that keeps data could create no file.
+fn check_writable(settings: &Settings) -> Result<(), String> {
+    accessat(CWD, settings.dir(), Access::WRITE_OK, AtFlags::EACCESS)
+        .map_err(|error| unusable(settings, &error.into()))
+}
+
+/// Tells where the data is, and what a crash would lose.
+fn log_place(settings: &Settings, tenant: &Tenant) {
+    const CACHE: &str = "For a cache that keeps nothing, start with --save \"\"";
+    if settings.raft() {
+        return;
+    }
+    let state_dir = tenant.state_dir(&settings.dir());
+    if settings.appendonly() {
+        let journal = state_dir.join(path(&settings.appenddirname()));
+        let synced = match settings.appendfsync() {
+            FsyncPolicy::Always => "synced before each reply",
+            FsyncPolicy::EverySecond => "synced once a second",
+            FsyncPolicy::No => "synced when the system likes",
+        };
+        tracing::info!("The data is in the journal {}, {synced}. {CACHE}", journal.display());
+    } else if settings.save_points().is_empty() {
+        tracing::info!("The data is only in memory, and is lost when this server ends");
+    } else {
+        let dump = settings.dir().join(path(&settings.dbfilename()));
+        tracing::info!(
+            "The data is in the snapshot {}, and a crash loses what is newer. To lose nothing, start \
+             with --appendonly yes. {CACHE}",
+            dump.display()
+        );
+    }
+    if tenant.is_guest() {
+        tracing::warn!(
+            "{} has the data of a server with another port or dbfilename, so this one keeps its own files \
+             apart, in {}. See \"Several servers in one directory\" in docs/modes.md",
+            settings.dir().display(),
+            state_dir.display()
+        );
+    }
 }

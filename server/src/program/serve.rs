@@ -2,10 +2,12 @@
 
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
 use holdfast_config::Config;
 use holdfast_config::settings::ShutdownFlags;
+use holdfast_store::sharing::keeps_data;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::directories::claim_dirs;
@@ -29,10 +31,8 @@ const FILE_SIZE_EXCEEDED: SignalKind = SignalKind::from_raw(25);
 pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode {
     let _listened_to = signal(FILE_SIZE_EXCEEDED);
     task::spawn(log_hangups());
-    image::save_by_default(&config);
-    image::check_default_saving(&config);
     // Comes before anything is read from these directories.
-    let claims = match claim_dirs(config.settings()) {
+    let claims = match claim_dirs(&config) {
         Ok(claims) => claims,
         Err(error) => {
             tracing::error!("{error}");
@@ -131,6 +131,12 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
         );
         return ExitCode::FAILURE;
     }
+    if keeps_data(&node.settings)
+        && let Err(error) = node.persist.claims.tenant().note_owner(&node.persist.dir())
+    {
+        tracing::error!("{error}");
+        return ExitCode::FAILURE;
+    }
     // Before clients are served, because a replica refuses their writes.
     crate::replicaof::start(&node);
     node.persist.loading.end();
@@ -152,6 +158,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     supervise::notify(&node.settings, "READY=1");
     loop {
         let Some(flags) = ends.next().await else { break };
+        node.backlog.skips_wait.store(flags.now, Relaxed);
         let saver = Arc::clone(&node);
         let prepared = tokio::task::spawn_blocking(move || {
             saves::prepare_end(&saver, flags, saves::DeletedJournal::Replaced)
@@ -168,13 +175,15 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     raft::hand_over_before_end(&node).await;
     let term = raft::term(&node);
     node.begin_shutdown();
+    let until = Instant::now() + Duration::from_secs(node.settings.shutdown_timeout_s().into());
     lifecycle::drain::close_clients(&node).await;
+    lifecycle::replicas::let_catch_up(&node, until).await;
     backup::finish(&node).await;
     if raft::term(&node) != term {
         // A transfer to this node may have crossed the signal.
         raft::hand_over_before_end(&node).await;
     }
-    // For the answers to other members, and the last changes for replicas.
+    // For the answers to other members.
     tokio::time::sleep(Duration::from_millis(20)).await;
     rescue::before_end(&node, forming::dispensable(&node)).await;
     node.quarantine.refuse();

@@ -15,7 +15,6 @@ use crate::{backup, forming};
 /// locks no directories, because a server may be running with it.
 pub(super) fn check(config: &Config, text: &str) -> ExitCode {
     use std::io::Write;
-    super::image::save_by_default(config);
     let settings = config.settings();
     let checked = crate::route::rename::apply(config.renamed_commands())
         .map_err(|error| error.to_string())

@@ -78,6 +78,9 @@ pub fn deliver(node: &Arc<Node>, effects: &mut Effects, by: Option<&Tracked>) {
 /// Tells the log and the backup when a flush has happened, since undoing it needs that time.
 #[cold]
 fn note_flush(node: &Node, Flush { at, db }: Flush) {
+    if db.is_none() {
+        node.persist.flushes.fetch_add(1, Relaxed);
+    }
     let flush = holdfast_backup::Flush { time: holdfast_backup::Time(at.0), db: db.map(|db| db.0) };
     // Every group runs it, and every node has the first one.
     if node.replica.engine.keyspace().slots().contains(0) && node.backup.note_flush(flush) {

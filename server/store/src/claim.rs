@@ -9,26 +9,26 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use holdfast_config::Settings;
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
+use super::sharing::Tenant;
 use super::{FollowedDir, files};
 
 /// The lock file of a data directory.
-const DATA_LOCK: &str = "holdfast.lock";
+pub(crate) const DATA_LOCK: &str = "holdfast.lock";
 /// The lock file of a directory that holds nothing but one server's files: `raft`, or the
 /// journal's.
 const INNER_LOCK: &str = "lock";
-/// Upper bound, in bytes, on the holder's name read from a lock file.
+/// Upper bound, in bytes, on the text read from a lock file.
 const HOLDER_LEN_MAX: u64 = 256;
 
-/// Locks a file in `dir` until it is closed, and writes the holder's process id into it.
+/// Locks a file in `dir` until it is closed, and writes the holder's process id into it, and then `names`.
 ///
 /// # Errors
 /// `ResourceBusy`, naming the holder, when another process holds the lock; else an I/O error.
-fn lock(dir: &Path, name: &str) -> io::Result<File> {
+fn lock(dir: &Path, name: &str, names: &str) -> io::Result<File> {
     let path = dir.join(name);
     let named = |error: io::Error| {
         io::Error::new(error.kind(), format!("{} cannot be locked: {error}", path.display()))
@@ -41,7 +41,7 @@ fn lock(dir: &Path, name: &str) -> io::Result<File> {
         Err(Errno::WOULDBLOCK) => {
             let mut holder = String::new();
             let _ = Read::by_ref(&mut file).take(HOLDER_LEN_MAX).read_to_string(&mut holder);
-            let holder = match holder.trim() {
+            let holder = match holder.lines().next().unwrap_or_default().trim() {
                 "" => "another process",
                 holder => holder,
             };
@@ -63,7 +63,7 @@ fn lock(dir: &Path, name: &str) -> io::Result<File> {
     };
     // The holder's name only helps the operator, so a full disk must not stop the server here.
     let _ = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| {
-        file.write_all(format!("process {}{host}\n", std::process::id()).as_bytes())
+        file.write_all(format!("process {}{host}\n{names}", std::process::id()).as_bytes())
     });
     Ok(file)
 }
@@ -74,7 +74,14 @@ fn lock(dir: &Path, name: &str) -> io::Result<File> {
 /// When another process holds it, or the lock file cannot be written.
 pub fn lock_inner(dir: &Path) -> io::Result<File> {
     let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-    lock(dir, INNER_LOCK)
+    lock(dir, INNER_LOCK, "")
+}
+
+/// Whether a running server has locked this journal's directory.
+pub(crate) fn is_inner_locked(dir: &Path) -> bool {
+    File::open(dir.join(INNER_LOCK)).is_ok_and(|file| {
+        flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)
+    })
 }
 
 /// A directory that is gone keeps its name. `dir` of the settings is canonical already.
@@ -87,30 +94,34 @@ struct Claim {
     /// The canonical path under which it was claimed.
     name: PathBuf,
     dir: FollowedDir,
-    _lock: File,
+    lock: File,
 }
 
 /// The directories that this process has claimed. They are released when it ends.
 #[derive(Debug, Default)]
-pub struct Claims(Mutex<Vec<Claim>>);
+pub struct Claims {
+    held: Mutex<Vec<Claim>>,
+    tenant: Tenant,
+}
 
 impl Claims {
-    /// Claims the directories in which the settings keep state. Call it before reading anything
-    /// there. `granted` says that native locks have been granted from `dir` before.
+    /// For a server that may share its `dir`.
+    pub(crate) fn of(tenant: Tenant) -> Self {
+        Self { held: Mutex::default(), tenant }
+    }
+
+    /// The place of this server in its `dir`.
+    #[must_use]
+    pub fn tenant(&self) -> &Tenant {
+        &self.tenant
+    }
+
+    /// Claims the directory `raft`. It may be a volume or a symbolic link, which other data directories could share.
     ///
     /// # Errors
-    /// When another process holds one of the directories, or a lock file cannot be written.
-    pub fn at_start(settings: &Settings, raft_dir: &Path, granted: bool) -> io::Result<Self> {
-        let claims = Self::default();
-        let (raft, journal) = (settings.raft(), settings.appendonly());
-        if raft || journal || granted || !settings.save_points().is_empty() {
-            claims.take(&settings.dir())?;
-        }
-        // `raft` may be a volume or a symbolic link, which other data directories could share.
-        if raft && raft_dir.is_dir() {
-            claims.take_named(raft_dir, INNER_LOCK)?;
-        }
-        Ok(claims)
+    /// When another process holds it, or the lock file cannot be written.
+    pub fn take_raft_dir(&self, dir: &Path) -> io::Result<()> {
+        self.take_named(dir, INNER_LOCK).map(drop)
     }
 
     /// Claims a data directory. Returns `false` if this process holds it already, and then creates it
@@ -119,22 +130,35 @@ impl Claims {
     /// # Errors
     /// When another process holds it, or the lock file cannot be written.
     pub fn take(&self, dir: &Path) -> io::Result<bool> {
+        if self.tenant.is_guest() && !self.holds(dir) {
+            files::create_dir(dir)?;
+        }
         self.take_named(dir, DATA_LOCK)
     }
 
     fn take_named(&self, dir: &Path, name: &str) -> io::Result<bool> {
         let dir = canonical(dir);
-        let mut held = self.0.lock();
+        let names = self.tenant.names();
+        let mut held = self.held.lock();
         // flock(2) refuses a second lock on the same file even within one process.
         let Some(claim) = held.iter_mut().find(|claim| claim.name == dir) else {
-            held.push(Claim { _lock: lock(&dir, name)?, dir: FollowedDir::open(&dir), name: dir });
+            held.push(Claim {
+                lock: lock(&dir, name, &names)?,
+                dir: FollowedDir::open(&dir),
+                name: dir,
+            });
             return Ok(true);
         };
-        // The lock on a deleted file keeps nobody out, and its directory may be gone too.
+        // The lock on a deleted or replaced file keeps nobody out, and its directory may be gone too.
         let path = claim.dir.path();
-        if files::is_missing(&path.join(name)) {
+        if files::is_missing(&path.join(name)) || files::is_replaced(&claim.lock, &path.join(name))
+        {
             files::create_dir(&path)?;
-            *claim = Claim { _lock: lock(&path, name)?, dir: FollowedDir::open(&path), name: dir };
+            *claim = Claim {
+                lock: lock(&path, name, &names)?,
+                dir: FollowedDir::open(&path),
+                name: dir,
+            };
         }
         Ok(false)
     }
@@ -142,7 +166,8 @@ impl Claims {
     /// Where a directory is now. That differs from `dir` only if it was renamed after it was claimed.
     #[must_use]
     pub fn locate(&self, dir: &Path) -> PathBuf {
-        let claimed = self.0.lock().iter().find(|claim| claim.name == dir).map(|of| of.dir.clone());
+        let claimed =
+            self.held.lock().iter().find(|claim| claim.name == dir).map(|of| of.dir.clone());
         claimed.map_or_else(|| dir.to_owned(), |claimed| claimed.path())
     }
 
@@ -150,19 +175,19 @@ impl Claims {
     #[must_use]
     pub fn holds(&self, dir: &Path) -> bool {
         let dir = canonical(dir);
-        self.0.lock().iter().any(|claim| claim.name == dir)
+        self.held.lock().iter().any(|claim| claim.name == dir)
     }
 
     /// Releases a directory.
     pub fn release(&self, dir: &Path) {
         let dir = canonical(dir);
-        self.0.lock().retain(|claim| claim.name != dir);
+        self.held.lock().retain(|claim| claim.name != dir);
     }
 
     /// Whether this process holds any directory.
     #[must_use]
     pub fn any(&self) -> bool {
-        !self.0.lock().is_empty()
+        !self.held.lock().is_empty()
     }
 }
 

@@ -4,16 +4,19 @@
 //!   keys.
 //! - [`journal`]: every change, in execution order, synced as `appendfsync` demands.
 //! - [`save`]: writes a snapshot to a file. [`rewrite`]: replaces the journal with a snapshot.
-//! - [`load`]: loads these files at the start. [`files`]: replaces a file atomically.
-//! - [`claim`]: locks a data directory against other processes.
+//! - [`choice`]: which of these files a start loads. [`load`]: loads them. [`files`]: replaces a file atomically.
+//! - [`claim`]: locks a data directory against other processes. [`sharing`]: lets several servers use one.
 //! - [`clock`]: the server clock, which never jumps.
 //! - [`durations`]: how long syncs take, for metrics.
 //! - [`quarantine`]: refuses locks after a restart while forgotten ones may still be held.
 //!
 //! [`Persist`] is the state that they share. Nothing here depends on sessions or sockets.
 
+mod aside;
+pub mod choice;
 pub mod claim;
 pub mod clock;
+mod dumps;
 pub mod journal;
 mod limits;
 pub mod load;
@@ -22,6 +25,7 @@ pub mod quarantine;
 pub mod rdb;
 pub mod rewrite;
 pub mod save;
+pub mod sharing;
 
 pub use holdfast_os::{FollowedDir, durations, files, reclaim};
 pub use persist::{Job, JobEnd, Loading, Persist, Report, Saving};

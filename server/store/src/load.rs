@@ -1,19 +1,20 @@
-//! Loads the data at the start: the journal with `appendonly yes`, else the RDB file.
+//! Looks at the files of a data directory, and loads the journal or the dump. Loading changes no file.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering::Release;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use holdfast_engine::engine::Engine;
-use holdfast_engine::host::Host;
 use holdfast_engine::time::UnixMillis;
 
-use super::files;
-use super::journal::{self, LogFile, Manifest, OnFailure, Replaying};
+use super::choice::{self, Found, Source};
+use super::dumps::{self, DumpList, Fingerprint, KnownFiles, Relation};
+use super::journal::{self, Location, Manifest, OnFailure, Replayed, Replaying};
 use super::persist::Persist;
-use super::rdb::{self, Expired, ReadOptions};
+use super::rdb::{self, Expired, Pick, ReadOptions};
+use super::{aside, claim, files};
 
 /// How often progress is logged.
 const TELL_EVERY: Duration = Duration::from_secs(2);
@@ -41,149 +42,226 @@ impl<'a> Progress<'a> {
     }
 }
 
-impl Persist {
-    /// Loads the journal or the RDB file into an empty engine. With `appendonly yes`, it then
-    /// starts journaling.
-    ///
-    /// # Errors
-    /// When a file is damaged or cannot be read; the text says what to do. The server must not
-    /// serve clients then.
-    pub fn load_at_start(
-        &self,
-        engine: &Engine,
-        host: &dyn Host,
-        now: UnixMillis,
-        on_failure: OnFailure,
-    ) -> io::Result<()> {
-        let began = Instant::now();
-        if !self.settings.appendonly() {
-            self.warn_of_journal();
-            if self.load_rdb(engine, now)? {
-                tracing::info!("DB loaded from disk: {:.3} seconds", began.elapsed().as_secs_f64());
-            }
-            return Ok(());
-        }
-        let location = self.location();
-        files::create_dir(&location.dir)?;
-        self.claim(&location)?;
-        let manifest = Manifest::read(&location.dir, &location.names)?;
-        let strangers =
-            manifest.clone().unwrap_or_default().unlisted_files(&location.dir, &location.names)?;
-        if manifest.is_none()
-            && let Some(name) = strangers.iter().find(|name| !name.starts_with("temp-"))
-        {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!(
-                    "{} is part of a journal whose manifest {} is missing: restore the directory \
-                     from a backup, or move it away to start without it",
-                    location.dir.join(name).display(),
-                    location.names.manifest()
-                ),
-            ));
-        }
-        for name in strangers {
+/// What a start has found in the data directory.
+#[derive(Debug)]
+pub struct Survey {
+    /// The facts for [`choice::choose`].
+    pub found: Found,
+    dump: Option<Fingerprint>,
+    relation: Option<Relation>,
+}
+
+/// When the last of these files was changed.
+///
+/// # Errors
+/// If one cannot be looked at.
+pub fn last_change(paths: impl IntoIterator<Item: AsRef<Path>>) -> io::Result<SystemTime> {
+    paths.into_iter().try_fold(UNIX_EPOCH, |last, path| {
+        let changed = fs::metadata(&path).and_then(|meta| meta.modified());
+        Ok(last.max(changed.map_err(files::naming(path.as_ref()))?))
+    })
+}
+
+/// The manifest of our journal at `location`, if that has any files.
+fn manifest_at(location: &Location) -> io::Result<Option<Manifest>> {
+    if files::is_missing(&location.dir) || location.is_of_redis() {
+        return Ok(None);
+    }
+    if let Some(manifest) = Manifest::read(&location.dir, &location.names)? {
+        return Ok(Some(manifest).filter(|manifest| !manifest.is_empty()));
+    }
+    let strangers = Manifest::default().unlisted_files(&location.dir, &location.names)?;
+    let Some(name) = strangers.iter().find(|name| !name.starts_with("temp-")) else {
+        return Ok(None);
+    };
+    Err(io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!(
+            "{} is part of a journal whose manifest {} is missing: restore the directory from a \
+             backup, or move it away to start without it",
+            location.dir.join(name).display(),
+            location.names.manifest()
+        ),
+    ))
+}
+
+/// Clears away the files that the manifest of a replayed journal does not name.
+fn clear_leftovers(location: &Location, manifest: &Manifest) -> io::Result<()> {
+    let first = manifest.logs.first().copied().unwrap_or(0);
+    for name in manifest.unlisted_files(&location.dir, &location.names)? {
+        let path = location.dir.join(&name);
+        // A log that follows the journal may have changes, as in a copy with an earlier manifest.
+        let later_log = location.names.log_number(&name).filter(|number| *number > first);
+        let has_changes =
+            |number| !journal::is_blank(location, &Manifest { base: None, logs: vec![number] });
+        if later_log.is_some_and(has_changes) {
+            aside::rename(&path)?;
+        } else {
             tracing::info!("{name} was left behind by a crash and is removed");
-            let path = location.dir.join(name);
             fs::remove_file(&path).map_err(files::naming(&path))?;
         }
-        if let Some(manifest) = manifest.filter(|manifest| !manifest.is_empty()) {
-            let total = journal::total_len(&location, &manifest)?;
-            let mut teller = Progress::new(self, total);
-            let truncate = self.settings.aof_load_truncated();
-            let replayed =
-                journal::replay(engine, &location, manifest, truncate, |told| teller.tell(told))?;
-            self.replayed_whole.store(!replayed.torn, Release);
-            self.note_load(replayed.keys, 0);
-            if replayed.last > now {
-                tracing::warn!(
-                    "the wall clock was set back since the last change, by {} ms at least: keys expire that much later",
-                    replayed.last.0 - now.0
-                );
+    }
+    Ok(())
+}
+
+impl Persist {
+    /// Looks at the journal and the dump. `redis_aof` is when Redis's append-only file was last changed.
+    ///
+    /// # Errors
+    /// When a file is damaged or cannot be read; the text says what to do.
+    pub fn survey(&self, engine: &Engine, redis_aof: Option<SystemTime>) -> io::Result<Survey> {
+        let location = self.location();
+        // A server that keeps nothing may share its directory with one that is running.
+        let is_another_servers =
+            !self.claims.holds(&self.state_dir()) && claim::is_inner_locked(&location.dir);
+        let manifest = if is_another_servers { None } else { manifest_at(&location)? };
+        let list = if manifest.is_some() { DumpList::read(&location)? } else { None };
+        let mut last_change_at = redis_aof;
+        let journal = match (&manifest, &list) {
+            (None, _) => choice::Journal::Missing,
+            (Some(_), Some(list)) if list.is_superseded => choice::Journal::Superseded,
+            (Some(manifest), _) if journal::is_blank(&location, manifest) => choice::Journal::Blank,
+            (Some(_), Some(_)) => choice::Journal::Current,
+            (Some(manifest), None) => {
+                journal::total_len(&location, manifest)?;
+                let logs =
+                    manifest.logs.iter().map(|log| location.dir.join(location.names.log(*log)));
+                last_change_at = Some(last_change(logs)?);
+                choice::Journal::Unlisted
             }
-            tracing::info!(
-                "DB loaded from the journal: {} keys of its base and {} changes in {:.3} seconds",
-                replayed.keys,
-                replayed.calls,
-                began.elapsed().as_secs_f64()
+        };
+        let fingerprint = Fingerprint::at(&self.rdb_path())?;
+        let relation = list.zip(fingerprint).and_then(|(list, dump)| list.relation_of(dump));
+        let dump = match (fingerprint, relation) {
+            (None, _) => choice::Dump::Missing,
+            (_, Some(Relation::Covered | Relation::Ignored)) => choice::Dump::Older,
+            (_, Some(Relation::Ahead)) => choice::Dump::Newer,
+            (_, None) => choice::Dump::Unknown,
+        };
+        let is_dump_later = last_change_at
+            .is_some_and(|changed| self.dump_time(engine).is_some_and(|made| made > changed));
+        let found = Found { journal, dump, has_redis_aof: redis_aof.is_some(), is_dump_later };
+        Ok(Survey { found, dump: fingerprint, relation })
+    }
+
+    /// The second in which the dump says that it was made.
+    fn dump_time(&self, engine: &Engine) -> Option<SystemTime> {
+        let file = File::open(self.rdb_path()).ok()?;
+        let options = ReadOptions::new(UnixMillis(0), Expired::Kept);
+        let head =
+            rdb::read_picked(engine.stage().keyspace(), file, options, &mut |_, _| Pick::Stop);
+        let (_, seconds) = head.ok()?.aux.into_iter().find(|(name, _)| name == b"ctime")?;
+        UNIX_EPOCH.checked_add(Duration::from_secs(str::from_utf8(&seconds).ok()?.parse().ok()?))
+    }
+
+    /// Notes which files the start has loaded, so that no other is overwritten. Returns whether the dump
+    /// may have data that is not loaded.
+    ///
+    /// # Errors
+    /// If it cannot be recorded that the journal has stopped counting.
+    pub fn note_source(&self, survey: &Survey, source: Source) -> io::Result<bool> {
+        let relation = match (source, survey.relation) {
+            (Source::Dump, _) => Relation::Ahead,
+            (Source::Journal, Some(relation)) => relation,
+            _ => Relation::Ignored,
+        };
+        let mut known = self.known.lock();
+        *known = KnownFiles::new(self.dump_name(), survey.dump.map(|dump| (relation, dump)));
+        match survey.found.journal {
+            choice::Journal::Missing | choice::Journal::Superseded if source != Source::Journal => {
+            }
+            choice::Journal::Current | choice::Journal::Unlisted if source != Source::Journal => {
+                // A new journal replaces it in one step.
+                if !self.settings.appendonly() {
+                    dumps::supersede(&self.location())?;
+                }
+            }
+            _ => known.note_journal(self.journal_name()),
+        }
+        Ok(survey.dump.is_some() && relation == Relation::Ignored)
+    }
+
+    /// Records that the Raft log has taken the data over, so that a journal here is never loaded again.
+    ///
+    /// # Errors
+    /// I/O errors of the operating system.
+    pub fn retire_files(&self) -> io::Result<()> {
+        *self.known.lock() = KnownFiles::default();
+        let location = self.location();
+        match manifest_at(&location) {
+            Ok(Some(_)) => dumps::supersede(&location),
+            _ => Ok(()),
+        }
+    }
+
+    /// Loads the journal into an empty engine.
+    ///
+    /// # Errors
+    /// When there is none, or it is damaged or cannot be read; the text says what to do.
+    pub fn load_journal(&self, engine: &Engine, now: UnixMillis) -> io::Result<Replayed> {
+        let began = Instant::now();
+        let location = self.location();
+        if self.settings.appendonly() {
+            self.claim(&location)?;
+        }
+        let manifest = manifest_at(&location)?
+            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "there is no journal"))?;
+        let mut teller = Progress::new(self, journal::total_len(&location, &manifest)?);
+        let truncate = self.settings.aof_load_truncated();
+        let replayed =
+            journal::replay(engine, &location, manifest, truncate, |told| teller.tell(told))?;
+        self.replayed_whole.store(!replayed.tail.is_torn(), Release);
+        self.note_load(replayed.keys, 0);
+        if replayed.last > now {
+            tracing::warn!(
+                "the wall clock was set back since the last change, by {} ms at least: keys expire that much later",
+                replayed.last.0 - now.0
             );
-            return self.go_on(engine, replayed, on_failure);
         }
-        if self.load_rdb(engine, now)? {
-            tracing::warn!("there was no journal: a new one starts with the data of the RDB file");
-            self.start_journal(engine, host, on_failure)?;
-            return Ok(());
+        tracing::info!(
+            "DB loaded from the journal: {} keys of its base and {} changes in {:.3} seconds",
+            replayed.keys,
+            replayed.calls,
+            began.elapsed().as_secs_f64()
+        );
+        Ok(replayed)
+    }
+
+    /// Goes on recording to the journal that was just loaded.
+    ///
+    /// # Errors
+    /// I/O errors of the operating system.
+    pub fn resume_journal(
+        &self,
+        engine: &Engine,
+        replayed: &Replayed,
+        on_failure: OnFailure,
+    ) -> io::Result<()> {
+        let location = self.location();
+        let listed = self.known.lock().write_list(&location);
+        // A journal without a list must also open on a full disk. The next save writes that.
+        if DumpList::read(&location)?.is_some() {
+            listed?;
         }
-        Manifest::default().write(&location.dir, &location.names)?;
-        let file = LogFile::create(&location, 1)?;
-        Manifest { base: None, logs: vec![1] }.write(&location.dir, &location.names)?;
+        clear_leftovers(&location, &replayed.manifest)?;
+        let file = replayed.tail.resume()?;
+        self.journal.set_sizes(replayed.base_len, replayed.log_len.saturating_sub(file.len()));
         self.record_to(engine, file, on_failure)
     }
 
-    /// Loads an existing journal into an empty engine while journaling is off.
+    /// Loads the dump into an empty engine.
     ///
     /// # Errors
-    /// When there is no journal, or it is damaged or cannot be read.
-    pub fn load_journal(&self, engine: &Engine) -> io::Result<()> {
-        let location = self.location();
-        self.claim(&location)?;
-        let loaded = Manifest::read(&location.dir, &location.names).and_then(|manifest| {
-            let manifest = manifest
-                .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "there is no journal"))?;
-            let truncate = self.settings.aof_load_truncated();
-            journal::replay(engine, &location, manifest, truncate, |_| {}).map(drop)
-        });
-        self.release();
-        loaded
-    }
-
-    /// Warns if there is a journal although `appendonly` is `no`.
-    fn warn_of_journal(&self) {
-        let location = self.location();
-        if let Ok(Some(manifest)) = Manifest::read(&location.dir, &location.names)
-            && !manifest.is_empty()
-        {
-            tracing::warn!(
-                "there is a journal in {}, which is not loaded: 'appendonly' is 'no'",
-                location.dir.display()
-            );
-        }
-    }
-
-    fn go_on(
-        &self,
-        engine: &Engine,
-        replayed: journal::Replayed,
-        on_failure: OnFailure,
-    ) -> io::Result<()> {
-        let older_len = replayed.log_len.saturating_sub(replayed.file.len());
-        let base_len = replayed.base_len;
-        self.record_to(engine, replayed.file, on_failure)?;
-        self.journal.set_sizes(base_len, older_len);
-        Ok(())
-    }
-
-    fn record_to(&self, engine: &Engine, file: LogFile, on_failure: OnFailure) -> io::Result<()> {
-        self.journal.start(file, self.policy(), on_failure)?;
-        engine.keyspace().record_changes(true);
-        Ok(())
-    }
-
-    /// Loads the RDB file. Returns `false` if there is none.
-    fn load_rdb(&self, engine: &Engine, now: UnixMillis) -> io::Result<bool> {
-        let path = self.rdb_path();
-        match fs::metadata(&path) {
-            Ok(meta) if meta.is_file() => {}
-            Ok(_) => return Ok(false),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-            Err(error) => return Err(files::naming(&path)(error)),
-        }
+    /// When it is damaged or cannot be read; the text says what to do.
+    pub fn load_dump(&self, engine: &Engine, now: UnixMillis) -> io::Result<()> {
+        let began = Instant::now();
         let options = ReadOptions {
             skips_modules: self.settings.rdb_skip_modules(),
             ..ReadOptions::new(now, Expired::Dropped)
         };
-        self.load_file(engine, &path, options)?;
-        Ok(true)
+        self.load_file(engine, &self.rdb_path(), options)?;
+        tracing::info!("DB loaded from disk: {:.3} seconds", began.elapsed().as_secs_f64());
+        Ok(())
     }
 
     /// Loads an RDB file. Returns the number of keys loaded.

@@ -15,9 +15,11 @@ use parking_lot::Mutex;
 
 use super::FollowedDir;
 use super::claim::Claims;
+use super::dumps::KnownFiles;
 use super::durations::Durations;
 use super::journal::{Journal, Location, Names, Policy};
 use super::limits::{append_clock_set, append_limits};
+use super::sharing;
 
 /// A job that writes a snapshot. At most one runs at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,8 +163,10 @@ impl Loading {
 /// The journal's directory. It stays locked for this process until this is dropped.
 #[derive(Debug)]
 pub(super) struct Held {
-    pub(super) dir: FollowedDir,
-    pub(super) names: Names,
+    /// The directory around it. If the journal's own is moved, the next start would not find it, so that is not followed.
+    pub(super) parent: FollowedDir,
+    /// Its path by the settings when it was locked.
+    pub(super) name: PathBuf,
     pub(super) _lock: std::fs::File,
 }
 
@@ -180,10 +184,15 @@ pub struct Persist {
     pub saving: Saving,
     /// How long changes had to wait while a snapshot began.
     pub cuts: Durations,
+    /// How often FLUSHALL has run.
+    pub flushes: AtomicU64,
     pub(super) report: Mutex<Report>,
     /// Whether a journal was replayed at the start to its last byte.
     pub(super) replayed_whole: AtomicBool,
     pub(super) lock: Mutex<Option<Held>>,
+    pub(super) known: Mutex<KnownFiles>,
+    /// Whether the writer may have switched to a log that no manifest names, because the files were lost.
+    pub(super) is_log_unlisted: AtomicBool,
     /// Tells the running job to stop.
     pub(super) cancelled: AtomicBool,
     /// Whether the final snapshot was taken, after which all changes are refused.
@@ -203,6 +212,7 @@ impl Persist {
             loading: Loading::default(),
             saving: Saving::default(),
             cuts: Durations::default(),
+            flushes: AtomicU64::new(0),
             report: Mutex::new(Report {
                 running: None,
                 save_scheduled: false,
@@ -219,6 +229,8 @@ impl Persist {
                 last_load: (0, 0),
             }),
             lock: Mutex::new(None),
+            known: Mutex::default(),
+            is_log_unlisted: AtomicBool::new(false),
             replayed_whole: AtomicBool::new(false),
             cancelled: AtomicBool::new(false),
             sealed: AtomicBool::new(false),
@@ -243,40 +255,60 @@ impl Persist {
     /// # Errors
     /// When another process holds it; the text names the process.
     pub fn claim_dir(&self) -> io::Result<()> {
-        self.claims.take(&self.settings.dir()).map(drop)
+        self.claims.take(&self.state_dir())?;
+        if sharing::keeps_data(&self.settings) && !self.loading.is_active() {
+            self.claims.tenant().note_owner(&self.dir())?;
+        }
+        Ok(())
     }
 
-    /// The data directory, also after it was renamed.
+    /// The directory for all files but the dump, by the settings. It is `dir`, unless another server has that.
+    #[must_use]
+    pub fn state_dir(&self) -> PathBuf {
+        self.claims.tenant().state_dir(&self.settings.dir())
+    }
+
+    /// That directory, also after it was renamed.
     #[must_use]
     pub fn dir(&self) -> PathBuf {
-        self.claims.locate(&self.settings.dir())
+        self.claims.locate(&self.state_dir())
     }
 
     /// Path of the RDB file.
     #[must_use]
     pub fn rdb_path(&self) -> PathBuf {
-        self.dir().join(path(&self.settings.dbfilename()))
+        self.claims.tenant().data_dir(self.dir()).join(path(&self.settings.dbfilename()))
     }
 
-    /// Where the journal's files are. While journaling is on, this follows their directory, and not
-    /// the setting `dir`.
+    /// Whether this server has loaded or written the RDB file of the current settings.
+    #[must_use]
+    pub fn has_used_dump(&self) -> bool {
+        self.known.lock().has_dump(&self.dump_name())
+    }
+
+    /// Path of the RDB file by the settings, whatever was renamed.
+    pub(super) fn dump_name(&self) -> PathBuf {
+        self.settings.dir().join(path(&self.settings.dbfilename()))
+    }
+
+    /// Path of the journal's directory by the settings, whatever was renamed. While journaling is on, a change of `dir`
+    /// does not move it.
+    #[must_use]
+    pub fn journal_name(&self) -> PathBuf {
+        let held = self.lock.lock().as_ref().map(|held| held.name.clone());
+        held.unwrap_or_else(|| self.state_dir().join(path(&self.settings.appenddirname())))
+    }
+
+    /// Where the journal's files are now.
     #[must_use]
     pub fn location(&self) -> Location {
         // The disk may be slow, so it is not asked under the lock.
-        let held = self.lock.lock().as_ref().map(|held| (held.dir.clone(), held.names.clone()));
-        if let Some((dir, names)) = held {
-            return Location { dir: dir.path(), names };
-        }
+        let held = self.lock.lock().as_ref().map(|held| held.parent.clone());
+        let parent = held.map_or_else(|| self.dir(), |parent| parent.path());
         Location {
-            dir: self.dir().join(path(&self.settings.appenddirname())),
+            dir: parent.join(path(&self.settings.appenddirname())),
             names: Names::new(&self.settings.appendfilename()),
         }
-    }
-
-    /// Where the running journal's directory was before any rename.
-    #[must_use]
-    pub fn first_journal_dir(&self) -> Option<PathBuf> {
-        self.lock.lock().as_ref().map(|held| held.dir.first_path().to_owned())
     }
 
     /// The policy of `appendfsync`.

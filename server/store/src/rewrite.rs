@@ -7,11 +7,13 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::{Duration, Instant};
 
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Host;
 
+use super::aside::KeptJournal;
 use super::journal::{Location, LogFile, Manifest, OnFailure};
 use super::limits::append_limits;
 use super::persist::{Held, Persist};
@@ -22,7 +24,7 @@ use super::{FollowedDir, claim, files};
 /// How long to wait for the writer to switch to the next log when the disk is slow.
 const SWITCH_PATIENCE: Duration = Duration::from_secs(60);
 
-fn remove(location: &Location, name: String) {
+fn remove(location: &Location, name: &str) {
     let path = location.dir.join(name);
     if let Err(error) = std::fs::remove_file(&path)
         && error.kind() != io::ErrorKind::NotFound
@@ -31,48 +33,44 @@ fn remove(location: &Location, name: String) {
     }
 }
 
-fn remove_all(location: &Location, old: Manifest) {
-    if let Some(base) = old.base {
-        remove(location, location.names.base(base));
+/// Writes a manifest, and removes the files that it no longer names.
+fn commit(location: &Location, manifest: &Manifest) -> io::Result<()> {
+    manifest.write(&location.dir, &location.names)?;
+    // If they cannot be listed, the next start removes them.
+    for name in manifest.unlisted_files(&location.dir, &location.names).unwrap_or_default() {
+        remove(location, &name);
     }
-    for log in old.logs {
-        remove(location, location.names.log(log));
-    }
+    Ok(())
+}
+
+/// What is wrong with the files of the running journal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Loss {
+    /// Somebody has deleted this file.
+    Deleted(PathBuf),
+    /// This name leads to another file than the open log, such as a copy.
+    Replaced(PathBuf),
 }
 
 impl Persist {
-    /// A file of the running journal that somebody has deleted. A rename or a rewrite during the call can
-    /// make it name one by mistake.
+    /// What the next start would lack of the running journal. A rename or a rewrite during the call can make it
+    /// report a loss by mistake.
     #[must_use]
-    pub fn missing_journal_file(&self) -> Option<PathBuf> {
+    pub fn journal_loss(&self) -> Option<Loss> {
         let Location { dir, names } = self.location();
-        let Ok(Some(manifest)) = Manifest::read(&dir, &names) else {
-            return Some(dir.join(names.manifest())).filter(|path| files::is_missing(path));
-        };
+        let (number, open) = self.journal.current()?;
+        let current = dir.join(names.log(number));
+        if files::is_replaced(&open, &current) {
+            return Some(Loss::Replaced(current));
+        }
+        if self.is_log_unlisted.load(Acquire) {
+            return Some(Loss::Deleted(dir.join(names.manifest())));
+        }
+        let manifest = Manifest::read(&dir, &names).ok().flatten().unwrap_or_default();
         let base = manifest.base.map(|number| names.base(number));
         let logs = manifest.logs.iter().map(|number| names.log(*number));
-        base.into_iter().chain(logs).map(|name| dir.join(name)).find(|path| files::is_missing(path))
-    }
-
-    /// Creates the log that follows the next snapshot, and names it in the manifest.
-    fn add_log(&self, location: &Location) -> io::Result<LogFile> {
-        let Some(mut manifest) = Manifest::read(&location.dir, &location.names)? else {
-            // A manifest with only the new log would pass for a whole journal, so none is written yet.
-            self.claim_dir()?;
-            files::create_dir(&location.dir)?;
-            self.claim(location)?;
-            let mut number = self.journal.number() + 1;
-            // After a rewrite that failed, the writer may be about to switch to its log.
-            while location.dir.join(location.names.log(number)).exists() {
-                number += 1;
-            }
-            return LogFile::create(location, number);
-        };
-        let number = manifest.logs.iter().chain(&manifest.base).max().map_or(1, |last| last + 1);
-        let next = LogFile::create(location, number)?;
-        manifest.logs.push(number);
-        manifest.write(&location.dir, &location.names)?;
-        Ok(next)
+        let needed = [names.manifest(), names.log(number)].into_iter().chain(base).chain(logs);
+        needed.map(|name| dir.join(name)).find(|path| files::is_missing(path)).map(Loss::Deleted)
     }
 
     /// Replaces the journal with a snapshot of the current keys and a new log. It needs none of the old files.
@@ -81,74 +79,126 @@ impl Persist {
     /// I/O errors; the old journal then stays in use.
     pub fn rewrite(&self, engine: &Engine, host: &dyn Host) -> io::Result<Written> {
         let location = self.location();
-        let next = self.add_log(&location)?;
-        let number = next.number();
-        let path = location.dir.join(location.names.base(number));
-        let journal = &self.journal;
-        let mut next = Some(next);
-        let written = self.write_snapshot(engine, host, SnapshotPath::base(&path), || {
-            if let Some(next) = next.take() {
-                journal.switch_to(next);
-                append_limits(journal, engine);
-            }
-        })?;
-        let since = Instant::now();
-        while journal.number() != number {
-            if since.elapsed() > SWITCH_PATIENCE || !journal.is_on() {
-                remove(&location, location.names.base(number));
-                return Err(io::Error::other("the writer did not switch to the next log"));
-            }
-            std::thread::sleep(Duration::from_millis(1));
+        if self.journal_loss().is_some() {
+            // The files there are not those of the open log, so their manifest must not name its successor.
+            self.known.lock().forget_journal();
+            return self.replace_journal(|location, number| {
+                let next = LogFile::create(location, number)?;
+                self.is_log_unlisted.store(true, Release);
+                self.switch_log(engine, host, location, next).map(Some)
+            });
         }
-        let new = Manifest { base: Some(number), logs: vec![number] };
-        new.write(&location.dir, &location.names)?;
-        journal.set_sizes(written.len, 0);
-        // If they cannot be listed, the next start removes them.
-        for name in new.unlisted_files(&location.dir, &location.names).unwrap_or_default() {
-            remove(&location, name);
-        }
+        let mut manifest = Manifest::read(&location.dir, &location.names)?.unwrap_or_default();
+        let number = location.next_number()?;
+        let next = LogFile::create(&location, number)?;
+        manifest.logs.push(number);
+        manifest.write(&location.dir, &location.names)?;
+        let written = self.switch_log(engine, host, &location, next)?;
+        commit(&location, &Manifest { base: Some(number), logs: vec![number] })?;
+        self.journal.set_sizes(written.len, 0);
         Ok(written)
     }
 
-    /// Writes a journal of the current keys while journaling is off. The next start with
-    /// `appendonly yes` continues from it.
-    ///
-    /// # Errors
-    /// I/O errors; an earlier journal is then left as it was.
-    pub fn write_journal(&self, engine: &Engine, host: &dyn Host) -> io::Result<Written> {
-        let location = self.location();
-        files::create_dir(&location.dir)?;
-        self.claim(&location)?;
-        let written = self.write_files(engine, host, &location);
-        self.release();
-        written
-    }
-
-    fn write_files(
+    /// Writes the base of the log `next`, and makes the writer switch to that log at its cut.
+    fn switch_log(
         &self,
         engine: &Engine,
         host: &dyn Host,
         location: &Location,
+        next: LogFile,
     ) -> io::Result<Written> {
-        let (old, number) = self.next_number(location)?;
-        LogFile::create(location, number)?;
+        let number = next.number();
         let path = location.dir.join(location.names.base(number));
-        let written = self.write_snapshot(engine, host, SnapshotPath::base(&path), || {})?;
-        let manifest = Manifest { base: Some(number), logs: vec![number] };
-        manifest.write(&location.dir, &location.names)?;
-        remove_all(location, old);
+        let journal = &self.journal;
+        let written = self.write_snapshot(engine, host, SnapshotPath::base(&path), || {
+            journal.switch_to(next);
+            append_limits(journal, engine);
+        })?;
+        let since = Instant::now();
+        while journal.number() != number {
+            if since.elapsed() > SWITCH_PATIENCE || !journal.is_on() {
+                remove(location, &location.names.base(number));
+                return Err(io::Error::other("the writer did not switch to the next log"));
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
         Ok(written)
     }
 
-    /// The existing manifest, and a file number that none of its files uses.
-    fn next_number(&self, location: &Location) -> io::Result<(Manifest, u64)> {
-        let old = Manifest::read(&location.dir, &location.names)?.unwrap_or_default();
-        if old.is_empty() {
-            // From here on a file that the manifest does not name is a leftover of a crash.
-            old.write(&location.dir, &location.names)?;
+    /// Puts a whole new journal in the place of whatever is there, in one step. `write` creates the log with
+    /// the given number, and its base unless it returns `None`.
+    fn replace_journal(
+        &self,
+        write: impl FnOnce(&Location, u64) -> io::Result<Option<Written>>,
+    ) -> io::Result<Written> {
+        self.claim_dir()?;
+        let location = self.location();
+        files::create_dir(&location.dir)?;
+        self.claim(&location)?;
+        let old = Manifest::read(&location.dir, &location.names);
+        // An empty manifest is left by a journal that never began.
+        let has_begun = !matches!(&old, Ok(Some(old)) if old.is_empty());
+        let is_foreign = has_begun && !self.known.lock().has_journal(&self.journal_name());
+        let kept = if is_foreign { KeptJournal::of(&location)? } else { None };
+        let number = location.next_number()?.max(self.journal.number() + 1);
+        let has_old_list = has_begun && matches!(old, Ok(Some(_)));
+        let replaced = (|| {
+            if matches!(old, Ok(None)) && !self.journal.is_on() {
+                // From here on a file that the manifest does not name is a leftover of a crash.
+                Manifest::default().write(&location.dir, &location.names)?;
+            }
+            let written = write(&location, number)?;
+            // The list of an old journal must stay true for as long as that counts.
+            if !has_old_list {
+                self.list_dumps(&location)?;
+            }
+            let manifest = Manifest { base: written.map(|_| number), logs: vec![number] };
+            Ok((manifest, written.unwrap_or_default()))
+        })();
+        let (manifest, written) = match replaced {
+            Ok(replaced) => replaced,
+            Err(error) => {
+                if let Some(kept) = kept {
+                    kept.discard();
+                }
+                return Err(error);
+            }
+        };
+        commit(&location, &manifest)?;
+        self.list_dumps(&location)?;
+        self.known.lock().note_journal(self.journal_name());
+        self.is_log_unlisted.store(false, Release);
+        self.journal.set_sizes(written.len, 0);
+        if let Some(KeptJournal { folder, names }) = kept {
+            let replaced = [location.names.manifest(), location.names.dumps()];
+            for name in names.iter().filter(|name| !replaced.contains(name)) {
+                remove(&location, name);
+            }
+            let (dir, folder) = (location.dir.display(), folder.display());
+            tracing::warn!("The earlier files of {dir} are kept in {folder}, which you may delete");
         }
-        let number = old.logs.iter().chain(&old.base).max().map_or(1, |last| last + 1);
-        Ok((old, number))
+        Ok(written)
+    }
+
+    /// Records that the new journal at `location` counts instead of the dump.
+    fn list_dumps(&self, location: &Location) -> io::Result<()> {
+        let mut known = self.known.lock();
+        known.cover(self.dump_name(), &self.rdb_path())?;
+        known.write_list(location)
+    }
+
+    /// Writes a journal of the current keys while journaling is off.
+    ///
+    /// # Errors
+    /// I/O errors; an earlier journal is then left as it was.
+    pub fn write_journal(&self, engine: &Engine, host: &dyn Host) -> io::Result<Written> {
+        let written = self.replace_journal(|location, number| {
+            LogFile::create(location, number)?;
+            let path = location.dir.join(location.names.base(number));
+            self.write_snapshot(engine, host, SnapshotPath::base(&path), || {}).map(Some)
+        });
+        self.release();
+        written
     }
 
     /// Starts journaling, with a snapshot of all current keys as its base.
@@ -161,36 +211,39 @@ impl Persist {
         host: &dyn Host,
         on_failure: OnFailure,
     ) -> io::Result<Written> {
-        let location = self.location();
-        files::create_dir(&location.dir)?;
-        self.claim(&location)?;
-        // Files of an earlier journal must not be replayed after this snapshot.
-        let (old, number) = self.next_number(&location)?;
-        let mut file = Some(LogFile::create(&location, number)?);
-        let path = location.dir.join(location.names.base(number));
-        let mut started = Ok(());
-        let written = self.write_snapshot(engine, host, SnapshotPath::base(&path), || {
-            if let Some(file) = file.take() {
-                started = self.journal.start(file, self.policy(), on_failure);
-                if started.is_ok() {
-                    append_limits(&self.journal, engine);
-                    engine.keyspace().record_changes(true);
-                }
-            }
+        let written = self.replace_journal(|location, number| {
+            let file = LogFile::create(location, number)?;
+            let path = location.dir.join(location.names.base(number));
+            let mut started = Ok(());
+            let written = self.write_snapshot(engine, host, SnapshotPath::base(&path), || {
+                started = self.record_to(engine, file, on_failure);
+                self.record_limits(engine);
+            });
+            started.and(written).map(Some)
         });
-        let written = started.and(written).and_then(|written| {
-            let manifest = Manifest { base: Some(number), logs: vec![number] };
-            manifest.write(&location.dir, &location.names)?;
-            Ok(written)
+        written.inspect_err(|_| self.stop_journal(engine))
+    }
+
+    /// Starts journaling on a server that has loaded nothing, and serves nobody yet.
+    ///
+    /// # Errors
+    /// I/O errors of the operating system.
+    pub fn start_blank_journal(&self, engine: &Engine, on_failure: OnFailure) -> io::Result<()> {
+        let written = self.replace_journal(|location, number| {
+            self.record_to(engine, LogFile::create(location, number)?, on_failure).map(|()| None)
         });
-        match &written {
-            Ok(written) => {
-                self.journal.set_sizes(written.len, 0);
-                remove_all(&location, old);
-            }
-            Err(_) => self.stop_journal(engine),
-        }
-        written
+        written.map(drop)
+    }
+
+    pub(super) fn record_to(
+        &self,
+        engine: &Engine,
+        file: LogFile,
+        on_failure: OnFailure,
+    ) -> io::Result<()> {
+        self.journal.start(file, self.policy(), on_failure)?;
+        engine.keyspace().record_changes(true);
+        Ok(())
     }
 
     /// Stops journaling. What was recorded is synced first.
@@ -199,6 +252,7 @@ impl Persist {
         if self.journal.is_on() {
             self.journal.stop();
         }
+        self.is_log_unlisted.store(false, Release);
         self.release();
     }
 
@@ -212,11 +266,13 @@ impl Persist {
     /// # Errors
     /// When another process holds it.
     pub(super) fn claim(&self, location: &Location) -> io::Result<()> {
-        // flock(2) refuses a second lock even within one process, so release the old one first.
+        let name = self.journal_name();
         let mut held = self.lock.lock();
+        // flock(2) refuses a second lock even within one process, so release the old one first.
         *held = None;
-        let (dir, names) = (FollowedDir::open(&location.dir), location.names.clone());
-        *held = Some(Held { dir, names, _lock: claim::lock_inner(&location.dir)? });
+        let _lock = claim::lock_inner(&location.dir)?;
+        let parent = FollowedDir::open(&files::dir_of(&location.dir));
+        *held = Some(Held { parent, name, _lock });
         Ok(())
     }
 }

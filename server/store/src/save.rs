@@ -1,5 +1,6 @@
 //! Saves a snapshot to a file while commands keep running.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, BufWriter};
 use std::path::Path;
@@ -13,6 +14,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Host;
 use holdfast_engine::keyspace::SnapshotError;
 
+use super::dumps::{self, Fingerprint, KnownFiles, Relation};
 use super::files::{self, InSteps};
 use super::persist::Persist;
 use super::rdb::{self, Written};
@@ -38,12 +40,14 @@ pub struct SnapshotPath<'a> {
     pub checksum: Checksum,
     /// Names and values of AUX fields about the moment that is saved.
     pub about: &'a [(&'static str, String)],
+    /// Who will load it.
+    pub detail: Detail,
 }
 
 impl<'a> SnapshotPath<'a> {
     /// The base of a journal.
     pub(super) fn base(path: &'a Path) -> Self {
-        Self { path, checksum: Checksum::Yes, about: &[] }
+        Self { path, checksum: Checksum::Yes, about: &[], detail: Detail::Plain }
     }
 }
 
@@ -83,7 +87,60 @@ impl Persist {
         file: SnapshotPath<'_>,
         at_cut: impl FnOnce(),
     ) -> io::Result<Written> {
-        let SnapshotPath { path, checksum, about } = file;
+        self.write_and_then(engine, host, file, at_cut, |_| Ok(()))
+    }
+
+    /// As [`Persist::write_snapshot`], for the dump of a single server, which the next start may load.
+    ///
+    /// # Errors
+    /// As that.
+    pub fn write_dump(
+        &self,
+        engine: &Engine,
+        host: &dyn Host,
+        file: SnapshotPath<'_>,
+        at_cut: impl FnOnce(),
+    ) -> io::Result<Written> {
+        let name = self.dump_name();
+        let relation = Cell::new(Relation::Ahead);
+        let at_cut = || {
+            if self.journal.is_on() {
+                relation.set(Relation::Covered);
+            }
+            at_cut();
+        };
+        let own_journal = |known: &KnownFiles| {
+            let is_own = known.has_journal(&self.journal_name());
+            is_own.then(|| self.location()).filter(|location| location.dir.is_dir())
+        };
+        let written = self.write_and_then(engine, host, file, at_cut, |dump| {
+            let mut known = self.known.lock();
+            known.add(&name, file.path, (relation.get(), Fingerprint::of(dump)?))?;
+            own_journal(&known).map_or(Ok(()), |location| known.write_list(&location))
+        })?;
+        let mut known = self.known.lock();
+        known.forget_replaced(&name);
+        if let Some(location) = own_journal(&known) {
+            if relation.get() == Relation::Ahead && known.is_start_dump(&name) {
+                dumps::supersede(&location)?;
+                known.forget_journal();
+            } else {
+                known.write_list(&location)?;
+            }
+        }
+        Ok(written)
+    }
+
+    /// Calls `before_rename` with the complete file, before that has its name.
+    fn write_and_then(
+        &self,
+        engine: &Engine,
+        host: &dyn Host,
+        file: SnapshotPath<'_>,
+        at_cut: impl FnOnce(),
+        before_rename: impl FnOnce(&File) -> io::Result<()>,
+    ) -> io::Result<Written> {
+        let SnapshotPath { path, checksum, about, detail } = file;
         let keyspace = engine.keyspace();
         let compress = self.settings.rdbcompression();
         let sink = if compress { Sink::compressing() } else { Sink::plain() };
@@ -102,16 +159,29 @@ impl Persist {
         let written = files::replace(path, |file: &mut File| {
             let began = Instant::now();
             let mut snapshot =
-                keyspace.begin_snapshot(Detail::Plain, sink, host, at_cut).map_err(begin_failed)?;
+                keyspace.begin_snapshot(detail, sink, host, at_cut).map_err(begin_failed)?;
             self.cuts.note(began.elapsed());
             let total = snapshot.sizes().iter().map(|size| size.keys as u64).sum();
             self.saving.set(0, total);
             let _charge = Buffer::Snapshot.charge(BUFFER_LEN);
             let out = BufWriter::with_capacity(BUFFER_LEN, InSteps::new(&*file));
-            rdb::write(keyspace, &mut snapshot, &aux, checksum == Checksum::Yes, out, |keys| {
-                self.saving.set(keys, total);
-                self.check_cancelled()
-            })
+            let written = rdb::write(
+                keyspace,
+                &mut snapshot,
+                &aux,
+                checksum == Checksum::Yes,
+                out,
+                |keys| {
+                    self.saving.set(keys, total);
+                    self.check_cancelled()
+                },
+            )?;
+            if snapshot.has_field_expiries() {
+                rdb::mark_field_expiries(file, written.len)?;
+            }
+            drop(snapshot);
+            before_rename(file)?;
+            Ok(written)
         });
         self.saving.set(0, 0);
         written

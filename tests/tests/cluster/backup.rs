@@ -204,3 +204,22 @@ fn a_file_has_users_settings_and_leases_at_any_number_of_groups() {
         assert_furnished(&mut restored.nodes[1].client(), lease);
     }
 }
+
+#[test]
+fn what_changes_after_the_reply_of_bgsave_is_not_in_the_file() {
+    for founding in [None, Some("RAFT.CLUSTER INIT"), Some("RAFT.CLUSTER INIT GROUPS 2")] {
+        let node = Node::new(if founding.is_some() { &[] } else { &["--raft", "no"] });
+        assert!(founding.is_none_or(|line| !node.operate(line).is_any_error()));
+        let mut client = node.client();
+        for _ in 0..8 {
+            wait_until("it takes writes", || client.line("SET key saved-value").is_ok());
+            assert!(!client.line("BGSAVE").is_any_error());
+            assert_eq!(client.line("DEL key").int(), 1);
+            wait_until("the file is written", || {
+                client.info("persistence", "rdb_bgsave_in_progress") == "0"
+            });
+            let file = std::fs::read(node.dir().join("dump.rdb")).unwrap();
+            assert!(String::from_utf8_lossy(&file).contains("saved-value"), "{founding:?}");
+        }
+    }
+}

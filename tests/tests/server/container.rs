@@ -72,14 +72,14 @@ fn the_password_holds_however_the_server_is_started() {
         "exec entrypoint env 'VALKEY_EXTRA_FLAGS=--hz 20' valkey-server OPTIONS",
         "echo 'hz 20' >redis.conf; exec entrypoint redis-server redis.conf OPTIONS",
         "echo 'hz 20' >mounted; chmod +x mounted; exec entrypoint ./mounted OPTIONS",
-        "exec entrypoint redis-server --appendonly yes OPTIONS",
+        "exec entrypoint redis-server --appendonly no OPTIONS",
     ] {
         let mut client = container.start(start, &[("HOLDFAST_PASSWORD", "sesame")]);
         assert!(client.line("PING").is_error("NOAUTH"), "{start}");
         assert!(client.line("AUTH sesame").is_ok(), "{start}");
         assert_eq!(client.info("server", "hz") == "20", start.contains("hz"), "{start}");
-        let has_journal = client.info("persistence", "aof_enabled") == "1";
-        assert_eq!(has_journal, start.contains("appendonly"), "{start}");
+        let lacks_journal = client.info("persistence", "aof_enabled") == "0";
+        assert_eq!(lacks_journal, start.contains("appendonly"), "{start}");
     }
 }
 

@@ -4,10 +4,11 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server};
-use holdfast_tests::wait::{TIME_LIMIT, wait_until};
+use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
 
 const JOURNAL: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 const RDB: [&str; 2] = ["--save", "3600 1"];
@@ -54,7 +55,13 @@ impl Subject {
 
 #[test]
 fn a_rewrite_makes_a_whole_new_journal() {
-    let deletions = ["rm -r data", "rm -r data/*", "find data -type f -delete", "rm data/*/*.log"];
+    let deletions = [
+        "rm -r data",
+        "rm -r data/*",
+        "find data -type f -delete",
+        "rm data/*/*.log",
+        "mv data/appendonlydir trash",
+    ];
     let subjects = deletions.map(|deletion| {
         let subject = Subject::start(&JOURNAL);
         subject.shell(deletion);
@@ -74,6 +81,30 @@ fn a_rewrite_makes_a_whole_new_journal() {
         subject.start_again();
         assert_eq!(subject.increment(), 4);
     }
+}
+
+#[test]
+fn a_copy_in_the_place_of_the_journal_is_set_aside() {
+    let mut subject = Subject::start(&JOURNAL);
+    subject.shell("cp -a data copy; rm -r data; mv copy data");
+    assert_eq!(subject.increment(), 2);
+    subject.server.wait_logged("complete again");
+    assert_eq!(subject.increment(), 3);
+    subject.start_again();
+    assert_eq!(subject.increment(), 4);
+    subject.shell("ls data/appendonlydir.set-aside/*.log");
+}
+
+#[test]
+fn a_save_under_another_name_is_no_deletion() {
+    let server =
+        Server::start(Kind::Ours, &[&RDB[..], &["--enable-protected-configs", "yes"]].concat());
+    let mut client = server.client();
+    for line in ["CONFIG SET dbfilename backup.rdb", "SAVE", "CONFIG SET dbfilename dump.rdb"] {
+        assert!(client.line(line).is_ok(), "{line}");
+    }
+    // The warning would come at the second look, and there is one each second.
+    assert!(!is_true_within(Duration::from_secs(4), || server.log().contains("are gone")));
 }
 
 #[test]

@@ -93,7 +93,7 @@ fn servers_that_write_no_file_run_in_one_directory_until_one_grants_a_lock_or_sa
     assert_eq!(first.client().line("CONFIG GET appendonly").elements()[1].text(), "no");
     assert!(!other.client().line("LOCK.ACQUIRE lock owner 60000").is_any_error());
     // A new server would take over the quarantine and the tokens of the running one.
-    refused(&second(first.dir(), &[]), other.pid());
+    refused(&second(first.dir(), &["--save", ""]), other.pid());
     drop(other);
     // This server does not know the tokens that the other one granted.
     let reply = first.client().line("LOCK.ACQUIRE lock owner 1000");

@@ -108,11 +108,12 @@ fn a_volume_of_the_released_image_opens() {
 }
 
 #[test]
-fn it_saves_as_redis_does_unless_it_is_told_otherwise_or_is_a_member() {
+fn it_keeps_what_a_server_outside_the_image_keeps() {
     let Some(mut image) = Chroot::new() else { return };
     image.run(r#"echo 'save ""' >/inner.conf; echo 'include /inner.conf' >/outer.conf"#);
     for (command, rules) in [
-        ("", REDIS_SAVE_RULES),
+        ("", ""),
+        ("--appendonly no", REDIS_SAVE_RULES),
         ("--save ''", ""),
         ("--save", ""),
         ("--save 60 1", "60 1"),
@@ -126,22 +127,24 @@ fn it_saves_as_redis_does_unless_it_is_told_otherwise_or_is_a_member() {
 }
 
 #[test]
-fn where_it_cannot_save_it_says_so_and_still_serves_and_stops() {
+fn where_it_cannot_keep_data_it_serves_only_as_a_cache() {
     let Some(mut image) = Chroot::new() else { return };
     for service in [
         Service { mounts: "mount --bind -o ro data data", ..service("") },
-        Service { mounts: "mount --bind data/dump.rdb data/dump.rdb", ..service("") },
         Service { limits: NO_CAPABILITIES, ..service("") },
     ] {
         image.volume_of_redis("/data");
-        image.run("chmod -R go+rX /data");
-        let mut client = image.start(service);
+        image.run("rm -rf /data/appendonlydir; chmod -R go+rX /data");
+        let log = image.fail(service);
+        assert!(log.contains("cannot be kept in /data") && log.contains("--save"), "{log}");
+        let mut client = image.start(Service { command: "--save ''", ..service });
         assert_eq!(client.line("INCR n").int(), 11, "{service:?}");
-        assert_eq!(save_rules(&mut client), "", "{service:?}");
         assert_eq!(image.uid(), 6379, "{service:?}");
-        image.process.wait_logged("no snapshots are saved in /data");
         assert_eq!(image.process.stop(), Some(0), "{service:?}");
     }
+    image.volume_of_redis("/data");
+    let mounts = "mount --bind data/dump.rdb data/dump.rdb";
+    assert_keeps_data(&mut image, Service { mounts, ..service("") }, 10, 6379);
 }
 
 #[test]

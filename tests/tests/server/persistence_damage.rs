@@ -189,13 +189,9 @@ fn a_full_disk_refuses_changes_until_it_has_room() {
             }
             assert!(acknowledged < 100_000, "it does not fail");
         };
-        if policy == "always" {
-            // The first write that fails has been applied in memory, so its outcome is unknown.
-            assert!(refused.is_error("UNKNOWN The journal cannot be written"), "{refused:?}");
-            assert!(c.closed_within(Duration::from_secs(20)));
-        } else {
-            assert!(refused.is_error("MISCONF Errors writing to the AOF file"), "{refused:?}");
-        }
+        // The first write that fails has been applied in memory, so its outcome is unknown.
+        assert!(refused.is_error("UNKNOWN The journal cannot be written"), "{refused:?}");
+        assert!(c.closed_within(Duration::from_secs(20)));
         // Other clients get an error at once, can read, and find the cause in INFO.
         let mut other = server.client();
         let refused = other.line("SET another key");
@@ -212,10 +208,8 @@ fn a_full_disk_refuses_changes_until_it_has_room() {
         assert!(other.line("SHUTDOWN NOSAVE").is_error("ERR Errors trying to SHUTDOWN"));
         assert!(server.log().contains("Error writing to the journal"), "{}", server.log());
         assert!(server.limit_files("unlimited"));
-        if policy == "always" {
-            // When there is room again, that first write is kept.
-            acknowledged += 1;
-        }
+        // When there is room again, that first write is kept.
+        acknowledged += 1;
         wait_until("writes are accepted again", || !other.line("SET after full").is_any_error());
         assert_eq!(other.info("persistence", "aof_last_write_status"), "ok");
         other.line("WAITAOF 1 0 5000");

@@ -107,10 +107,8 @@ fn an_error_names_its_cause_and_no_password() {
 
 #[test]
 fn the_check_gives_the_warnings_of_a_start() {
-    let (is_valid, text) = check(b"port 1", &[]);
-    assert!(is_valid && text.contains("warning: the data is lost when this server ends"), "{text}");
-    let (_, text) = check(b"appendonly yes\nbind *\nprotected-mode no", &[]);
-    assert!(text.contains("warning: anybody who reaches") && !text.contains("is lost"), "{text}");
+    let (is_valid, text) = check(b"bind *\nprotected-mode no", &[]);
+    assert!(is_valid && text.contains("warning: anybody who reaches"), "{text}");
 }
 
 #[test]

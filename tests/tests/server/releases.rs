@@ -198,3 +198,37 @@ fn their_append_only_files_load() {
         });
     }
 }
+
+#[test]
+fn a_dump_keeps_the_deadlines_of_fields_for_redis_8() {
+    const YEAR_2100_S: i64 = 4_102_444_800;
+    let mut ours = Server::start(Kind::Ours, &[]);
+    let mut client = ours.client();
+    for (key, fields) in [("small", 3), ("medium", 600), ("large", 20_000)] {
+        let mut command = vec!["HSET".to_owned(), key.to_owned()];
+        command.extend((0..fields).flat_map(|field| [format!("f{field}"), "value".to_owned()]));
+        assert_eq!(client.cmd(&command).int(), fields);
+        client.line(&format!("HEXPIREAT {key} {YEAR_2100_S} FIELDS 1 f1"));
+        client.line(&format!("HEXPIREAT {key} {} FIELDS 1 f2", YEAR_2100_S + 7));
+    }
+    assert!(client.line("SAVE").is_ok());
+    let assert_deadlines = |server: &Server| {
+        for key in ["small", "medium", "large"] {
+            let reply = server.client().line(&format!("HEXPIRETIME {key} FIELDS 3 f0 f1 f2"));
+            let deadlines: Vec<i64> = reply.elements().iter().map(Reply::int).collect();
+            assert_eq!(deadlines, [-1, YEAR_2100_S, YEAR_2100_S + 7], "{key}");
+        }
+    };
+    let encoding = client.line("OBJECT ENCODING small").text();
+    ours.start_again(&[]).unwrap();
+    assert_deadlines(&ours);
+    assert_eq!(ours.client().line("OBJECT ENCODING small").text(), encoding);
+    for program in other_releases() {
+        let mut theirs = Server::start_release(&program, &[]);
+        if theirs.client().info("server", "redis_version").starts_with("8.") {
+            fs::copy(ours.dir().join("dump.rdb"), theirs.dir().join("dump.rdb")).unwrap();
+            theirs.start_again(&[]).unwrap();
+            assert_deadlines(&theirs);
+        }
+    }
+}

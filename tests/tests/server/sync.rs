@@ -3,11 +3,12 @@
 
 use std::io::Read;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::samples::{assert_alike, write_all};
 use holdfast_tests::server::{Kind, Server, available};
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
 
 /// Starts a server of ours, and a redis-server that replicates it. `None` if this machine has no
 /// redis-server.
@@ -194,4 +195,29 @@ fn what_a_replica_lacks_counts_as_memory_until_it_is_killed() {
     assert!(held >= 32, "{held} MB");
     assert_eq!(megabytes(&mut ours, "mem_replication_backlog"), 0);
     wait_until("the memory is free", || megabytes(&mut ours, "used_memory") < 32);
+}
+
+#[test]
+fn a_server_that_stops_waits_for_its_replica_within_the_limit() {
+    for (limit_s, is_awaited) in [("60", true), ("1", false)] {
+        let Some((mut source, replica)) = pair(&["--shutdown-timeout", limit_s]) else { return };
+        let (mut ours, mut theirs) = (source.client(), replica.client());
+        catch_up(&mut ours, &mut theirs);
+        replica.signal("STOP");
+        // More than the buffers of the sockets hold.
+        let value = "x".repeat(100_000);
+        for key in 0..200 {
+            assert!(ours.cmd(&["SET", &key.to_string(), &value]).is_ok());
+        }
+        source.signal("TERM");
+        if is_awaited {
+            assert!(!is_true_within(Duration::from_secs(1), || !source.is_alive()));
+            replica.signal("CONT");
+        }
+        assert_eq!(source.wait_exit(TIME_LIMIT), Some(0));
+        match is_awaited {
+            true => assert_eq!(theirs.line("DBSIZE").int(), 200),
+            false => assert!(source.log().contains("have not caught up")),
+        }
+    }
 }

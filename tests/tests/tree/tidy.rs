@@ -235,7 +235,9 @@ fn no_runtime_file_is_tracked() {
     let tracked = String::from_utf8(listed.stdout).unwrap();
     let is_runtime = |path: &&str| {
         let name = path.rsplit('/').next().unwrap_or(path);
-        ["holdfast-locks", "holdfast-clock"].iter().any(|start| name.starts_with(start))
+        ["holdfast-locks", "holdfast-clock", "holdfast-owner"]
+            .iter()
+            .any(|start| name.starts_with(start))
             || [".rdb", ".aof", ".manifest"].iter().any(|end| name.ends_with(end))
             || path.split('/').any(|dir| dir == "appendonlydir")
             || path.starts_with("raft/")

@@ -91,7 +91,8 @@ impl Backups {
         }
     }
 
-    /// Writes a backup with these further AUX fields to `out`, which may block.
+    /// Writes a backup with these further AUX fields to `out`, which may block. Calls `after_cut` once the
+    /// moment that it holds has passed.
     ///
     /// # Errors
     /// Errors of `out`, and when a group does not serve.
@@ -99,6 +100,7 @@ impl Backups {
         self: &'a Arc<Self>,
         aux: &'a [(&'static str, String)],
         out: &'a mut (dyn Write + Send),
+        after_cut: Box<dyn FnOnce() + Send + 'a>,
     ) -> BoxFuture<'a, io::Result<Written>> {
         Box::pin(async move {
             let (mut tries, began) = (0, Instant::now());
@@ -115,6 +117,7 @@ impl Backups {
                     sleep(RETRY).await;
                 }
             };
+            after_cut();
             let _alive = self.keep_alive(id, &snapshots);
             self.write_file(id, &snapshots, aux, out).await
         })

@@ -170,13 +170,14 @@ pub(super) const ENCODINGS: &[Directive] = &[
 ];
 
 pub(super) const SAVING: &[Directive] = &[
-    // Redis's default is `3600 1 300 100 60 10000`. Holdfast saves only when asked to.
     Directive::special("save", Kind::SavePoints, "")
         .common()
         .example("3600 1 300 100 60 10000")
         .about(
             "Write a snapshot after this many seconds if there were this many changes. One line \
-             may hold several such pairs. Unlike Redis, Holdfast has no rule by default.",
+             may hold several such pairs. Any 'save' line turns the journal off, unless there is \
+             'appendonly yes', so 'save \"\"' runs a cache in memory. With 'appendonly no' the default is \
+             Redis's: 3600 1 300 100 60 10000.",
         ),
     Directive::special("dir", Kind::Directory, "")
         .protected()
@@ -199,14 +200,14 @@ pub(super) const SAVING: &[Directive] = &[
 ];
 
 pub(super) const JOURNAL: &[Directive] = &[
-    Directive::yes_no("appendonly", "no").by_hook().common().about(
-        "Keep a journal of every change. A member of a cluster ignores it, because its Raft \
-             log does that.",
+    Directive::yes_no("appendonly", "yes").by_hook().common().about(
+        "Keep a journal of every change. The default is 'no' if there is a 'save' line, and on a \
+             member of a cluster, whose Raft log does that.",
     ),
-    Directive::one_of("appendfsync", FSYNC, "everysec").common().about(
+    Directive::one_of("appendfsync", FSYNC, "always").common().about(
         "When the journal is synced. With 'always' that is before each reply, so a crash \
              loses nothing acknowledged. With 'everysec' a crash of the machine loses about a \
-             second. 'no' leaves it to the operating system.",
+             second, and one of the process nothing. 'no' leaves syncs to the operating system.",
     ),
     Directive::text("appendfilename", "appendonly.aof")
         .immutable()

@@ -1,6 +1,6 @@
 //! Writes values in RDB's encodings.
 //!
-//! Only types that redis-server 7.0 knows are written. It has no type for a small set of strings,
+//! Except for hashes with expiring fields, only types that redis-server 7.0 knows are written. It has no type for a small set of strings,
 //! which is therefore written as a plain set; its [`Form`](super::Form) preserves the encoding.
 
 use super::compact::{self, ListpackWriter};
@@ -142,6 +142,11 @@ pub(super) fn encode_node(node: &Listpack, sink: &mut Sink<impl Drain>) {
     }
 }
 
+/// How Redis 7.4 stores the expiry of a field; 0 means none.
+pub(super) fn expiry_distance(at: Option<UnixMillis>, earliest: UnixMillis) -> u64 {
+    at.map_or(0, |at| at.0.abs_diff(earliest.0) + 1)
+}
+
 /// Encodes a hash with the expiries of its fields, as Redis 7.4 does.
 pub(super) fn encode_hash_with_expiries(
     hash: &Hash,
@@ -152,7 +157,7 @@ pub(super) fn encode_hash_with_expiries(
     sink.len(hash.stored_len() as u64);
     hash.each_stored(|field, value| {
         let at = hash.field_expiry(field.text(&mut itoa::Buffer::new()));
-        sink.len(at.map_or(0, |at| at.0.abs_diff(earliest.0) + 1));
+        sink.len(expiry_distance(at, earliest));
         push_entry(field, sink);
         push_entry(value, sink);
     });

@@ -28,13 +28,15 @@ pub enum Form {
     ListpackList = 6,
     /// See [`ListForm`].
     Quicklist = 7,
+    /// A hash in the small encoding, written with the type for expiring fields.
+    SmallHash = 8,
 }
 
 impl Form {
     /// The form with this number. An unknown number, from a newer version, is `Natural`.
     #[must_use]
     pub fn of(number: u8) -> Self {
-        const ALL: [Form; 8] = [
+        const ALL: [Form; 9] = [
             Form::Natural,
             Form::RawString,
             Form::Text,
@@ -43,6 +45,7 @@ impl Form {
             Form::SmallList,
             Form::ListpackList,
             Form::Quicklist,
+            Form::SmallHash,
         ];
         ALL.get(usize::from(number)).copied().unwrap_or_default()
     }

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use super::compact;
-use super::form::Fit;
+use super::form::{Fit, Form};
 use super::kind;
 use super::source::{DumpError, Source, capacity};
 use super::template;
@@ -135,7 +135,7 @@ pub(super) fn hash_with_expiries<R: Read>(
     let mut made;
     if matches!(kind, kind::HASH_METADATA | kind::HASH_METADATA_PRE_GA) {
         let count = source.length()?;
-        made = HashMaker::new(false, count, fit);
+        made = HashMaker::new(matches!(fit, Fit::As(Form::SmallHash)), count, fit);
         for _ in 0..count {
             let distance = source.length()?;
             let (field, value) = (source.string()?, source.string()?);

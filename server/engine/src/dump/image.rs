@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use holdfast_alloc::cow::{BlockImage, CowBytes, Frozen};
 
-use super::encode::encode_node;
+use super::encode::{encode_node, expiry_distance, kind_of};
 use super::record::{
-    AUX_FIELD_EXPIRIES, AUX_MEMBER_EXPIRIES, AUX_STREAM, Chunk, Label, begin_aux,
-    push_active_times, push_expiries, write_head, write_record,
+    AUX_FIELD_EXPIRIES, AUX_MEMBER_EXPIRIES, AUX_STREAM, Chunk, Detail, Label, begin_aux,
+    expiring_hash, push_active_times, push_expiries, write_head, write_record,
 };
 use super::sink::Streaming;
 use super::spool::Spool;
-use super::stream;
+use super::{kind, stream};
 use crate::record::{Record, Value};
 use crate::time::UnixMillis;
 use crate::value::Object;
@@ -35,6 +35,8 @@ enum Content {
     Whole(Record),
     Collection {
         head: Spool,
+        /// For a hash with expiring fields: the head that it has in a dump.
+        dump_head: Option<Spool>,
         elements: Box<Elements>,
     },
 }
@@ -51,7 +53,9 @@ impl Image {
     pub(crate) fn of(record: &Record) -> Self {
         let content = Frozen::new(|| match Elements::of(record).map(Box::new) {
             Some(elements) => {
-                Content::Collection { head: Spool::of(|out| write_head(record, out)), elements }
+                let head = |kind| Spool::of(|out| write_head(record, kind, out));
+                let dump_head = expiring_hash(record).map(|_| head(kind::HASH_METADATA));
+                Content::Collection { head: head(kind_of(record)), dump_head, elements }
             }
             None => Content::Whole(record.copy_under(record.key())),
         });
@@ -61,10 +65,17 @@ impl Image {
     /// Gives `put` the bytes of `chunk`, with this record as its last key.
     pub(crate) fn stream(self, chunk: &mut Chunk, put: &mut dyn FnMut(&[u8])) {
         chunk.count(self.label);
+        let detail = chunk.detail();
         chunk.stream(put, |out| {
             self.content.consume(|content| match content {
-                Content::Whole(record) => write_record(&record, out),
-                Content::Collection { head, elements } => {
+                Content::Whole(record) => write_record(&record, detail, out),
+                Content::Collection { dump_head: Some(head), elements, .. }
+                    if detail == Detail::Dump =>
+                {
+                    head.write(out);
+                    elements.write_with_expiries(out);
+                }
+                Content::Collection { head, elements, .. } => {
                     elements.write_extras(out);
                     head.write(out);
                     elements.write(out);
@@ -102,6 +113,24 @@ impl Elements {
             Self::Set(set) => push_member_expiries(set, out),
             Self::SortedSet(set) => push_member_expiries(set, out),
             Self::Stream(stream) => stream.write_extras(out),
+        }
+    }
+
+    /// Writes a hash with expiring fields as Redis 7.4 does.
+    fn write_with_expiries(self, out: &mut Streaming<'_>) {
+        let Self::Hash { pairs, mut expiries } = self else {
+            unreachable!("Invariant: only a hash has a head for dumps")
+        };
+        let earliest = expiries.iter().map(|(_, at)| *at).min().unwrap_or(UnixMillis(0));
+        expiries.sort_unstable();
+        out.raw(&earliest.0.to_le_bytes());
+        out.len(pairs.len() as u64);
+        for pair in pairs {
+            let (field, value) = pair.split();
+            let place = expiries.binary_search_by(|(name, _)| (**name).cmp(field));
+            out.len(expiry_distance(place.ok().map(|place| expiries[place].1), earliest));
+            out.string(field);
+            out.string(value);
         }
     }
 

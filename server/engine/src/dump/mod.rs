@@ -41,5 +41,5 @@ pub const RDB_VERSION_WRITTEN: u16 = 10;
 pub const RDB_VERSION_MAX: u16 = 14;
 /// The RDB version of Valkey 9. Redis uses lower numbers.
 pub const RDB_VERSION_VALKEY: u16 = 80;
-/// The RDB version of DUMP payloads with field expiries.
-const RDB_VERSION_FIELD_EXPIRY: u16 = 12;
+/// The RDB version of files and DUMP payloads with field expiries.
+pub const RDB_VERSION_FIELD_EXPIRY: u16 = 12;

@@ -8,7 +8,7 @@ use super::encode::{encode, encode_hash_with_expiries, kind_of};
 use super::extras::complete;
 use super::form::{Decoded, Fit};
 use super::kind;
-use super::record::{NotDue, opcode, push_extras};
+use super::record::{NotDue, expiring_hash, opcode, push_extras};
 use super::sink::Sink;
 use super::source::{DumpError, Source, Writer};
 use super::template;
@@ -17,9 +17,7 @@ use super::{
 };
 use crate::error::CommandError;
 use crate::limits::Limits;
-use crate::record::{Record, Value};
-use crate::value::Object;
-use crate::value::hash::Expiries;
+use crate::record::Record;
 
 const FOOTER_LEN: usize = 10;
 
@@ -33,9 +31,7 @@ pub fn dump(record: &Record) -> Vec<u8> {
 /// [`dump`] through an empty sink, which decides about compression.
 pub(crate) fn dump_into(record: &Record, mut sink: Sink) -> Vec<u8> {
     let mut version = RDB_VERSION_WRITTEN;
-    if let Value::Object(Object::Hash(hash)) = record.value()
-        && let Some(earliest) = hash.expiries().and_then(Expiries::first)
-    {
+    if let Some((hash, earliest)) = expiring_hash(record) {
         version = RDB_VERSION_FIELD_EXPIRY;
         sink.byte(kind::HASH_METADATA);
         encode_hash_with_expiries(hash, earliest, &mut sink);

@@ -6,14 +6,15 @@
 
 use std::io::Read;
 
-use super::encode::{encode, kind_of};
+use super::encode::{encode, encode_hash_with_expiries, kind_of};
 use super::form::Form;
 use super::sink::{Drain, Sink, Streaming};
 use super::source::{DumpError, Source};
-use super::stream;
+use super::{kind, stream};
 use crate::record::{Record, Value, feed_of};
 use crate::time::{DbIndex, UnixMillis};
 use crate::value::Object;
+use crate::value::hash::Hash;
 use crate::value::lock::{Lock, codec};
 use crate::value::mortal::Perishable;
 use crate::value::stream::Stream;
@@ -71,12 +72,14 @@ pub const AUX_FEED: &[u8] = b"holdfast-feed";
 /// as encoded by `value::lock::codec`. Redis has no locks and skips the field.
 pub const AUX_LOCK: &[u8] = b"holdfast-lock";
 
-/// Whether a snapshot contains the versions of keys, which WATCH compares.
+/// Who a snapshot is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// It does not. No client has a WATCH when the snapshot is loaded.
+    /// Redis 7.0 can load it. It lacks the versions of keys, because no client has a WATCH when it is loaded.
     Plain,
-    /// It does. A replica must decide every later transaction as the leader does.
+    /// As `Plain`, but a hash with expiring fields has the type of Redis 7.4, so that Redis keeps the expiries.
+    Dump,
+    /// It has the versions of keys, which WATCH compares. A replica must decide every later transaction as the leader does.
     Replica,
 }
 
@@ -91,6 +94,8 @@ pub struct Chunk {
     /// Number of locks among the keys. The AUX field has neither their forms nor their versions.
     locks: usize,
     keys: Sink,
+    /// Whether this run or an earlier one has a type of Redis 7.4.
+    has_field_expiries: bool,
 }
 
 /// What the AUX field of a run says about a key.
@@ -98,13 +103,16 @@ pub struct Chunk {
 pub(super) enum Label {
     Lock,
     Value { form: Form, version: u64 },
+    ExpiringHash { is_compact: bool, version: u64 },
 }
 
 impl Label {
     pub(super) fn of(record: &Record) -> Self {
-        match lock_of(record) {
-            Some(_) => Self::Lock,
-            None => Self::Value { form: Form::of_record(record), version: record.version() },
+        let version = record.version();
+        match (lock_of(record), expiring_hash(record)) {
+            (Some(_), _) => Self::Lock,
+            (_, Some((hash, _))) => Self::ExpiringHash { is_compact: hash.is_compact(), version },
+            _ => Self::Value { form: Form::of_record(record), version },
         }
     }
 }
@@ -116,7 +124,24 @@ impl Chunk {
     /// An empty run whose keys are encoded with `sink`.
     #[must_use]
     pub fn new(db: DbIndex, detail: Detail, sink: Sink) -> Self {
-        Self { db, detail, forms: Vec::new(), versions: Vec::new(), locks: 0, keys: sink }
+        Self {
+            db,
+            detail,
+            forms: Vec::new(),
+            versions: Vec::new(),
+            locks: 0,
+            keys: sink,
+            has_field_expiries: false,
+        }
+    }
+
+    pub(super) fn detail(&self) -> Detail {
+        self.detail
+    }
+
+    /// Whether this run, or one before a call of [`Chunk::clear`], has a type of Redis 7.4.
+    pub(crate) fn has_field_expiries(&self) -> bool {
+        self.has_field_expiries
     }
 
     /// Number of keys.
@@ -144,14 +169,19 @@ impl Chunk {
     /// Adds a key.
     pub fn push(&mut self, record: &Record) {
         self.count(Label::of(record));
-        write_record(record, &mut self.keys);
+        write_record(record, self.detail, &mut self.keys);
     }
 
     /// Adds a key to the run's AUX field.
     pub(super) fn count(&mut self, label: Label) {
-        let Label::Value { form, version } = label else {
-            self.locks += 1;
-            return;
+        let (form, version) = match label {
+            Label::Lock => return self.locks += 1,
+            Label::Value { form, version } => (form, version),
+            Label::ExpiringHash { is_compact, version } if self.detail == Detail::Dump => {
+                self.has_field_expiries = true;
+                (if is_compact { Form::SmallHash } else { Form::Natural }, version)
+            }
+            Label::ExpiringHash { version, .. } => (Form::Natural, version),
         };
         self.forms.push(form as u8);
         if self.detail == Detail::Replica {
@@ -174,6 +204,7 @@ impl Chunk {
     pub fn append(&mut self, other: &Self) {
         debug_assert_eq!(self.db, other.db);
         self.locks += other.locks;
+        self.has_field_expiries |= other.has_field_expiries;
         self.forms.extend_from_slice(&other.forms);
         self.versions.extend_from_slice(&other.versions);
         self.keys.raw(&other.keys.bytes);
@@ -215,8 +246,14 @@ fn lock_of(record: &Record) -> Option<Lock<'_>> {
     Lock::of(object)
 }
 
+/// The value of a record if it is a hash with expiring fields, and the earliest of their expiries.
+pub(super) fn expiring_hash(record: &Record) -> Option<(&Hash, UnixMillis)> {
+    let Value::Object(Object::Hash(hash)) = record.value() else { return None };
+    Some((hash, hash.expiries()?.first()?))
+}
+
 /// Writes a key with its value, its expiry and the AUX fields that precede it.
-pub(super) fn write_record(record: &Record, out: &mut Sink<impl Drain>) {
+pub(super) fn write_record(record: &Record, detail: Detail, out: &mut Sink<impl Drain>) {
     if let Some(lock) = lock_of(record) {
         let mut told = record.version().to_le_bytes().to_vec();
         told.extend_from_slice(&(record.key().len() as u32).to_le_bytes());
@@ -227,8 +264,14 @@ pub(super) fn write_record(record: &Record, out: &mut Sink<impl Drain>) {
     if let Value::Object(Object::Stream(stream)) = record.value() {
         push_active_times(stream, out);
     }
+    if detail == Detail::Dump
+        && let Some((hash, earliest)) = expiring_hash(record)
+    {
+        write_head(record, kind::HASH_METADATA, out);
+        return encode_hash_with_expiries(hash, earliest, out);
+    }
     push_extras(record, NotDue::Included, out);
-    write_head(record, out);
+    write_head(record, kind_of(record), out);
     encode(record, out);
 }
 
@@ -239,7 +282,7 @@ pub(super) fn push_active_times(stream: &Stream, out: &mut Sink<impl Drain>) {
 }
 
 /// Writes what stands between the extras of a value and the value itself.
-pub(super) fn write_head(record: &Record, out: &mut Sink<impl Drain>) {
+pub(super) fn write_head(record: &Record, kind: u8, out: &mut Sink<impl Drain>) {
     if let Some((_, rule)) = feed_of(record) {
         push_aux(AUX_FEED, &rule.encode(), out);
     }
@@ -247,7 +290,7 @@ pub(super) fn write_head(record: &Record, out: &mut Sink<impl Drain>) {
         out.byte(opcode::EXPIRE_MS);
         out.raw(&ms.to_le_bytes());
     }
-    out.byte(kind_of(record));
+    out.byte(kind);
     out.string(record.key());
 }
 

@@ -235,6 +235,12 @@ impl Keyspace {
 }
 
 impl Snapshot<'_> {
+    /// Whether any run so far has a hash in the type of Redis 7.4.
+    #[must_use]
+    pub fn has_field_expiries(&self) -> bool {
+        self.chunk.has_field_expiries()
+    }
+
     /// The databases with keys, ascending.
     #[must_use]
     pub fn sizes(&self) -> &[SizeAtCut] {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use holdfast_alloc::block_len;
 use holdfast_alloc::buffers::{Buffer, Charge};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::extent::{EntryPlace, Extents};
 use super::record::LogNumber;
@@ -113,11 +113,6 @@ pub(super) struct Index {
     pub(super) committed: Option<LogId>,
     /// Whether the writer has yet to get `committed`.
     pub(super) is_commit_unsent: bool,
-}
-
-/// Locks the index, even if a thread panicked while it held the lock.
-pub(super) fn locked<T>(index: &Mutex<T>) -> MutexGuard<'_, T> {
-    index.lock()
 }
 
 impl Index {

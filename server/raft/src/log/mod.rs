@@ -254,10 +254,12 @@ impl LogStore {
     /// the call can make it name one by mistake.
     #[must_use]
     pub fn missing_segment(&self) -> Option<PathBuf> {
-        let numbers: Vec<u64> = self.segments.lock().files.keys().copied().collect();
+        let open = self.segments.lock().files.clone();
         let dir = self.dir.path();
-        let mut paths = numbers.into_iter().map(|number| segment::path(&dir, number));
-        paths.find(|path| files::is_missing(path))
+        open.into_iter().find_map(|(number, file)| {
+            let path = segment::path(&dir, number);
+            (files::is_missing(&path) || files::is_replaced(&file, &path)).then_some(path)
+        })
     }
 
     /// Whether it has never held a vote or an entry.

@@ -121,6 +121,10 @@ pub(super) fn recover(dir: &Path) -> Result<Recovered, LogError> {
         let path = segment::path(dir, *first_frame);
         let io = |error| LogError::Io(path.clone(), error);
         let mut file = OpenOptions::new().read(true).write(true).open(&path).map_err(io)?;
+        if is_last {
+            // Earlier segments were synced before this one began.
+            holdfast_os::files::distrust_cache(&file);
+        }
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes).map_err(io)?;
         if *first_frame != found.next_frame {

@@ -22,11 +22,6 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
             !settings.raft() && settings.redeliver_keys().is_some(),
             "'redeliver-keys' has no effect on a single server: it needs 'raft yes', even if with one member",
         ),
-        (
-            !settings.raft() && !settings.appendonly() && settings.save_points().is_empty(),
-            "the data is lost when this server ends: set 'appendonly yes' or 'save 3600 1' to keep it. \
-             The save rules that Redis has by default do not apply here",
-        ),
     ];
     if spans_machines(settings) {
         let evicts = settings.maxmemory_policy() != EvictionPolicy::NoEviction;

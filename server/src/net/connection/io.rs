@@ -319,7 +319,7 @@ fn bound_long_output(
     session: &mut Session,
     output: &mut Output,
 ) -> bool {
-    if !node.persist.journal.holds_replies() && !session.confirmations.are_held() {
+    if !node.persist.journal.is_on() && !session.confirmations.are_held() {
         write_early(stream, departure, output);
     }
     output.close_long_tail();

@@ -6,6 +6,7 @@
 //! parameter, so that the choice costs a command nothing.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_blocking::BlockingCommand;
 use holdfast_engine::time::DbIndex;
@@ -14,6 +15,7 @@ use holdfast_resp::Output;
 
 use super::presence::{Delay, Stage, Verdict};
 use super::state::{Connection, End, OwnedCommand};
+use crate::lifecycle::saves;
 use crate::net::gather;
 use crate::node::Node;
 use crate::route::table::At;
@@ -91,6 +93,8 @@ pub(super) trait Lane: Send {
 pub(super) struct LocalExecutor {
     /// The journal's position when the round began.
     appended: u64,
+    /// How often FLUSHALL had run then.
+    flushes: u64,
     /// Where the replies of the round begin in the output.
     held_from: usize,
     /// Whether the last command of the round was answered.
@@ -104,6 +108,7 @@ impl Lane for LocalExecutor {
     #[inline]
     fn begin(&mut self, connection: &mut Connection) {
         self.appended = connection.node.persist.journal.appended();
+        self.flushes = connection.node.persist.flushes.load(Relaxed);
         self.has_answered = false;
         self.held_from = connection.held_from.take().unwrap_or(connection.output.len());
     }
@@ -129,6 +134,10 @@ impl Lane for LocalExecutor {
     }
 
     async fn settle(&mut self, connection: &mut Connection) -> Result<bool, End> {
+        let flushes = connection.node.persist.flushes.load(Relaxed);
+        if std::mem::replace(&mut self.flushes, flushes) != flushes {
+            saves::save_flush(&connection.node);
+        }
         let journal = &connection.node.persist.journal;
         if journal.appended() != self.appended {
             connection.must_be_durable = journal.appended();

@@ -8,6 +8,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
+use std::sync::Arc;
 
 use super::frame::{
     END_MARK, FILE_HEADER_LEN, OVERWRITE_LEN_MAX, ROOM_STEP, file_header, push_records,
@@ -22,7 +23,7 @@ const SMALL_GROUPS_MIN: u32 = 64;
 /// The current log file of the journal.
 #[derive(Debug)]
 pub struct LogFile {
-    file: File,
+    file: Arc<File>,
     number: u64,
     /// Bytes of complete frames.
     len: u64,
@@ -49,7 +50,7 @@ impl LogFile {
     }
 
     fn at(file: File, number: u64, len: u64, next: u64) -> Self {
-        Self { file, number, len, room_end: len, next, small_groups: 0 }
+        Self { file: Arc::new(file), number, len, room_end: len, next, small_groups: 0 }
     }
 
     /// Opens a replayed log to append after its last good frame. What follows that frame is cut
@@ -132,12 +133,9 @@ impl LogFile {
         Ok(())
     }
 
-    /// Syncs what was written.
-    ///
-    /// # Errors
-    /// An I/O error. It is then unknown how much reached the disk.
-    pub(super) fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
+    /// The open file, which another thread may sync.
+    pub(super) fn handle(&self) -> &Arc<File> {
+        &self.file
     }
 
     /// Truncates the zeros after the last frame, if possible.

@@ -18,7 +18,47 @@ pub struct Location {
     pub names: Names,
 }
 
-/// The first line. Redis's manifests begin with `file `.
+impl Location {
+    /// Whether the manifest here is that of an append-only file of Redis.
+    #[must_use]
+    pub fn is_of_redis(&self) -> bool {
+        fs::read_to_string(self.dir.join(self.names.manifest()))
+            .is_ok_and(|text| is_of_redis(&text))
+    }
+
+    /// The names of all files here that begin with `appendfilename`: those of a journal, or of Redis.
+    ///
+    /// # Errors
+    /// When the directory cannot be read.
+    pub fn files(&self) -> io::Result<Vec<String>> {
+        let mut found = names_in(&self.dir)?;
+        found.retain(|name| *name == self.names.prefix || self.names.ending(name).is_some());
+        found.retain(|name| self.dir.join(name).is_file());
+        Ok(found)
+    }
+
+    /// A number for a new log and its base that is above those of all files here.
+    pub(crate) fn next_number(&self) -> io::Result<u64> {
+        let number = |name: &String| self.names.ending(name)?.split('.').next()?.parse().ok();
+        Ok(self
+            .files()?
+            .iter()
+            .filter_map(number)
+            .max()
+            .map_or(1, |last: u64| last.saturating_add(1)))
+    }
+}
+
+fn names_in(dir: &Path) -> io::Result<Vec<String>> {
+    let entries = fs::read_dir(dir).map_err(files::naming(dir))?;
+    Ok(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
+}
+
+fn is_of_redis(manifest: &str) -> bool {
+    manifest.starts_with("file ")
+}
+
+/// The first line.
 const HEAD: &str = "holdfast-journal 1";
 
 /// The files of a journal.
@@ -49,6 +89,17 @@ impl Names {
         format!("{}.manifest", self.prefix)
     }
 
+    /// Name of the list of the dumps that the journal knows.
+    #[must_use]
+    pub fn dumps(&self) -> String {
+        format!("{}.dumps", self.prefix)
+    }
+
+    /// What follows the prefix and a dot in `name`.
+    fn ending<'a>(&self, name: &'a str) -> Option<&'a str> {
+        name.strip_prefix(&self.prefix)?.strip_prefix('.')
+    }
+
     /// Name of the snapshot with this number.
     #[must_use]
     pub fn base(&self, number: u64) -> String {
@@ -61,15 +112,19 @@ impl Names {
         format!("{}.{number}.log", self.prefix)
     }
 
+    /// The number of the log with this name.
+    pub(crate) fn log_number(&self, name: &str) -> Option<u64> {
+        self.ending(name)?.strip_suffix(".log")?.parse().ok()
+    }
+
     /// Whether `name` is a snapshot or log of this journal, or a temporary file of it or its
     /// manifest.
     fn is_ours(&self, name: &str) -> bool {
         let new = name.strip_prefix("temp-").and_then(|rest| rest.split_once('-'));
-        let rest = new.map_or(name, |(_, rest)| rest).strip_prefix(&self.prefix);
-        let Some(rest) = rest.and_then(|rest| rest.strip_prefix('.')) else { return false };
+        let Some(rest) = self.ending(new.map_or(name, |(_, rest)| rest)) else { return false };
         let number = rest.strip_suffix(".base.rdb").or_else(|| rest.strip_suffix(".log"));
         number.is_some_and(|number| number.parse::<u64>().is_ok())
-            || new.is_some() && rest == "manifest"
+            || new.is_some() && matches!(rest, "manifest" | "dumps")
     }
 }
 
@@ -105,17 +160,14 @@ impl Manifest {
         let named: Vec<String> = (self.base.iter().map(|number| names.base(*number)))
             .chain(self.logs.iter().map(|number| names.log(*number)))
             .collect();
-        let found = fs::read_dir(dir)
-            .map_err(files::naming(dir))?
-            .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-        Ok(found.filter(|name| names.is_ours(name) && !named.contains(name)).collect())
+        let mut found = names_in(dir)?;
+        found.retain(|name| names.is_ours(name) && !named.contains(name));
+        Ok(found)
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        if text.starts_with("file ") {
-            return Err("this is the manifest of an append-only file of Redis: start the server \
-                        with 'appendonly yes', which makes a journal of it"
-                .to_owned());
+        if is_of_redis(text) {
+            return Err("this is the manifest of an append-only file of Redis".to_owned());
         }
         let (lines, crc) = text
             .trim_end()

@@ -2,8 +2,8 @@
 //!
 //! Commands queue records while they hold their shards ([`Journal::append`]). One thread (`writer`)
 //! writes and syncs the queue in groups. Positions count the bytes queued since the process
-//! started; everything below [`Journal::durable`] is synced. Invariant: with `always`, a connection
-//! sends no reply before its position is synced. `replay` reads the journal back, `rewrite`
+//! started; everything below [`Journal::durable`] is synced. Invariant: a connection sends no reply
+//! before its position is written, and with `always` synced. `replay` reads the journal back, `rewrite`
 //! replaces it with a snapshot and a new log, and `manifest` lists its files.
 
 mod frame;
@@ -21,6 +21,6 @@ pub use log_file::LogFile;
 pub use manifest::{Location, Manifest, Names};
 pub use queue::{Journal, OnFailure, Policy, Relay, Stage, Target};
 pub use repair::repair;
-pub(super) use replay::total_len;
-pub use replay::{CLOCK_WAS_SET, Player, Replayed, Replaying, SETTINGS_RECORD, replay};
+pub use replay::{CLOCK_WAS_SET, Player, Replayed, Replaying, SETTINGS_RECORD, Tail, replay};
+pub(super) use replay::{is_blank, total_len};
 pub use tap::Tap;

@@ -1,6 +1,7 @@
 //! The queue of records, and how far it is written and synced.
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
@@ -29,10 +30,6 @@ pub enum Policy {
 
 /// Value of `Journal::policy` while journaling is off.
 pub(super) const OFF: u8 = 0;
-
-/// Once this many bytes are queued, connections wait for the writer. This bounds memory while the
-/// disk is slow.
-const BACKLOG_MAX: u64 = 64 << 20;
 
 /// The stage that a position must have reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,8 +94,8 @@ pub struct Journal {
     pub(super) file_len: AtomicU64,
     pub(super) older_len: AtomicU64,
     pub(super) base_len: AtomicU64,
-    /// The number of the current log file.
-    pub(super) number: AtomicU64,
+    /// The number of the current log file, and that file.
+    pub(super) current: Mutex<Option<(u64, Arc<File>)>>,
     pub(super) failing: AtomicBool,
     pub(super) failure: Mutex<String>,
     /// Whether a sync is running, for INFO.
@@ -142,6 +139,7 @@ impl Journal {
     pub fn stop(&self) {
         self.end();
         self.tap.end();
+        *self.current.lock() = None;
         self.failing.store(false, Release);
         self.policy.store(OFF, Release);
         self.wake_waiters();
@@ -201,7 +199,12 @@ impl Journal {
     /// The number of the current log file.
     #[must_use]
     pub fn number(&self) -> u64 {
-        self.number.load(Acquire)
+        self.current.lock().as_ref().map_or(0, |(number, _)| *number)
+    }
+
+    /// The number of the current log file, and that file.
+    pub(crate) fn current(&self) -> Option<(u64, Arc<File>)> {
+        self.current.lock().clone()
     }
 
     /// The position after the last queued record.
@@ -233,21 +236,9 @@ impl Journal {
     }
 
     fn target_under(&self, policy: u8, owed: u64) -> Option<Target> {
-        let position = self.appended();
-        if policy == Policy::Always as u8 {
-            let target = Target { position, stage: Stage::Durable, owed };
-            return (!self.has_reached(target)).then_some(target);
-        }
-        let behind = position.saturating_sub(self.written.load(Acquire));
-        // While the disk fails, changes are refused, so there is nothing to slow down.
-        let target = Target { position: position - behind / 2, stage: Stage::Written, owed: 0 };
-        (behind > BACKLOG_MAX && !self.has_reached(target)).then_some(target)
-    }
-
-    /// Whether replies may have to wait for a sync. If so, none is sent before its batch has run.
-    #[must_use]
-    pub fn holds_replies(&self) -> bool {
-        self.policy.load(Relaxed) == Policy::Always as u8
+        let stage = if policy == Policy::Always as u8 { Stage::Durable } else { Stage::Written };
+        let target = Target { position: self.appended(), stage, owed };
+        (!self.has_reached(target)).then_some(target)
     }
 
     /// Whether a target has been reached. Always `true` while journaling is off.

@@ -63,6 +63,8 @@ pub fn repair(location: &Location) -> io::Result<Vec<String>> {
             told.push(format!("{} is good", path.display()));
             continue;
         };
+        // A dump may have what is cut off.
+        crate::dumps::uncover(location)?;
         let kept = path.with_extension(format!("log.cut-at-{good}"));
         let mut file = File::options().read(true).write(true).open(&path)?;
         file.seek(SeekFrom::Start(good))?;

@@ -52,8 +52,8 @@ impl Replaying {
 /// The result of a replay.
 #[derive(Debug)]
 pub struct Replayed {
-    /// The last log, opened for appending.
-    pub file: LogFile,
+    /// Where the journal goes on.
+    pub tail: Tail,
     /// The journal's manifest.
     pub manifest: Manifest,
     /// Size of the base in bytes.
@@ -66,8 +66,38 @@ pub struct Replayed {
     pub calls: u64,
     /// The latest time of a record since the clock was last set.
     pub last: UnixMillis,
-    /// Whether a torn tail was cut off.
-    pub torn: bool,
+}
+
+/// The end of a replayed journal.
+#[derive(Debug)]
+pub struct Tail {
+    /// The log that ends in an incomplete record, and the length before that.
+    torn: Option<(PathBuf, u64)>,
+    path: PathBuf,
+    number: u64,
+    len: u64,
+    next_frame: u64,
+}
+
+impl Tail {
+    /// Whether the replay has left out an incomplete record.
+    #[must_use]
+    pub fn is_torn(&self) -> bool {
+        self.torn.is_some()
+    }
+
+    /// Cuts an incomplete record off for good, and opens the last log for appending.
+    ///
+    /// # Errors
+    /// I/O errors of the operating system.
+    pub fn resume(&self) -> io::Result<LogFile> {
+        if let Some((path, good)) = &self.torn {
+            let file = File::options().write(true).open(path).map_err(files::naming(path))?;
+            file.set_len(*good)?;
+            file.sync_all()?;
+        }
+        LogFile::resume(&self.path, self.number, self.len, self.next_frame)
+    }
 }
 
 /// Advice to the operator of a damaged journal.
@@ -90,6 +120,13 @@ fn invalid(reason: String) -> io::Error {
 pub(crate) fn total_len(location: &Location, manifest: &Manifest) -> io::Result<u64> {
     let len = |name: String| {
         let path = location.dir.join(name);
+        if files::is_missing(&path) {
+            return Err(invalid(format!(
+                "{} is named in the journal's manifest, but missing, as in a copy that was made during \
+                 a rewrite. Copy the directory again, or restore it from a backup",
+                path.display()
+            )));
+        }
         std::fs::metadata(&path).map(|meta| meta.len()).map_err(files::naming(&path))
     };
     let base = manifest.base.map(|number| len(location.names.base(number))).transpose()?;
@@ -98,8 +135,27 @@ pub(crate) fn total_len(location: &Location, manifest: &Manifest) -> io::Result<
     Ok(base.unwrap_or(0) + logs?)
 }
 
-/// Replays a journal into an empty engine. A torn tail is cut off and logged if `truncate` is set;
-/// otherwise it is an error.
+/// Whether a journal began with no keys, and has recorded no change.
+pub(crate) fn is_blank(location: &Location, manifest: &Manifest) -> bool {
+    let has_only_settings = |number: &u64| {
+        let file = File::open(location.dir.join(location.names.log(*number))).ok()?;
+        let len = file.metadata().ok()?.len();
+        let mut reader = FrameReader::new(BufReader::new(file), len, *number).ok()?;
+        let mut payload = Vec::new();
+        while reader.next_frame(&mut payload).ok()? {
+            for record in records(&payload) {
+                if Reader::new(record?)?.now() != SETTINGS_RECORD {
+                    return None;
+                }
+            }
+        }
+        Some(())
+    };
+    manifest.base.is_none() && manifest.logs.iter().all(|log| has_only_settings(log).is_some())
+}
+
+/// Replays a journal into an empty engine, and changes no file. A torn tail is left out and logged if `truncate`
+/// is set; otherwise it is an error.
 ///
 /// # Errors
 /// When a file is missing, cannot be read or is damaged. The text contains its path; for damage,
@@ -134,6 +190,7 @@ pub fn replay(
     for number in &manifest.logs {
         let path = location.dir.join(location.names.log(*number));
         let file = open(&path)?;
+        files::distrust_cache(&file);
         let len = file.metadata()?.len();
         let input = BufReader::with_capacity(1 << 20, file);
         let (good, next) = match read_log(input, len, *number, &mut player, |done, calls| {
@@ -172,22 +229,21 @@ pub fn replay(
         resumed = Some((path, *number, good, next));
     }
     if let Some((path, good)) = &torn {
-        drop_tail(path, *good, truncate)?;
+        report_torn(path, *good, truncate)?;
     }
-    let Some((path, number, good, next)) = resumed else {
+    let Some((path, number, len, next_frame)) = resumed else {
         return Err(invalid("the manifest names no log".to_owned()));
     };
-    let file = LogFile::resume(&path, number, good, next)?;
-    let (calls, last) = (player.calls, player.last);
-    Ok(Replayed { file, manifest, base_len, log_len, keys, calls, last, torn: torn.is_some() })
+    let tail = Tail { torn, path, number, len, next_frame };
+    Ok(Replayed { tail, manifest, base_len, log_len, keys, calls: player.calls, last: player.last })
 }
 
 fn open(path: &std::path::Path) -> io::Result<File> {
     File::open(path).map_err(files::naming(path))
 }
 
-/// Cuts off a torn tail for good, or returns an error without `truncate`.
-fn drop_tail(path: &std::path::Path, good: u64, truncate: bool) -> io::Result<()> {
+/// Logs a torn tail, or returns an error without `truncate`.
+fn report_torn(path: &std::path::Path, good: u64, truncate: bool) -> io::Result<()> {
     let len = std::fs::metadata(path)?.len();
     if !truncate {
         return Err(invalid(format!(
@@ -202,10 +258,7 @@ fn drop_tail(path: &std::path::Path, good: u64, truncate: bool) -> io::Result<()
         path.display(),
         len - good
     );
-    let file = File::options().write(true).open(path).map_err(files::naming(path))?;
-    file.set_len(good)?;
-    file.sync_all()?;
-    files::sync_dir(&files::dir_of(path))
+    Ok(())
 }
 
 /// Replays a log to its end. Returns the number of good bytes, the number of the next frame, and

@@ -1,11 +1,13 @@
 //! The thread that writes and syncs the journal.
 //!
-//! With `always`, each round writes the queued records, syncs them and wakes the waiting clients;
-//! the next group gathers during the sync. Otherwise it writes once per millisecond, so that
-//! commands seldom have to wake it, and with `everysec` it syncs once per second.
+//! Each round writes the queued records and wakes the waiting clients. With `always` it syncs them before
+//! that, and the next group gathers during the sync. With `everysec` another thread syncs once per second, so
+//! that no client waits for it.
 
+use std::fs::File;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use holdfast_alloc::buffers::{Buffer, Charge};
@@ -37,8 +39,7 @@ impl Journal {
             self.durable.store(queue.begin, Release);
         }
         self.failing.store(false, Release);
-        self.number.store(file.number(), Release);
-        self.file_len.store(file.len(), Release);
+        self.note_current(&file);
         let journal = Arc::clone(self);
         let thread = std::thread::Builder::new()
             .name("journal".to_owned())
@@ -47,12 +48,15 @@ impl Journal {
         self.policy.store(policy as u8, Release);
         Ok(())
     }
+
+    fn note_current(&self, file: &LogFile) {
+        self.file_len.store(file.len(), Release);
+        *self.current.lock() = Some((file.number(), Arc::clone(file.handle())));
+    }
 }
 
 /// A buffer that a burst has made larger than this is given back.
 const KEPT_LEN_MAX: usize = 8 << 20;
-/// Pause between writes when no client waits for them.
-const LINGER: Duration = Duration::from_millis(1);
 /// How often `everysec` syncs.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// Delay before a failed write is retried.
@@ -62,22 +66,18 @@ const SYNC_SLOW: Duration = Duration::from_secs(2);
 
 /// Writes the queue until the journal is stopped. Calls `on_failure(true)` when writing fails and
 /// `on_failure(false)` when it works again.
-pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool)) {
+pub(super) fn run(journal: &Arc<Journal>, mut file: LogFile, on_failure: &dyn Fn(bool)) {
     let (mut taken, mut frames) = (Vec::new(), Vec::new());
     let (mut taken_charge, mut frames_charge) = (Charge::default(), Charge::default());
-    let mut synced = Instant::now();
-    let mut unsynced = false;
+    let mut syncs = Syncs { journal, last: Instant::now(), running: None };
     loop {
-        let waits = unsynced && journal.policy.load(Acquire) != Policy::No as u8;
-        let next = take(journal, &mut taken, &mut taken_charge, waits.then(|| synced + SYNC_EVERY));
+        let next = take(journal, &mut taken, &mut taken_charge, syncs.next_periodic());
         if !taken.is_empty() {
             let _growing = Buffer::Journal.growing();
-            if unsynced && file.has_room() {
-                // The policy has just changed to `always`. Two frames over preallocated zeros must
-                // never be unsynced at once.
-                sync(journal, &file);
-                synced = Instant::now();
-                journal.durable.store(journal.written.load(Relaxed), Release);
+            if file.has_room() {
+                // Two frames over preallocated zeros must never be unsynced at once, as they could be
+                // after a change of the policy.
+                syncs.complete(&file);
             }
             if !write_until_it_works(journal, &mut file, &taken, &mut frames, on_failure) {
                 return;
@@ -85,7 +85,6 @@ pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool
             journal.tap.push(journal.written(), &taken);
             journal.written.fetch_add(taken.len() as u64, Release);
             journal.file_len.store(file.len(), Release);
-            unsynced = true;
             taken.clear();
             for (buffer, charge) in
                 [(&mut taken, &mut taken_charge), (&mut frames, &mut frames_charge)]
@@ -96,22 +95,18 @@ pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool
                 charge.set(Buffer::Journal, buffer.capacity());
             }
         }
-        let policy = journal.policy.load(Acquire);
-        let due = policy == Policy::Always as u8
-            || policy != Policy::No as u8 && synced.elapsed() >= SYNC_EVERY
-            || !matches!(next, Next::GoOn);
         let mut took = Duration::ZERO;
-        if unsynced && due {
-            took = sync(journal, &file);
-            synced = Instant::now();
-            unsynced = false;
-            journal.durable.store(journal.written.load(Relaxed), Release);
+        if synced_at_once(journal) || !matches!(next, Next::GoOn) {
+            took = syncs.complete(&file);
+        } else {
+            syncs.begin_periodic(&file);
         }
         let goal = gather::goal(journal.wake_waiters(), took);
         match next {
-            Next::GoOn if policy != Policy::Always as u8 => std::thread::sleep(LINGER),
             Next::GoOn => {
-                if let Some((clients, patience)) = goal {
+                if let Some((clients, patience)) = goal
+                    && !patience.is_zero()
+                {
                     journal.wait_for_clients(clients, patience);
                 }
             }
@@ -119,13 +114,67 @@ pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool
                 file.close();
                 journal.older_len.fetch_add(file.len(), Relaxed);
                 file = other;
-                journal.number.store(file.number(), Release);
-                journal.file_len.store(file.len(), Release);
+                journal.note_current(&file);
                 // Wakes clients whose target the switch has made reachable.
                 journal.wake_waiters();
             }
             Next::Stop => return file.close(),
         }
+    }
+}
+
+/// The writer's syncs. Invariant: at most one runs at a time, because only one would be told of an error.
+struct Syncs<'a> {
+    journal: &'a Arc<Journal>,
+    last: Instant,
+    running: Option<JoinHandle<()>>,
+}
+
+impl Syncs<'_> {
+    fn is_needed(&self) -> bool {
+        self.journal.durable() < self.journal.written()
+    }
+
+    /// When `everysec` wants the next sync.
+    fn next_periodic(&self) -> Option<Instant> {
+        let is_periodic = self.journal.policy.load(Acquire) == Policy::EverySecond as u8;
+        (is_periodic && self.is_needed()).then(|| self.last + SYNC_EVERY)
+    }
+
+    /// Begins that sync if it is due, and does not wait for it.
+    fn begin_periodic(&mut self, file: &LogFile) {
+        if self.next_periodic().is_none_or(|due| Instant::now() < due) {
+            return;
+        }
+        self.last = Instant::now();
+        if self.running.as_ref().is_some_and(|thread| !thread.is_finished()) {
+            return;
+        }
+        let journal = Arc::clone(self.journal);
+        let handle = Arc::clone(file.handle());
+        let spawned =
+            std::thread::Builder::new().name("journal-sync".to_owned()).spawn(move || {
+                sync(&journal, &handle);
+                journal.wake_waiters();
+            });
+        match spawned {
+            Ok(thread) => self.running = Some(thread),
+            // At a limit on threads, clients have to wait for the sync.
+            Err(_) => _ = self.complete(file),
+        }
+    }
+
+    /// Returns once all that was written is synced. Tells how long its own sync took.
+    fn complete(&mut self, file: &LogFile) -> Duration {
+        if let Some(thread) = self.running.take() {
+            assert!(thread.join().is_ok(), "Invariant: a sync never panics");
+        }
+        if !self.is_needed() {
+            return Duration::ZERO;
+        }
+        let took = sync(self.journal, file.handle());
+        self.last = Instant::now();
+        took
     }
 }
 
@@ -218,10 +267,11 @@ fn write_until_it_works(
 }
 
 /// Syncs, and returns how long that took.
-fn sync(journal: &Journal, file: &LogFile) -> Duration {
+fn sync(journal: &Journal, file: &File) -> Duration {
+    let position = journal.written();
     let began = Instant::now();
     journal.syncing.store(true, Relaxed);
-    if let Err(error) = file.sync() {
+    if let Err(error) = file.sync_data() {
         // After a failed fsync the kernel may have dropped the unwritten pages, and a later fsync
         // would report success.
         tracing::error!(
@@ -230,6 +280,7 @@ fn sync(journal: &Journal, file: &LogFile) -> Duration {
         );
         std::process::exit(1);
     }
+    journal.durable.fetch_max(position, AcqRel);
     journal.syncing.store(false, Relaxed);
     let took = began.elapsed();
     journal.syncs.note(took);

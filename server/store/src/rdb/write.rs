@@ -1,11 +1,13 @@
 //! Writing a snapshot as an RDB file.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::{self, BufRead, Write};
+use std::os::unix::fs::FileExt;
 
 use holdfast_engine::dump::payload::write_libraries;
 use holdfast_engine::dump::record::{Detail, opcode};
-use holdfast_engine::dump::{RDB_VERSION_WRITTEN, Sink, crc64};
+use holdfast_engine::dump::{RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_WRITTEN, Sink, crc64};
 use holdfast_engine::keyspace::{Keyspace, Locks, Snapshot};
 use holdfast_engine::slots::SlotRange;
 
@@ -57,10 +59,14 @@ fn push_aux(sink: &mut Sink, name: &[u8], value: &[u8]) {
     sink.string(value);
 }
 
+fn version_digits(version: u16) -> String {
+    format!("{version:04}")
+}
+
 fn head(aux: &[(&[u8], &[u8])], locks: &[u8]) -> Sink {
     let mut sink = Sink::plain();
     sink.raw(MAGIC);
-    sink.raw(format!("{RDB_VERSION_WRITTEN:04}").as_bytes());
+    sink.raw(version_digits(RDB_VERSION_WRITTEN).as_bytes());
     for (name, value) in aux {
         push_aux(&mut sink, name, value);
     }
@@ -121,6 +127,27 @@ pub fn write<W: Write>(
         progress(keys)?;
     }
     Ok(Written { len: out.end()?, keys })
+}
+
+/// Gives a finished file of `len` bytes the version of Redis 7.4, so that older releases refuse it with the
+/// reason. Whether it needs that is known only once all keys are written.
+pub(crate) fn mark_field_expiries(file: &File, len: u64) -> io::Result<()> {
+    static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
+    let [old, new] = [RDB_VERSION_WRITTEN, RDB_VERSION_FIELD_EXPIRY].map(version_digits);
+    file.write_all_at(new.as_bytes(), MAGIC.len() as u64)?;
+    let mut sum = [0; 8];
+    let sum_at = len - sum.len() as u64;
+    file.read_exact_at(&mut sum, sum_at)?;
+    if sum == [0; 8] {
+        return Ok(());
+    }
+    // This checksum is linear, so it changes by the checksum of the difference, and no byte is read again.
+    let difference: Vec<u8> = old.bytes().zip(new.bytes()).map(|(old, new)| old ^ new).collect();
+    let rest = (MAGIC.len() + new.len()) as u64..sum_at;
+    let change = rest.step_by(ZEROS.len()).fold(crc64(0, &difference), |crc, at| {
+        crc64(crc, &ZEROS[..(sum_at - at).min(ZEROS.len() as u64) as usize])
+    });
+    file.write_all_at(&(u64::from_le_bytes(sum) ^ change).to_le_bytes(), sum_at)
 }
 
 /// Writes a file that has only the function libraries with this source code.

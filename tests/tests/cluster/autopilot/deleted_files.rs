@@ -190,3 +190,18 @@ fn a_renamed_directory_takes_further_segments_and_snapshots() {
     node.start();
     wait_until("it has its data", || node.client().line("GET n").text() == "1");
 }
+
+#[test]
+fn a_copy_in_the_place_of_the_files_counts_as_a_deletion() {
+    let mut node = alone_in_data(&[]);
+    write(&node, 0..10);
+    shell(&node, "cp -a data copy; rm -r data; mv copy data");
+    node.wait_logged(GONE);
+    write(&node, 10..20);
+    assert_eq!(node.stop(), Some(0));
+    assert!(node.log().contains(SAVED) && !node.log().contains("complete again"));
+    shell(&node, "mv data old");
+    restore(&node, "old/raft/rescued");
+    node.start();
+    assert_eq!(node.client().line("DBSIZE").int(), 20);
+}

@@ -50,19 +50,19 @@ fn a_member_warns_and_gets_the_data_from_a_single_server() {
 }
 
 #[test]
-fn a_single_server_warns_if_it_has_a_journal_or_keeps_none() {
+fn a_single_server_that_has_a_journal_warns_or_refuses() {
     let Some(snapshot) = snapshot() else { return };
     let mut server = Server::start(Kind::Ours, JOURNAL);
-    assert!(server.client().line("SAVE").is_ok());
+    assert!(server.client().line("SET own v").is_ok() && server.client().line("SAVE").is_ok());
     server.crash();
     server.start_again(JOURNAL).unwrap();
     assert!(!server.log().contains(IGNORED));
     server.crash();
     copy_files(&snapshot, server.dir());
+    assert!(server.start_again(JOURNAL).unwrap_err().contains("cannot tell which is newer"));
+    fs::remove_file(server.dir().join("dump.rdb")).unwrap();
     server.start_again(JOURNAL).unwrap();
-    for name in ["dump.rdb", "appendonly.aof"] {
-        server.wait_logged(&format!("{name} {IGNORED}, because this server has a journal"));
-    }
+    server.wait_logged(&format!("appendonly.aof {IGNORED}, because this server has a journal"));
     let server = Server::start_with_files(Kind::Ours, &[], &[("appendonly.aof", COMMANDS)]);
-    server.wait_logged("start with --appendonly yes");
+    assert_eq!(server.client().line("GET k").text(), "v");
 }

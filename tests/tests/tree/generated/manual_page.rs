@@ -17,7 +17,7 @@ holdfast-server \- a Redis-protocol server with Raft replication and fenced lock
 .SH DESCRIPTION
 Any Redis client can talk to
 .BR holdfast-server .
-Without arguments it serves port 6379 and keeps its data in memory.
+Without arguments it serves port 6379 and keeps its data in a synced journal in the working directory.
 .PP
 The configuration
 .I file
@@ -51,7 +51,7 @@ The data of the service.
 .SH EXAMPLES
 .nf
 holdfast-server \-\-port 7777 \-\-requirepass secret
-holdfast-server /etc/holdfast/holdfast.conf \-\-appendonly yes
+holdfast-server /etc/holdfast/holdfast.conf \-\-port 7000
 echo \(aqmaxmemory 128mb\(aq | holdfast-server \-
 .fi
 .SH SEE ALSO

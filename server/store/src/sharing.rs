@@ -1,0 +1,235 @@
+//! Lets several servers use one `dir`, as test harnesses and Debian's instances do.
+//!
+//! The first server that keeps data there owns the directory, and notes its port and its `dbfilename`. Any other
+//! is a guest, whose journal and small files are in a folder `DBFILENAME.d`. A guest with the owner's
+//! `dbfilename` first adds its port to that name.
+//!
+//! Invariant: a server that has served from a folder finds it again, in any mode and whoever else is running.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use holdfast_config::settings::path;
+use holdfast_config::{Config, Settings};
+use parking_lot::Mutex;
+
+use super::claim::{Claims, DATA_LOCK};
+use super::files;
+use super::journal::{Location, Names};
+use super::quarantine::Quarantine;
+
+const OWNER_FILE: &str = "holdfast-owner";
+const OWNER_HEAD: &str = "holdfast-owner 1\n";
+/// A server writes its names into the lock file just after it has locked that.
+const NAMING_TIME: Duration = Duration::from_millis(100);
+
+/// Whether a single server with these settings keeps data on disk by itself.
+#[must_use]
+pub fn keeps_data(settings: &Settings) -> bool {
+    !settings.raft() && (settings.appendonly() || !settings.save_points().is_empty())
+}
+
+/// What tells a server's port from others. One without TCP is known by its socket.
+fn port_of(settings: &Settings) -> String {
+    match (settings.port(), settings.tls_port()) {
+        (0, 0) => format!("{:08x}", crc32fast::hash(&settings.unixsocket())),
+        (0, port) | (port, _) => port.to_string(),
+    }
+}
+
+fn port_line(settings: &Settings) -> String {
+    format!("port {}", port_of(settings))
+}
+
+fn dump_line(settings: &Settings) -> String {
+    format!("dbfilename {}", settings.dbfilename().escape_ascii())
+}
+
+fn folder_of(dbfilename: &[u8]) -> PathBuf {
+    path(&[dbfilename, b".d"].concat())
+}
+
+/// `dump-7001.rdb` for `dump.rdb`.
+fn dbfilename_with_port(settings: &Settings) -> Vec<u8> {
+    let name = settings.dbfilename();
+    let (stem, ending) =
+        name.split_at(name.iter().rposition(|byte| *byte == b'.').unwrap_or(name.len()));
+    [stem, b"-", port_of(settings).as_bytes(), ending].concat()
+}
+
+/// Whether the text of a lock or owner file names a server, and not by this line.
+fn names_another(text: &str, line: &str) -> bool {
+    text.contains("\nport ") && !text.lines().any(|known| known == line)
+}
+
+fn read(dir: &Path, name: &str) -> String {
+    fs::read_to_string(dir.join(name)).unwrap_or_default()
+}
+
+/// The place of a server in its `dir`.
+#[derive(Debug, Default)]
+pub struct Tenant {
+    /// The folder of a guest.
+    folder: Option<PathBuf>,
+    /// The lines by which the next start recognises this server. Tools have none.
+    names: Mutex<Vec<String>>,
+}
+
+impl Tenant {
+    fn new(settings: &Settings, folder: Option<PathBuf>) -> Self {
+        Self { folder, names: Mutex::new(vec![port_line(settings), dump_line(settings)]) }
+    }
+
+    /// Whether another server owns `dir`.
+    #[must_use]
+    pub fn is_guest(&self) -> bool {
+        self.folder.is_some()
+    }
+
+    /// The directory for all files but the dump.
+    #[must_use]
+    pub fn state_dir(&self, dir: &Path) -> PathBuf {
+        self.folder.as_ref().map_or_else(|| dir.to_owned(), |folder| dir.join(folder))
+    }
+
+    /// The reverse of [`Tenant::state_dir`].
+    pub(crate) fn data_dir(&self, state_dir: PathBuf) -> PathBuf {
+        if self.is_guest() { files::dir_of(&state_dir) } else { state_dir }
+    }
+
+    pub(crate) fn names(&self) -> String {
+        self.names.lock().iter().map(|line| format!("{line}\n")).collect()
+    }
+
+    fn is_named_in(&self, text: &str) -> bool {
+        self.names.lock().iter().all(|line| text.lines().any(|known| known == line))
+    }
+
+    /// Records that the files in `state_dir` are this server's.
+    ///
+    /// # Errors
+    /// I/O errors of the operating system.
+    pub fn note_owner(&self, state_dir: &Path) -> io::Result<()> {
+        let old = read(state_dir, OWNER_FILE);
+        if self.is_named_in(&old) {
+            return Ok(());
+        }
+        let text = format!("{OWNER_HEAD}{}", self.names());
+        let written =
+            files::replace(&state_dir.join(OWNER_FILE), |file| file.write_all(text.as_bytes()));
+        match written {
+            // A server finds a directory without an owner again, so a full disk need not stop it.
+            Err(error)
+                if error.kind() == io::ErrorKind::StorageFull
+                    && !self.is_guest()
+                    && old.is_empty() =>
+            {
+                Ok(())
+            }
+            written => written,
+        }
+    }
+
+    /// For CONFIG REWRITE: lets a start with the current port and `dbfilename` find the same files. The caller
+    /// must then claim the directory again.
+    ///
+    /// # Errors
+    /// If a guest's new name is taken.
+    pub fn adopt_names(&self, settings: &Settings) -> io::Result<()> {
+        let link = settings.dir().join(folder_of(&settings.dbfilename()));
+        if let Some(folder) = &self.folder
+            && fs::canonicalize(&link).ok() != fs::canonicalize(settings.dir().join(folder)).ok()
+        {
+            std::os::unix::fs::symlink(folder, &link).map_err(files::naming(&link))?;
+            files::sync_dir(&settings.dir())?;
+        }
+        let mut names = self.names.lock();
+        for line in [port_line(settings), dump_line(settings)] {
+            if !names.contains(&line) {
+                names.push(line);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the operator has chosen the data directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DirChoice {
+    /// Its data is meant, whatever the port.
+    Chosen,
+    /// It is just where the server was started.
+    WorkingDirectory,
+}
+
+/// Finds the place of a server in its `dir`, and claims it if the server keeps state there. Call it before reading
+/// anything there.
+///
+/// # Errors
+/// When another process holds that place, or a lock file cannot be written.
+pub fn settle(config: &Config, choice: DirChoice) -> io::Result<Claims> {
+    let settings = config.settings();
+    let dir = settings.dir();
+    let own_folder = || Some(folder_of(&settings.dbfilename()));
+    let has_folder = |name: &[u8]| dir.join(folder_of(name)).join(OWNER_FILE).exists();
+    // As in Redis, these directives mean the files that they name.
+    let asks_for_journal = settings.appendonly() && config.is_given("appendonly");
+    let asks_for_dump = config.is_given("save") && !settings.save_points().is_empty();
+    let may_add_port = !settings.raft() && !asks_for_journal && !asks_for_dump;
+    let add_port = || config.note_dbfilename(&dbfilename_with_port(settings));
+
+    if has_folder(&dbfilename_with_port(settings)) {
+        add_port();
+    }
+    let is_taken = !settings.raft()
+        && !asks_for_journal
+        && names_another(&read(&dir, OWNER_FILE), &dump_line(settings));
+    let mut folder = own_folder().filter(|_| is_taken || has_folder(&settings.dbfilename()));
+    let owner = read(&dir.join(folder.clone().unwrap_or_default()), OWNER_FILE);
+    if may_add_port
+        && choice == DirChoice::WorkingDirectory
+        && names_another(&owner, &port_line(settings))
+    {
+        add_port();
+        folder = own_folder();
+    }
+    // A server that is still starting is named only in its lock file. Each round takes another name, or ends.
+    loop {
+        let claims = Claims::of(Tenant::new(settings, folder.clone()));
+        let state_dir = claims.tenant().state_dir(&dir);
+        if !settings.raft() && !keeps_data(settings) && !Quarantine::was_used(&state_dir) {
+            return Ok(claims);
+        }
+        let busy = match claims.take(&state_dir) {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => error,
+            taken => return taken.map(|_| claims),
+        };
+        std::thread::sleep(NAMING_TIME);
+        let holder = read(&state_dir, DATA_LOCK);
+        let owner = read(&state_dir, OWNER_FILE);
+        // A server must not leave its data or its tokens behind because somebody else is in the way.
+        if !keeps_data(settings) || claims.tenant().is_named_in(&owner) {
+            return Err(busy);
+        }
+        if folder.is_none()
+            && names_another(&holder, &dump_line(settings))
+            && !(asks_for_journal && has_redis_aof(settings))
+        {
+            folder = own_folder();
+        } else if may_add_port && names_another(&holder, &port_line(settings)) {
+            add_port();
+            folder = own_folder();
+        } else {
+            return Err(busy);
+        }
+    }
+}
+
+/// Whether `dir` has an append-only file of Redis by this server's names, which a guest would not find.
+fn has_redis_aof(settings: &Settings) -> bool {
+    let names = Names::new(&settings.appendfilename());
+    let location = Location { dir: settings.dir().join(path(&settings.appenddirname())), names };
+    location.is_of_redis() || settings.dir().join(path(&settings.appendfilename())).is_file()
+}
