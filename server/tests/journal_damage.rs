@@ -44,8 +44,8 @@ const LINES: &[&str] = &[
 struct Recorder(Arc<Journal>);
 
 impl SimpleHost for Recorder {
-    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) {
-        self.0.append(write);
+    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
+        self.0.append(write)
     }
 }
 

@@ -120,8 +120,9 @@ struct World {
 }
 
 impl SimpleHost for World {
-    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) {
+    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
         self.records.push(write);
+        0
     }
 
     fn has_blocked_clients(&self) -> bool {

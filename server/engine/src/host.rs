@@ -139,7 +139,8 @@ pub trait Host: Sync {
 
     /// Appends a change to the journal; `write` encodes the record. The engine calls this while it
     /// holds the shards of the change, so the records of a shard are in the order of its changes.
-    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>));
+    /// Returns the record's number, which grows, but may leave gaps.
+    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64;
 
     /// The log that takes the command's changes in place of the journal. The engine asks only after
     /// [`Keyspace::use_log`](crate::keyspace::Keyspace::use_log).
@@ -282,8 +283,9 @@ pub trait SimpleHost: Sync {
     }
 
     /// See [`Host::journal`].
-    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) {
+    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
         let _ = write;
+        0
     }
 
     /// See [`Host::refusal`].
@@ -400,7 +402,7 @@ impl<T: SimpleHost> Host for T {
         SimpleHost::script_log(self, level, text)
     }
 
-    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) {
+    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
         SimpleHost::journal(self, write)
     }
 

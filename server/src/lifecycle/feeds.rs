@@ -14,6 +14,7 @@ use holdfast_config::Settings;
 use holdfast_config::settings::FsyncPolicy;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::{Effects, EventClass};
+use holdfast_engine::keyspace::ANY_RECORD;
 use holdfast_engine::time::DbIndex;
 use holdfast_store::files;
 
@@ -71,7 +72,7 @@ pub(super) fn open(node: &Arc<Node>) -> io::Result<()> {
     }
     let journal = &node.persist.journal;
     if is_synced(&node.settings) && journal.is_on() {
-        while keyspace.has_feeds() && journal.target(0).is_some() {
+        while keyspace.has_feeds() && journal.target(ANY_RECORD, 0).is_some() {
             std::thread::sleep(STEP);
         }
         if journal.failure().is_none() {

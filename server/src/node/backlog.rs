@@ -236,6 +236,14 @@ impl Backlog {
         self.grown.notified()
     }
 
+    /// The number of bytes that a replica has not been sent.
+    #[must_use]
+    pub fn unsent_len(&self, client: u64) -> usize {
+        let ring = self.ring.lock();
+        let unsent = ring.replicas.get(&client).map_or(0, |replica| ring.end - replica.sent);
+        usize::try_from(unsent).unwrap_or(usize::MAX)
+    }
+
     /// Appends to `out` at most `len_max` bytes of what a replica has not been sent. Returns
     /// `false` if it is fed no more: it was too far behind, or all data was replaced.
     pub fn read(&self, client: u64, len_max: usize, out: &mut Vec<u8>) -> bool {

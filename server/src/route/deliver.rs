@@ -14,6 +14,7 @@ use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::{Audience, Change, Effects, EventClass, Flush, KeyEvent, Notice};
 use holdfast_engine::handler::Command;
+use holdfast_engine::keyspace::ANY_RECORD;
 use holdfast_engine::popped::is_pop;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::lock::Mode;
@@ -36,8 +37,27 @@ pub fn wanted_events(node: &Node) -> EventClass {
 
 /// Delivers everything that `effects` recorded, in order, and empties it. `by` is the command that
 /// caused the effects, if a tracking client sent it.
-#[inline(never)]
+#[inline]
 pub fn deliver(node: &Arc<Node>, effects: &mut Effects, by: Option<&Tracked>) {
+    deliver_after(node, effects, by, ANY_RECORD);
+}
+
+/// As [`deliver`], for a client whose commands have changed or seen nothing beyond the journal's position `seen`.
+/// Its messages need not wait for later records.
+#[inline(never)]
+pub(super) fn deliver_after(
+    node: &Arc<Node>,
+    effects: &mut Effects,
+    by: Option<&Tracked>,
+    seen: u64,
+) {
+    let is_told = |notice: &Notice| {
+        matches!(notice, Notice::Event(_) | Notice::Message(_) | Notice::Flushed(_))
+    };
+    if node.persist.journal.is_on() && effects.notices.iter().any(is_told) {
+        let unmarked = node.replica.engine.keyspace().last_unmarked_record();
+        node.persist.journal.announce(seen.max(unmarked));
+    }
     if effects.changes > 0 {
         // A connection counts the changes of its own commands. These are of a blocked client's.
         node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);

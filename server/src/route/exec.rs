@@ -15,6 +15,7 @@ use holdfast_cluster::entry::batch::Items;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::context::Context;
 use holdfast_engine::handler::ScriptName;
+use holdfast_engine::keyspace::ANY_RECORD;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::{Replies, Step};
 use holdfast_engine::watched::{WATCH_LOST, WatchedKeys};
@@ -287,9 +288,15 @@ pub fn run(
     let began_ns = scratch.tally.begin(node);
     let live = Live::new(node).by(session.caller()).tracked(tracked).sent_by(session.sender);
     let watches = watched.watches();
+    let engine = &node.replica.engine;
     let outcomes =
-        node.replica.engine.transaction(&steps, watches, context, &live, &mut scratch.effects);
-    let done = match outcomes {
+        engine.transaction_with_lookups(&steps, watches, context, &live, &mut scratch.effects);
+    session.seen = match &outcomes {
+        // The server's own commands run after the steps, and may look at anything.
+        Ok((Some(_), lookups)) if steps.len() == commands.len() => live.last_record(lookups),
+        _ => ANY_RECORD,
+    };
+    let done = match outcomes.map(|(outcomes, _)| outcomes) {
         Ok(Some(outcomes)) => outcomes.into_iter().collect(),
         Ok(None) if has_lost_track(node, watched, context) => {
             return Reply::error(discarded(&WATCH_LOST));

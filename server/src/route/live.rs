@@ -1,12 +1,15 @@
 //! The engine's host: what the engine can ask and report while one command runs.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::effects::Audience;
 use holdfast_engine::host::{
     CallEnd, Grant, GrantKind, Host, LockHolder, LockPoll, LockWaiter, RunningFunction, ScriptKind,
     ScriptProgress,
 };
+use holdfast_engine::keyspace::Lookups;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, CommandResult};
 use parking_lot::Mutex;
@@ -39,6 +42,8 @@ pub struct Live<'a> {
     bound_user: Option<&'a User>,
     /// The script that the command runs.
     script: Mutex<Option<scripts::Current>>,
+    /// The journal's position after the command's own record; 0 without one.
+    recorded: AtomicU64,
 }
 
 impl<'a> Live<'a> {
@@ -55,7 +60,14 @@ impl<'a> Live<'a> {
             runner: Runner::ThisNode,
             bound_user: None,
             script: Mutex::new(None),
+            recorded: AtomicU64::new(0),
         }
+    }
+
+    /// The journal's position after all that the command has changed or, by `lookups`, has seen.
+    #[inline]
+    pub(super) fn last_record(&self, lookups: &Lookups) -> u64 {
+        self.recorded.load(Relaxed).max(lookups.last_record)
     }
 
     fn user(&self) -> Option<&User> {
@@ -182,8 +194,10 @@ impl Host for Live<'_> {
         self.node.scripts.kill(kind)
     }
 
-    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) {
-        self.node.persist.journal.append(write);
+    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
+        let position = self.node.persist.journal.append(write);
+        self.recorded.store(position, Relaxed);
+        position
     }
 
     fn refusal(&self) -> Option<CommandError> {

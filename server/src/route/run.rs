@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_blocking::{BlockingCommand, undoing};
-use holdfast_engine::command::{Args, Flags};
+use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass, Wait};
 use holdfast_engine::handler::{Command, Handler};
+use holdfast_engine::keyspace::ANY_RECORD;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_resp::{Output, encode_attributes};
 use holdfast_store::Persist;
@@ -46,11 +47,18 @@ pub struct Scratch {
     pub tally: Tally,
     /// Gives back what the last command has taken, if that was a blocking one.
     pub undo: Option<Box<BlockingCommand>>,
+    /// The journal's position after all that the replies may show, since the connection last waited for it.
+    pub seen: u64,
 }
 
 impl Default for Scratch {
     fn default() -> Self {
-        Self { effects: Effects::new(EventClass::NONE), tally: Tally::default(), undo: None }
+        Self {
+            effects: Effects::new(EventClass::NONE),
+            tally: Tally::default(),
+            undo: None,
+            seen: 0,
+        }
     }
 }
 
@@ -318,8 +326,11 @@ fn run_entry(
             };
         }
         RunBy::Server(run) => {
-            let mut call = Call { node, session, args, in_transaction: false, tracked };
-            run(&mut call)
+            let is_of_session = matches!(entry.row.group, Group::Connection | Group::Transactions);
+            session.seen = if is_of_session { 0 } else { ANY_RECORD };
+            let answer = run(&mut Call { node, session, args, in_transaction: false, tracked });
+            scratch.seen = scratch.seen.max(session.seen);
+            answer
         }
         RunBy::Container => CommandError::wrong_arity(&entry.full_name).into(),
     };
@@ -354,7 +365,7 @@ fn run_in_engine(
     session: &Session,
     (entry, args): (&'static CommandEntry, Args<'_>),
     tracked: Option<&Tracked>,
-    Scratch { effects, tally, undo }: &mut Scratch,
+    Scratch { effects, tally, undo, seen }: &mut Scratch,
     answered: impl FnOnce(&mut Reply),
 ) -> Flow {
     let (began, row) = (tally.begin(node), entry.row);
@@ -374,6 +385,8 @@ fn run_in_engine(
     let live = Live::new(node).by(caller).tracked(tracked).sent_by(session.sender);
     node.replica.engine.run_then((row, args), context, &live, effects, |reply, lookups, effects| {
         tally.lookups(lookups.hits, lookups.misses);
+        // An error may have a cause beyond the keys, such as the memory that other changes take.
+        *seen = if reply.is_error() { ANY_RECORD } else { live.last_record(&lookups).max(*seen) };
         if lookups.overdue {
             deliver::expire_met(node, session.db, row, args, effects);
         }
@@ -384,7 +397,7 @@ fn run_in_engine(
         let wait = effects.wait.take();
         tally.changes(effects);
         if !effects.is_quiet() {
-            deliver::deliver(node, effects, tracked);
+            deliver::deliver_after(node, effects, tracked, *seen);
         }
         if let Some(wait) = wait {
             return Flow::Wait(Box::new(waiting_for_keys(node, session, (row, args), wait)));

@@ -139,6 +139,8 @@ pub struct Session {
     pub moves: bool,
     /// In a cluster: how far it has written.
     pub position: Position,
+    /// On one server: the journal's position after all that the reply of the running server command may show.
+    pub seen: u64,
     /// Whether the connection closes once all replies are sent.
     pub closing: bool,
 }
@@ -173,6 +175,7 @@ impl Session {
             readonly: false,
             moves: false,
             position: Position::default(),
+            seen: 0,
             closing: false,
         };
         session.log_out(users);

@@ -41,3 +41,4 @@ mod sync;
 mod tls;
 mod tls_openssl;
 mod tracking;
+mod unsynced;

@@ -159,8 +159,9 @@ impl Host for CommandHost<'_> {
         self.leading.map(|leading| leading.log)
     }
 
-    fn journal(&self, _write: &mut dyn FnMut(&mut Vec<u8>)) {
+    fn journal(&self, _write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
         // The Raft log already has the change.
+        0
     }
 
     fn refusal(&self) -> Option<CommandError> {

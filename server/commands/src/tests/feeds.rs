@@ -401,10 +401,11 @@ fn a_prefix_has_one_slot_only_by_a_hash_tag_or_a_rule() {
 struct Journal(Mutex<Vec<Vec<u8>>>);
 
 impl SimpleHost for Journal {
-    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) {
+    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
         let mut record = Vec::new();
         write(&mut record);
         self.0.lock().unwrap().push(record);
+        0
     }
 }
 

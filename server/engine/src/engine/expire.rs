@@ -20,10 +20,8 @@ impl SimpleHost for Sweeper<'_> {
         if let Self::Leader(log) = self { Some(*log) } else { None }
     }
 
-    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) {
-        if let Self::Alone(host) = self {
-            host.journal(write);
-        }
+    fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
+        if let Self::Alone(host) = self { host.journal(write) } else { 0 }
     }
 
     fn has_blocked_clients(&self) -> bool {

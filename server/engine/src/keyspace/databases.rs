@@ -56,6 +56,8 @@ pub struct Keyspace {
     pub(super) not_before_ms: AtomicI64,
     pub(super) snapshotting: AtomicBool,
     pub(super) orphans: Mutex<Vec<Orphan>>,
+    /// See [`Keyspace::last_unmarked_record`].
+    pub(super) last_unmarked: AtomicU64,
     pub(super) libraries: RwLock<Arc<Libraries>>,
     feeds: RwLock<Arc<Feeds>>,
     last_dropped_id: Mutex<StreamId>,
@@ -193,6 +195,7 @@ impl Keyspace {
             not_before_ms: AtomicI64::new(i64::MIN),
             snapshotting: AtomicBool::new(false),
             orphans: Mutex::default(),
+            last_unmarked: AtomicU64::new(0),
             libraries: RwLock::default(),
             feeds: RwLock::default(),
             last_dropped_id: Mutex::default(),

@@ -10,6 +10,8 @@ pub(crate) const TELL: u8 = 8;
 pub(crate) const REFUSE: u8 = 4;
 /// Record changes for the host's log, if it has one.
 pub(crate) const LOG: u8 = 16;
+/// Either of the two that number their records.
+pub(crate) const NUMBERED: u8 = JOURNAL | LOG;
 /// Save old records, because the changes may be taken back. Only a view has this one.
 pub(crate) const UNDO: u8 = 32;
 /// Make entries for change feeds, and keep commands from changing those.

@@ -1,4 +1,4 @@
-//! Which of a leader's records has last changed each key of a shard.
+//! Which record of a leader or a journal has last changed each key of a shard.
 //!
 //! Only uncommitted records matter, and a shard has few of those. So it lists its latest keys, and one number stands for
 //! all others. Invariant: the answer may be too high, which costs a needless wait, but is never too low.

@@ -107,7 +107,7 @@ pub struct Lookups {
     pub unreplicated: bool,
     /// Whether it has checked the token of a lock. Its reply must then not rely on a leader's lease.
     pub checks_token: bool,
-    /// The number of a leader's last record that its reply may show, or [`ANY_RECORD`].
+    /// The number of the last record of a leader or a journal that its reply may show, or [`ANY_RECORD`].
     pub last_record: u64,
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Buf;
 use holdfast_engine::Reply;
+use holdfast_engine::keyspace::ANY_RECORD;
 use holdfast_engine::value::integer_text;
 use holdfast_resp::{Parsed, Status};
 use tokio::time::Instant;
@@ -64,6 +65,8 @@ impl Connection {
             }
         }
         let mut part = Vec::with_capacity(PART_LEN);
+        // Of the unsent bytes, this many tell of changes that the journal has.
+        let mut kept_len = 0;
         loop {
             self.hear_replica()?;
             // Before the look, so that nothing is missed between the two.
@@ -77,8 +80,16 @@ impl Connection {
                 });
                 step.await.map_err(|_| End::Gone)?;
             }
+            if kept_len == 0 {
+                kept_len = node.backlog.unsent_len(client);
+                if let Some(target) =
+                    node.persist.journal.target(ANY_RECORD, 0).filter(|_| kept_len > 0)
+                {
+                    self.wait_for_disk(target).await?;
+                }
+            }
             part.clear();
-            if !node.backlog.read(client, PART_LEN, &mut part) {
+            if !node.backlog.read(client, PART_LEN.min(kept_len), &mut part) {
                 if self.session.client.killed() == Kill::No {
                     tracing::warn!(
                         client,
@@ -96,6 +107,7 @@ impl Connection {
                 }
                 continue;
             }
+            kept_len -= part.len();
             self.output.push_copy(&part);
             self.send_part().await?;
         }

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -18,6 +18,7 @@ use super::jobs::Sign;
 use super::signs::Departure;
 use super::state::{Connection, End, Event, LARGE_LEN_MIN, READ_LEN};
 use crate::net::Stream;
+use crate::net::workers::RELAY;
 use crate::node::Node;
 use crate::observe::Counter;
 use crate::session::{Kill, Session};
@@ -116,6 +117,25 @@ impl Connection {
         Poll::Pending
     }
 
+    /// Moves the messages that wait to the output. Is ready once the journal has the changes of which they may tell.
+    #[inline]
+    fn poll_messages(&mut self, context: &Context<'_>) -> Poll<()> {
+        let (client, journal) = (&self.session.client, &self.node.persist.journal);
+        // Further messages stay behind meanwhile, or a busy channel would never be sent.
+        if self.messages_await.is_none() && client.has_pushes() {
+            client.take_pushes(|bytes| self.output.push(&bytes));
+            self.messages_await = journal.target(journal.announced(), 0);
+        }
+        if let Some(target) = self.messages_await {
+            ready!(RELAY.with(|relay| journal.poll_reached(client.id, target, context, relay)));
+            self.messages_await = None;
+            if client.has_pushes() {
+                context.waker().wake_by_ref();
+            }
+        }
+        Poll::Ready(())
+    }
+
     /// Checks once for every kind of event.
     fn poll_once(
         &mut self,
@@ -131,9 +151,10 @@ impl Connection {
         if client.is_unblocked() {
             return Ok(Some(Event::Unblocked));
         }
-        client.take_pushes(|bytes| self.output.push(&bytes));
+        let may_send = self.poll_messages(context).is_ready();
         if !self.is_flushed() {
-            if !self.departure.has_output_ended()
+            if may_send
+                && !self.departure.has_output_ended()
                 && let Err(error) = self.write(context)
             {
                 self.note_broken(&error);

@@ -15,6 +15,8 @@ use holdfast_resp::Output;
 
 use super::presence::{Delay, Stage, Verdict};
 use super::state::{Connection, End, OwnedCommand};
+use holdfast_engine::keyspace::ANY_RECORD;
+
 use crate::lifecycle::saves;
 use crate::net::gather;
 use crate::node::Node;
@@ -87,8 +89,8 @@ pub(super) trait Lane: Send {
     ) -> impl Future<Output = Result<(), End>> + Send;
 }
 
-/// Runs commands at once. Their replies are sent once the journal, if there is one, is as durable
-/// as `appendfsync` requires.
+/// Runs commands at once. Their replies are sent once all that they may show is in the journal, if there
+/// is one, and as durable as `appendfsync` requires.
 #[derive(Debug, Default)]
 pub(super) struct LocalExecutor {
     /// The journal's position when the round began.
@@ -142,7 +144,13 @@ impl Lane for LocalExecutor {
         if journal.appended() != self.appended {
             connection.must_be_durable = journal.appended();
         }
-        if let Some(target) = journal.target(connection.must_be_durable) {
+        let mut seen = std::mem::take(&mut connection.scratch.seen);
+        seen = seen.max(connection.node.replica.engine.keyspace().last_unmarked_record());
+        if connection.session.is_subscriber() || connection.session.tracking.is_some() {
+            // Messages may stand between its replies.
+            seen = seen.max(journal.announced());
+        }
+        if let Some(target) = journal.target(seen, connection.must_be_durable) {
             if let Some(reason) = connection.wait_for_disk(target).await? {
                 connection.replace_with_unknown_outcome(self.held_from, &reason);
                 connection.scratch.undo = None;
@@ -168,6 +176,8 @@ impl Lane for LocalExecutor {
         command: OwnedCommand,
     ) -> Result<(), End> {
         if let Some(waiting) = waiting {
+            // Another task has made the reply, so what it shows is unknown.
+            connection.scratch.seen = ANY_RECORD;
             return connection.wait(*waiting, command).await;
         }
         let (node, db) = (Arc::clone(&connection.node), connection.session.db);

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::BytesMut;
 use holdfast_config::settings::ClientClass;
 use holdfast_resp::{ArgRoom, Batch, Limits, Output, Protocol, ProtocolError, RequestParser};
+use holdfast_store::journal::Target;
 use tokio::time::Instant;
 
 use super::jobs::JobReplies;
@@ -104,6 +105,8 @@ pub struct Connection {
     pub(super) jobs: JobReplies,
     /// The journal's position after all changes that the replies may acknowledge.
     pub(super) must_be_durable: u64,
+    /// What the messages in the output wait for. Nothing is sent meanwhile.
+    pub(super) messages_await: Option<Target>,
     /// Where in the output the replies begin that may acknowledge changes which are not on disk.
     pub(super) held_from: Option<usize>,
     /// The bytes of the replies that wait for a cluster's commit.
@@ -145,6 +148,7 @@ impl Connection {
             departure: Departure::default(),
             jobs: JobReplies::default(),
             must_be_durable: 0,
+            messages_await: None,
             held_from: None,
             held_len: 0,
             served_in: u32::MAX,

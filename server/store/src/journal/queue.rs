@@ -83,6 +83,7 @@ pub struct Journal {
     pub(super) queue: Mutex<Queue>,
     pub(super) wake: Condvar,
     pub(super) appended: AtomicU64,
+    announced: AtomicU64,
     pub(super) written: AtomicU64,
     pub(super) durable: AtomicU64,
     /// Clients that wait for a target, by client id.
@@ -158,8 +159,8 @@ impl Journal {
         }
     }
 
-    /// Queues one record, whose bytes `write` appends to the queue.
-    pub fn append(&self, write: &mut dyn FnMut(&mut Vec<u8>)) {
+    /// Queues one record, whose bytes `write` appends to the queue. Returns the position after it.
+    pub fn append(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
         let mut queue = self.queue.lock();
         let begin = queue.bytes.len();
         let _growing = Buffer::Journal.growing();
@@ -174,11 +175,13 @@ impl Journal {
             std::process::exit(1);
         };
         queue.bytes[begin..begin + 4].copy_from_slice(&len.to_le_bytes());
-        self.appended.store(queue.begin + queue.bytes.len() as u64, Release);
+        let position = queue.begin + queue.bytes.len() as u64;
+        self.appended.store(position, Release);
         if queue.asleep {
             queue.asleep = false;
             self.wake.notify_one();
         }
+        position
     }
 
     /// Makes the writer switch to `file` at the current position. Call it at the cut of a snapshot.
@@ -224,21 +227,30 @@ impl Journal {
         self.durable.load(Acquire)
     }
 
-    /// What replies to the commands run so far must wait for, if anything. For `owed` see
-    /// [`Target`].
+    /// What output that may show the records up to `seen` must wait for, if anything. For `owed` see [`Target`].
     #[inline]
     #[must_use]
-    pub fn target(&self, owed: u64) -> Option<Target> {
-        match self.policy.load(Relaxed) {
-            OFF => None,
-            policy => self.target_under(policy, owed),
+    pub fn target(&self, seen: u64, owed: u64) -> Option<Target> {
+        let stage = match self.policy.load(Relaxed) {
+            OFF => return None,
+            policy if policy == Policy::Always as u8 => Stage::Durable,
+            _ => Stage::Written,
+        };
+        let target = Target { position: seen.min(self.appended()), stage, owed };
+        (!self.has_reached(target)).then_some(target)
+    }
+
+    /// Notes that messages or invalidations are about to be sent that may tell of the records up to `seen`.
+    pub fn announce(&self, seen: u64) {
+        if self.is_on() {
+            self.announced.fetch_max(seen.min(self.appended()), AcqRel);
         }
     }
 
-    fn target_under(&self, policy: u8, owed: u64) -> Option<Target> {
-        let stage = if policy == Policy::Always as u8 { Stage::Durable } else { Stage::Written };
-        let target = Target { position: self.appended(), stage, owed };
-        (!self.has_reached(target)).then_some(target)
+    /// The position up to which the messages so far may tell of records.
+    #[must_use]
+    pub fn announced(&self) -> u64 {
+        self.announced.load(Acquire)
     }
 
     /// Whether a target has been reached. Always `true` while journaling is off.

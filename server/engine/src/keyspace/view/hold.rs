@@ -169,7 +169,7 @@ impl<'k> View<'k> {
 
     #[inline(always)]
     pub(super) fn shard_mut(&mut self, hash: u64) -> &mut HeldShard<'k> {
-        const BEFORE_CHANGE: u8 = hooks::CAPTURE | hooks::UNDO | hooks::LOG;
+        const BEFORE_CHANGE: u8 = hooks::CAPTURE | hooks::UNDO | hooks::NUMBERED;
         if self.only_shard(hash).is_some() && self.hooks & BEFORE_CHANGE == 0 {
             return &mut self.held.shards[0];
         }
@@ -185,7 +185,7 @@ impl<'k> View<'k> {
         }
         match self.position(place) {
             Some(index) => {
-                if self.hooks & hooks::LOG != 0 {
+                if self.hooks & hooks::NUMBERED != 0 {
                     self.note_look(&self.held.shards[index], hash);
                     self.written.add(place.db, hash);
                 }

@@ -234,24 +234,31 @@ impl<'k> View<'k> {
             let (now, mut charge) = (self.context.now, Charge::default());
             charge.set_roughly(Buffer::RunningScripts, changes.memory_len());
             let write = &mut |out: &mut Vec<u8>| changes.write(now, out);
-            let Some(log) = self.log() else { return self.host.journal(write) };
-            let _growing = Buffer::RaftInFlight.growing();
-            let number = log.append(write);
-            self.note_record(log, number);
+            let number = match self.log() {
+                Some(log) => {
+                    let _growing = Buffer::RaftInFlight.growing();
+                    log.append(write)
+                }
+                None => self.host.journal(write),
+            };
+            self.note_record(number);
         } else if let Some(log) = self.host.log().filter(|_| !self.wants_everything) {
             log.note_unchanged();
         }
     }
 
     /// Writes the only command of this view to the journal if it changed anything.
-    pub(crate) fn journal_command(&self, args: Args<'_>) {
+    pub(crate) fn journal_command(&mut self, args: Args<'_>) {
         if self.wrote {
             let Context { db, now, touch, .. } = self.context;
             let seed = (self.random.get() != self.context.seed).then_some(self.context.seed);
             let token = Some(self.drawn.get()).filter(|token| *token != 0);
-            let args = &self.recorded_args(args);
-            let call = JournalCall { db, seed, token, touch, args };
-            self.host.journal(&mut |out| write_single(now, &call, out));
+            let number = {
+                let args = &self.recorded_args(args);
+                let call = JournalCall { db, seed, token, touch, args };
+                self.host.journal(&mut |out| write_single(now, &call, out))
+            };
+            self.note_record(number);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The keys that a leader notes its next record for.
+//! The keys that a view notes its next record for.
 
 use smallvec::SmallVec;
 
