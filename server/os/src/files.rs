@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use crate::pacing::Pacer;
 
@@ -27,6 +28,17 @@ pub fn is_missing(path: &Path) -> bool {
 pub fn is_replaced(file: &File, path: &Path) -> bool {
     let (Ok(open), Ok(named)) = (file.metadata(), fs::metadata(path)) else { return false };
     (open.dev(), open.ino()) != (named.dev(), named.ino())
+}
+
+/// Lines with the inode number and the time of birth of a file, which no copy of it has.
+///
+/// # Errors
+/// I/O errors of the operating system.
+pub fn origin_lines(file: &File) -> io::Result<String> {
+    let metadata = file.metadata()?;
+    let birth = metadata.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    let birth_ns = birth.map_or(0, |birth| birth.as_nanos());
+    Ok(format!("inode {}\nbirth {birth_ns}\n", metadata.ino()))
 }
 
 /// Makes the next reads of a file return what the disk has.

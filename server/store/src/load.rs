@@ -11,7 +11,7 @@ use holdfast_engine::time::UnixMillis;
 
 use super::choice::{self, Found, Source};
 use super::dumps::{self, DumpList, Fingerprint, KnownFiles, Relation};
-use super::journal::{self, Location, Manifest, OnFailure, Replayed, Replaying};
+use super::journal::{self, Location, Manifest, OnFailure, Origin, Replayed, Replaying};
 use super::persist::Persist;
 use super::rdb::{self, Expired, Pick, ReadOptions};
 use super::{aside, claim, files};
@@ -245,6 +245,7 @@ impl Persist {
         }
         clear_leftovers(&location, &replayed.manifest)?;
         let file = replayed.tail.resume()?;
+        Origin::adopt(&location);
         self.journal.set_sizes(replayed.base_len, replayed.log_len.saturating_sub(file.len()));
         self.record_to(engine, file, on_failure)
     }

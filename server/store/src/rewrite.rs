@@ -14,7 +14,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Host;
 
 use super::aside::KeptJournal;
-use super::journal::{Location, LogFile, Manifest, OnFailure};
+use super::journal::{Location, LogFile, Manifest, OnFailure, Origin};
 use super::limits::append_limits;
 use super::persist::{Held, Persist};
 use super::rdb::Written;
@@ -177,6 +177,7 @@ impl Persist {
             let (dir, folder) = (location.dir.display(), folder.display());
             tracing::warn!("The earlier files of {dir} are kept in {folder}, which you may delete");
         }
+        Origin::adopt(&location);
         Ok(written)
     }
 

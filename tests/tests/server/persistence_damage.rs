@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use holdfast_tests::client::Received;
@@ -307,5 +308,43 @@ fn check_refuses_what_a_start_would() {
         let told = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.success(), refusal.is_none(), "{args:?}: {told}");
         assert!(told.contains(refusal.unwrap_or("is valid")), "{args:?}: {told}");
+    }
+}
+
+/// A slow copy reads preallocated zeros, and then frames that have overwritten the next ones meanwhile.
+#[test]
+fn a_copy_that_was_made_under_writes_starts_with_a_prefix_of_them() {
+    let mut server = Server::start(Kind::Ours, ALWAYS);
+    let mut client = server.client();
+    let path = log_file(&server);
+    let mut read_after = |writes| {
+        (0..writes).for_each(|_| _ = client.line("INCR n").int());
+        fs::read(&path).unwrap()
+    };
+    let (early, late) = (read_after(100), read_after(500));
+    let read_len = frames_len(&early).next_multiple_of(10240);
+    assert!(read_len + 100 < frames_len(&late));
+    server.crash();
+    fs::write(&path, [&early[..read_len], &late[read_len..]].concat()).unwrap();
+    assert!(server.start_again(ALWAYS).unwrap_err().contains("damaged at byte"));
+
+    let copy = "mv appendonlydir original && cp -a original appendonlydir";
+    let copied = Command::new("sh").args(["-c", copy]).current_dir(server.dir()).status();
+    assert!(copied.unwrap().success());
+    for n in [101, 102] {
+        server.start_again(ALWAYS).unwrap();
+        assert_eq!(server.client().line("INCR n").int(), n);
+    }
+}
+
+#[test]
+fn a_large_value_now_and_then_leaves_the_zeros_in_place() {
+    let server = Server::start(Kind::Ours, ALWAYS);
+    let mut client = server.client();
+    let large = "x".repeat(100_000);
+    for nth in 1..400 {
+        assert!(client.cmd(&["SET", "k", if nth % 50 == 0 { &large } else { "small" }]).is_ok());
+        let len = fs::metadata(log_file(&server)).unwrap().len();
+        assert!(nth < 70 || len.is_multiple_of(512 << 10), "write {nth} has changed the length");
     }
 }

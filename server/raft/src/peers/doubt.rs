@@ -7,12 +7,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::UNIX_EPOCH;
 
 use holdfast_os::files;
 use parking_lot::{Mutex, MutexGuard};
@@ -45,10 +43,7 @@ pub struct Doubt {
 }
 
 fn text_of(file: &File) -> io::Result<String> {
-    let metadata = file.metadata()?;
-    let birth = metadata.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-    let birth_ns = birth.map_or(0, |birth| birth.as_nanos());
-    Ok(format!("{VERSION}\ninode {}\nbirth {birth_ns}\n", metadata.ino()))
+    Ok(format!("{VERSION}\n{}", files::origin_lines(file)?))
 }
 
 impl Doubt {

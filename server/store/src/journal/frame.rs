@@ -8,11 +8,12 @@
 //! What follows the last good frame is the first of these that fits:
 //! 1. unused room: all zeros, and the file's length is a multiple of [`ROOM_STEP`];
 //! 2. a torn append: fewer bytes than a frame, or one that ends in zeros instead of its mark;
-//! 3. a torn overwrite of zeros (see `log_file`): it ends within 64 KiB, has a sector of zeros and
-//!    no header of a later frame;
+//! 3. a frame with a hole of zeros, behind which there is no later frame. In a copy there may be (see `origin`);
 //! 4. damage, which is never dropped silently.
 
 use std::io::{self, Read};
+
+use super::origin::Origin;
 
 /// The first bytes of every file.
 const MAGIC: &[u8; 16] = b"HOLDFAST-JOURNAL";
@@ -24,14 +25,15 @@ pub(super) const FILE_HEADER_LEN: usize = 32;
 pub(super) const FRAME_HEADER_LEN: usize = 20;
 /// The last byte of every frame. It is not 0, because a byte that was never written reads as 0.
 pub(super) const END_MARK: u8 = 0xa5;
-/// A frame takes further records until its payload would exceed this many bytes.
-pub(super) const PAYLOAD_LEN_AIM: usize = 1 << 20;
-/// Upper bound on a frame that overwrites zeros. At most one such frame is unsynced at a time.
-pub(super) const OVERWRITE_LEN_MAX: usize = 64 << 10;
+/// A frame takes further records until its payload would exceed this many bytes. So a group is one frame, and a
+/// later frame proves that it was synced.
+const PAYLOAD_LEN_AIM: usize = 1 << 30;
 /// A file with preallocated zeros is a multiple of this many bytes long.
 pub(super) const ROOM_STEP: u64 = 512 << 10;
 /// Bytes that a disk writes completely or not at all.
 const SECTOR_LEN: u64 = 512;
+/// Bytes that a program which copies a file gets from one moment, even while they are being written.
+const CACHE_LINE_LEN: u64 = 64;
 
 /// The header of the file with this number.
 #[must_use]
@@ -112,6 +114,7 @@ pub(super) struct FrameReader<R> {
     /// Bytes read so far, all of them good.
     offset: u64,
     next: u64,
+    origin: Origin,
 }
 
 fn damaged(offset: u64, reason: &str) -> Fault {
@@ -137,7 +140,12 @@ impl<R: Read> FrameReader<R> {
         if have < FILE_HEADER_LEN {
             return Err(Fault::Torn { good: 0 });
         }
-        Ok(Self { inner, len, offset: FILE_HEADER_LEN as u64, next: 1 })
+        Ok(Self { inner, len, offset: FILE_HEADER_LEN as u64, next: 1, origin: Origin::Original })
+    }
+
+    /// Says whether the file may be a copy that was made under writes.
+    pub(super) fn of_origin(self, origin: Origin) -> Self {
+        Self { origin, ..self }
     }
 
     /// Bytes read so far.
@@ -210,56 +218,69 @@ impl<R: Read> FrameReader<R> {
     /// rest of the file. Returns `false` for unused room, else a torn tail or damage (see the
     /// module's header). `frame_len_max` is the greatest length the broken frame can have.
     fn end(&mut self, mut tail: Vec<u8>, frame_len_max: u64, reason: &str) -> Result<bool, Fault> {
-        let begun = tail.len();
-        let mut buffer = [0; 4096];
-        let mut at = begun as u64;
-        // Offset after the last byte that is not zero.
-        let mut end = tail.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1);
-        loop {
-            let read = self.inner.read(&mut buffer)?;
-            if read == 0 {
-                break;
-            }
-            if tail.len() < OVERWRITE_LEN_MAX {
-                tail.extend_from_slice(&buffer[..read]);
-            }
-            if let Some(last) = buffer[..read].iter().rposition(|byte| *byte != 0) {
-                end = at + last as u64 + 1;
-            }
-            at += read as u64;
-        }
-        if end == 0 && self.len.is_multiple_of(ROOM_STEP) {
+        let begun = tail.len() as u64;
+        // A hole that has hit the header may end in the next sector.
+        Read::by_ref(&mut self.inner).take(2 * SECTOR_LEN).read_to_end(&mut tail)?;
+        let rest = Rest::scan(tail.as_slice().chain(&mut self.inner), self.next, self.len)?;
+        if rest.end == 0 && self.len.is_multiple_of(ROOM_STEP) {
             return Ok(false);
         }
-        let overwritten_len_max = frame_len_max.min(OVERWRITE_LEN_MAX as u64);
-        let short = at < FRAME_HEADER_LEN as u64;
+        let broken = &tail[..rest.end.min(frame_len_max).min(tail.len() as u64) as usize];
         // Either only the beginning was written, or any subset of the sectors.
-        let torn = short
-            || end < begun as u64
-            || end <= overwritten_len_max
-                && has_zero_sector(&tail[..end as usize], self.offset)
-                && !holds_later_frame(&tail[..end as usize], self.next);
+        let torn = begun < FRAME_HEADER_LEN as u64
+            || rest.end < begun
+            || match self.origin {
+                Origin::Original => {
+                    !rest.has_later_frame
+                        && rest.end <= frame_len_max
+                        && has_hole(broken, self.offset, SECTOR_LEN)
+                }
+                Origin::Copy => has_hole(broken, self.offset, CACHE_LINE_LEN),
+            };
         Err(if torn { Fault::Torn { good: self.offset } } else { damaged(self.offset, reason) })
     }
 }
 
-/// Whether `bytes` contain the header of a frame after number `next`. A later frame is written only
-/// once frame `next` is synced, so that one cannot be torn.
-fn holds_later_frame(bytes: &[u8], next: u64) -> bool {
-    let later = next + 1..=next + (OVERWRITE_LEN_MAX / FRAME_HEADER_LEN) as u64;
-    bytes.windows(FRAME_HEADER_LEN).any(|header| {
-        let (numbers, crc) = header.split_at(16);
-        let number = numbers[4..12].iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
-        later.contains(&number) && crc32fast::hash(numbers).to_le_bytes() == crc
-    })
+/// What a file has from a broken frame on.
+struct Rest {
+    /// Offset after the last byte that is not zero, as far as it was read.
+    end: u64,
+    /// A later frame is written only once the broken one is synced, so that one cannot be torn then.
+    has_later_frame: bool,
 }
 
-/// Whether some sector's share of `bytes` is all zeros. `bytes` begin at `offset` in the file.
-fn has_zero_sector(bytes: &[u8], offset: u64) -> bool {
-    let first = bytes.len().min((SECTOR_LEN - offset % SECTOR_LEN) as usize);
+impl Rest {
+    /// Reads up to the first header of a frame after number `next`, in a file of `file_len` bytes.
+    fn scan(mut input: impl Read, next: u64, file_len: u64) -> io::Result<Self> {
+        const STEP: u64 = 64 << 10;
+        let later = next + 1..=next + file_len / FRAME_HEADER_LEN as u64;
+        let is_later_header = |header: &[u8]| {
+            let (numbers, crc) = header.split_at(16);
+            let number =
+                numbers[4..12].iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+            later.contains(&number) && crc32fast::hash(numbers).to_le_bytes() == crc
+        };
+        let mut rest = Self { end: 0, has_later_frame: false };
+        let mut window = Vec::new();
+        let mut window_at = 0;
+        while !rest.has_later_frame && input.by_ref().take(STEP).read_to_end(&mut window)? > 0 {
+            if let Some(last) = window.iter().rposition(|byte| *byte != 0) {
+                rest.end = window_at + last as u64 + 1;
+                rest.has_later_frame = window.windows(FRAME_HEADER_LEN).any(is_later_header);
+            }
+            // A header may begin at the end of this step.
+            window_at += window.drain(..window.len().saturating_sub(FRAME_HEADER_LEN)).len() as u64;
+        }
+        Ok(rest)
+    }
+}
+
+/// Whether the share of `bytes` in some aligned unit is all zeros. `bytes` begin at `offset` in the file.
+fn has_hole(bytes: &[u8], offset: u64, unit_len: u64) -> bool {
+    let first = bytes.len().min((unit_len - offset % unit_len) as usize);
     let (head, rest) = bytes.split_at(first);
-    let is_zero = |sector: &[u8]| sector.iter().all(|byte| *byte == 0);
-    !head.is_empty() && is_zero(head) || rest.chunks(SECTOR_LEN as usize).any(is_zero)
+    let is_zero = |unit: &[u8]| unit.iter().all(|byte| *byte == 0);
+    !head.is_empty() && is_zero(head) || rest.chunks(unit_len as usize).any(is_zero)
 }
 
 /// The records of a payload; `None` for one that is cut.
@@ -356,10 +377,23 @@ mod tests {
         assert!(matches!(read(&bytes), (2, Ok(()))));
         bytes.push(0);
         assert!(matches!(read(&bytes), (2, Err(Fault::Torn { good: told })) if told == good));
-        // No write reaches this far past the last frame.
-        bytes.resize(2 * ROOM_STEP as usize, 0);
-        bytes[good as usize + OVERWRITE_LEN_MAX] = 1;
+        // However far behind the hole a frame begins, it proves that the lost one was synced.
+        bytes.resize(2 * ROOM_STEP as usize - 10, 0);
+        push_frame(9, b"later", &mut bytes);
         assert!(matches!(read(&bytes), (2, Err(Fault::Damaged { .. }))));
+    }
+
+    #[test]
+    fn a_hole_anywhere_in_a_large_last_frame_is_a_torn_end() {
+        let whole = file(&[b"first", &vec![9; 3 << 20]]);
+        let good = FILE_HEADER_LEN + 26;
+        for hole in [good..4096, good..2 << 20, 1 << 20..(1 << 20) + 4096] {
+            let mut bytes = whole.clone();
+            bytes[hole].fill(0);
+            assert!(matches!(read(&bytes), (1, Err(Fault::Torn { .. }))));
+            push_frame(3, b"later", &mut bytes);
+            assert!(matches!(read(&bytes), (1, Err(Fault::Damaged { .. }))));
+        }
     }
 
     proptest! {
@@ -412,14 +446,14 @@ mod tests {
     }
 
     #[test]
-    fn queued_records_become_frames() {
+    fn a_group_of_records_becomes_one_frame() {
         let mut queued = Vec::new();
         for len in [0usize, 5, 400_000, 700_000, 3_000_000, 1] {
             queued.extend_from_slice(&(len as u32).to_le_bytes());
             queued.resize(queued.len() + len, len as u8);
         }
         let mut bytes = file_header(7).to_vec();
-        assert_eq!(push_records(1, &queued, &mut bytes), 5);
+        assert_eq!(push_records(1, &queued, &mut bytes), 2);
         let mut reader = FrameReader::new(&bytes[..], bytes.len() as u64, 7).expect("a header");
         let (mut payload, mut lens) = (Vec::new(), Vec::new());
         while reader.next_frame(&mut payload).expect("all is well") {

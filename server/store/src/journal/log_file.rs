@@ -1,6 +1,6 @@
 //! The journal's current log file, which the writer appends to.
 //!
-//! With `appendfsync always`, small groups of records overwrite zeros that were written ahead of
+//! With `appendfsync always`, groups of records overwrite zeros that were written ahead of
 //! them: a sync that changes neither the file's length nor its blocks takes about two thirds of the
 //! time. If the power fails during such a write, any part of the frame may be missing (see
 //! `frame`). Invariant: at most one frame written over zeros is unsynced at any time.
@@ -10,15 +10,14 @@ use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::frame::{
-    END_MARK, FILE_HEADER_LEN, OVERWRITE_LEN_MAX, ROOM_STEP, file_header, push_records,
-};
+use super::frame::{END_MARK, FILE_HEADER_LEN, ROOM_STEP, file_header, push_records};
 use super::manifest::Location;
 use crate::files;
 
-/// Preallocate zeros after this many small groups in a row. Idle servers and mixed group sizes gain
-/// nothing from it.
-const SMALL_GROUPS_MIN: u32 = 64;
+/// Zeros are preallocated once this many groups in a row were synced at once. An idle server gains nothing from them.
+const GROUPS_MIN: u32 = 64;
+/// If groups are longer than this on average, writing zeros for them costs more than it saves.
+const MEAN_LEN_MAX: u64 = 64 << 10;
 
 /// The current log file of the journal.
 #[derive(Debug)]
@@ -31,8 +30,9 @@ pub struct LogFile {
     room_end: u64,
     /// The number of the next frame.
     next: u64,
-    /// Number of consecutive small groups, which could have overwritten zeros.
-    small_groups: u32,
+    /// Number of consecutive groups that were synced at once, and the moving average of their lengths.
+    groups: u32,
+    mean_len: u64,
 }
 
 impl LogFile {
@@ -50,7 +50,7 @@ impl LogFile {
     }
 
     fn at(file: File, number: u64, len: u64, next: u64) -> Self {
-        Self { file: Arc::new(file), number, len, room_end: len, next, small_groups: 0 }
+        Self { file: Arc::new(file), number, len, room_end: len, next, groups: 0, mean_len: 0 }
     }
 
     /// Opens a replayed log to append after its last good frame. What follows that frame is cut
@@ -111,8 +111,7 @@ impl LogFile {
     ) -> io::Result<()> {
         frames.clear();
         let next = push_records(self.next, records, frames);
-        let small = synced_at_once && frames.len() <= OVERWRITE_LEN_MAX;
-        if !small {
+        if !synced_at_once {
             self.drop_room()?;
         }
         if let Err(error) = self.file.write_all(frames) {
@@ -126,8 +125,10 @@ impl LogFile {
         self.len += frames.len() as u64;
         self.room_end = self.room_end.max(self.len);
         self.next = next;
-        self.small_groups = if small { self.small_groups.saturating_add(1) } else { 0 };
-        if self.small_groups >= SMALL_GROUPS_MIN {
+        self.groups = if synced_at_once { self.groups.saturating_add(1) } else { 0 };
+        self.mean_len = (self.mean_len * u64::from(GROUPS_MIN - 1) + frames.len() as u64)
+            / u64::from(GROUPS_MIN);
+        if self.groups >= GROUPS_MIN && self.mean_len <= MEAN_LEN_MAX {
             self.make_room();
         }
         Ok(())
@@ -145,9 +146,9 @@ impl LogFile {
         }
     }
 
-    /// Preallocates zeros for at least one more small group. The next sync writes them too.
+    /// Preallocates zeros for the next groups, of which some may be large. The next sync writes them too.
     fn make_room(&mut self) {
-        if self.room_end - self.len >= OVERWRITE_LEN_MAX as u64 {
+        if self.room_end - self.len >= ROOM_STEP / 2 {
             return;
         }
         let end = (self.len / ROOM_STEP + 2) * ROOM_STEP;
@@ -156,7 +157,7 @@ impl LogFile {
             Err(error) => {
                 // The disk may still have space for the records themselves.
                 tracing::debug!("zeros cannot be preallocated in the journal: {error}");
-                self.small_groups = 0;
+                self.groups = 0;
                 if let Err(error) = self.cut() {
                     tracing::debug!("trailing zeros of the journal were not cut: {error}");
                 }

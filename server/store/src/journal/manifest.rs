@@ -95,6 +95,12 @@ impl Names {
         format!("{}.dumps", self.prefix)
     }
 
+    /// Name of the file that tells a copy of the journal from the original.
+    #[must_use]
+    pub fn origin(&self) -> String {
+        format!("{}.origin", self.prefix)
+    }
+
     /// What follows the prefix and a dot in `name`.
     fn ending<'a>(&self, name: &'a str) -> Option<&'a str> {
         name.strip_prefix(&self.prefix)?.strip_prefix('.')
@@ -124,7 +130,7 @@ impl Names {
         let Some(rest) = self.ending(new.map_or(name, |(_, rest)| rest)) else { return false };
         let number = rest.strip_suffix(".base.rdb").or_else(|| rest.strip_suffix(".log"));
         number.is_some_and(|number| number.parse::<u64>().is_ok())
-            || new.is_some() && matches!(rest, "manifest" | "dumps")
+            || new.is_some() && matches!(rest, "manifest" | "dumps" | "origin")
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
 
 use super::frame::{Fault, FrameReader};
 use super::manifest::{Location, Manifest};
@@ -65,13 +66,7 @@ pub fn repair(location: &Location) -> io::Result<Vec<String>> {
         };
         // A dump may have what is cut off.
         crate::dumps::uncover(location)?;
-        let kept = path.with_extension(format!("log.cut-at-{good}"));
-        let mut file = File::options().read(true).write(true).open(&path)?;
-        file.seek(SeekFrom::Start(good))?;
-        io::copy(&mut file, &mut files::create(&kept)?)?;
-        File::open(&kept)?.sync_all()?;
-        file.set_len(good)?;
-        file.sync_all()?;
+        let kept = cut_off(&path, good)?;
         told.push(format!(
             "{}: {reason} at byte {good}; {} bytes moved to {}",
             path.display(),
@@ -96,8 +91,20 @@ pub fn repair(location: &Location) -> io::Result<Vec<String>> {
     Ok(told)
 }
 
+/// Moves all but the first `good` bytes of a log to a file beside it, and returns that.
+pub(super) fn cut_off(path: &Path, good: u64) -> io::Result<PathBuf> {
+    let kept = path.with_extension(format!("log.cut-at-{good}"));
+    let mut file = File::options().read(true).write(true).open(path)?;
+    file.seek(SeekFrom::Start(good))?;
+    io::copy(&mut file, &mut files::create(&kept)?)?;
+    File::open(&kept)?.sync_all()?;
+    file.set_len(good)?;
+    file.sync_all()?;
+    Ok(kept)
+}
+
 /// Offset and description of a log's first fault; `None` if the log is good.
-fn first_fault(path: &std::path::Path, len: u64, number: u64) -> io::Result<Option<(u64, String)>> {
+fn first_fault(path: &Path, len: u64, number: u64) -> io::Result<Option<(u64, String)>> {
     fn fault(fault: Fault) -> io::Result<Option<(u64, String)>> {
         match fault {
             Fault::Torn { good } => Ok(Some((good, "it is incomplete".to_owned()))),

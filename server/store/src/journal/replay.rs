@@ -16,6 +16,8 @@ use holdfast_engine::time::UnixMillis;
 use super::frame::{Fault, FrameReader, records};
 use super::log_file::LogFile;
 use super::manifest::{Location, Manifest};
+use super::origin::Origin;
+use super::repair::cut_off;
 use crate::files;
 use crate::rdb::{self, Expired, Loaded, ReadOptions};
 
@@ -73,6 +75,7 @@ pub struct Replayed {
 pub struct Tail {
     /// The log that ends in an incomplete record, and the length before that.
     torn: Option<(PathBuf, u64)>,
+    origin: Origin,
     path: PathBuf,
     number: u64,
     len: u64,
@@ -91,10 +94,21 @@ impl Tail {
     /// # Errors
     /// I/O errors of the operating system.
     pub fn resume(&self) -> io::Result<LogFile> {
-        if let Some((path, good)) = &self.torn {
-            let file = File::options().write(true).open(path).map_err(files::naming(path))?;
-            file.set_len(*good)?;
-            file.sync_all()?;
+        match (&self.torn, self.origin) {
+            (None, _) => {}
+            (Some((path, good)), Origin::Original) => {
+                let file = File::options().write(true).open(path).map_err(files::naming(path))?;
+                file.set_len(*good)?;
+                file.sync_all()?;
+            }
+            (Some((path, good)), Origin::Copy) => {
+                let kept = cut_off(path, *good).map_err(files::naming(path))?;
+                tracing::warn!(
+                    "this journal is a copy, which may have been made under writes. It lacks the changes \
+                     from the incomplete record on, whose bytes are kept in {}",
+                    kept.display()
+                );
+            }
         }
         LogFile::resume(&self.path, self.number, self.len, self.next_frame)
     }
@@ -185,6 +199,7 @@ pub fn replay(
     let keys = told.items;
     let mut player = Player::new(engine);
     let mut torn: Option<(PathBuf, u64)> = None;
+    let origin = Origin::of(location);
     let mut resumed = None;
     let mut log_len = 0;
     for number in &manifest.logs {
@@ -193,9 +208,13 @@ pub fn replay(
         files::distrust_cache(&file);
         let len = file.metadata()?.len();
         let input = BufReader::with_capacity(1 << 20, file);
-        let (good, next) = match read_log(input, len, *number, &mut player, |done, calls| {
-            progress(Replaying { done: told.done + done, items: keys + calls, ..told });
-        }) {
+        let (good, next) = match read_log(
+            FrameReader::new(input, len, *number).map(|reader| reader.of_origin(origin)),
+            &mut player,
+            |done, calls| {
+                progress(Replaying { done: told.done + done, items: keys + calls, ..told });
+            },
+        ) {
             Ok((good, next, None)) => (good, next),
             Ok((good, next, Some(()))) => {
                 torn = Some((path.clone(), good));
@@ -234,7 +253,7 @@ pub fn replay(
     let Some((path, number, len, next_frame)) = resumed else {
         return Err(invalid("the manifest names no log".to_owned()));
     };
-    let tail = Tail { torn, path, number, len, next_frame };
+    let tail = Tail { torn, origin, path, number, len, next_frame };
     Ok(Replayed { tail, manifest, base_len, log_len, keys, calls: player.calls, last: player.last })
 }
 
@@ -264,13 +283,11 @@ fn report_torn(path: &std::path::Path, good: u64, truncate: bool) -> io::Result<
 /// Replays a log to its end. Returns the number of good bytes, the number of the next frame, and
 /// `Some` if a torn tail follows.
 fn read_log(
-    input: impl io::Read,
-    len: u64,
-    number: u64,
+    opened: Result<FrameReader<impl io::Read>, Fault>,
     player: &mut Player<'_>,
     mut progress: impl FnMut(u64, u64),
 ) -> Result<(u64, u64, Option<()>), Fault> {
-    let mut reader = match FrameReader::new(input, len, number) {
+    let mut reader = match opened {
         Ok(reader) => reader,
         Err(Fault::Torn { good }) => return Ok((good, 1, Some(()))),
         Err(fault) => return Err(fault),
