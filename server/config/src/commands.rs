@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use holdfast_engine::error::CommandError;
 use holdfast_engine::reply::{CommandResult, Reply};
+use holdfast_engine::value::glob::{Case, glob_matches};
 
 use super::config::{Config, Hook};
 use super::directive::{Change, Class};
@@ -45,7 +46,7 @@ pub fn get(config: &Config, patterns: &[&[u8]]) -> CommandResult {
             // Redis.
             let alias = row.alias.filter(|alias| alias.replace('-', "_") != row.name);
             for name in std::iter::once(row.name).chain(alias) {
-                if words::matches(&pattern, name.as_bytes()) {
+                if glob_matches(&pattern, name.as_bytes(), Case::Sensitive) {
                     add(name.as_bytes(), index, &mut found);
                 }
             }

@@ -4,7 +4,7 @@
 //! - [`table`]: every directive, one row each; [`directive`]: the type of a row.
 //! - [`value`] and [`types`]: their values; `form` and [`special`]: reading and printing them.
 //! - [`settings`]: the typed getters the rest of the server reads while serving.
-//! - [`words`] (quoting, globs); `load` (files), `args` (the command line), [`plan`] (that of `--new-cluster`), [`migration`], `help`.
+//! - [`words`] (text and quoting); `load` (files), `args` (the command line), [`plan`] (that of `--new-cluster`), [`migration`], `help`.
 //! - [`commands`]: CONFIG GET and SET as pure functions; [`rewrite`]: CONFIG REWRITE.
 //!
 //! Invariant: [`Settings`] and the values CONFIG GET prints change together, under one lock.

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::sync::OnceLock;
 
+use holdfast_engine::value::glob::{Case, glob_matches};
+
 use super::directive::{Class, Directive, Kind};
 use super::error::{ConfigError, Origin};
 use super::special::{self, reason_of};
@@ -352,7 +354,7 @@ fn matching_files(pattern: &Path) -> Vec<PathBuf> {
                     .filter_map(|name| {
                         // As in a shell, a wildcard does not match a leading dot.
                         let hidden = name.as_bytes()[0] == b'.' && part.as_bytes()[0] != b'.';
-                        let fits = words::matches(part.as_bytes(), name.as_bytes());
+                        let fits = glob_matches(part.as_bytes(), name.as_bytes(), Case::Sensitive);
                         (fits && !hidden).then(|| base.join(name))
                     })
                     .collect::<Vec<_>>()

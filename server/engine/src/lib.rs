@@ -32,6 +32,7 @@ pub mod time;
 pub mod transaction;
 pub mod value;
 pub mod watched;
+pub mod words;
 
 pub use error::CommandError;
 pub use reply::{Blob, BulkList, CommandResult, Reply};

@@ -2,6 +2,7 @@
 
 use crate::command::{Reach, ScriptFlags};
 use crate::keyspace::Function;
+use crate::words::split_by;
 use crate::{CommandError, Reply};
 
 /// Most instructions that the code of a library may run to register its functions. Redis allows
@@ -35,7 +36,7 @@ impl<'a> Metadata<'a> {
         }
         let end = library.iter().position(|byte| *byte == b'\n').ok_or(BAD_METADATA)?;
         let (line, code) = library.split_at(end);
-        let mut words = split_words(line).ok_or(BAD_METADATA)?.into_iter();
+        let mut words = split_by(line, u8::is_ascii_whitespace).ok_or(BAD_METADATA)?.into_iter();
         let engine = words.next().ok_or(BAD_METADATA)?;
         let mut name = None;
         for word in words {
@@ -69,76 +70,6 @@ impl<'a> Metadata<'a> {
             )));
         }
         Ok(Self { name, code })
-    }
-}
-
-/// Splits a line by Redis's rules: words may be quoted, with escapes inside double quotes. `None`
-/// if a quote is not closed or ends within a word.
-fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let mut words = Vec::new();
-    let mut rest = line;
-    loop {
-        while let [space, after @ ..] = rest
-            && space.is_ascii_whitespace()
-        {
-            rest = after;
-        }
-        if rest.is_empty() {
-            return Some(words);
-        }
-        let mut word = Vec::new();
-        while let [byte, after @ ..] = rest {
-            rest = after;
-            match byte {
-                b'"' | b'\'' => {
-                    rest = quoted(*byte, rest, &mut word)?;
-                    if rest.first().is_some_and(|next| !next.is_ascii_whitespace()) {
-                        return None;
-                    }
-                    break;
-                }
-                byte if byte.is_ascii_whitespace() => break,
-                byte => word.push(*byte),
-            }
-        }
-        words.push(word);
-    }
-}
-
-/// Reads up to the closing quote and returns the rest after it.
-fn quoted<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    loop {
-        rest = match rest {
-            [] => return None,
-            [b'\\', b'x', high, low, after @ ..]
-                if quote == b'"'
-                    && let (Some(high), Some(low)) = (digit(*high), digit(*low)) =>
-            {
-                word.push(high << 4 | low);
-                after
-            }
-            [b'\\', escaped, after @ ..] if quote == b'"' => {
-                word.push(match escaped {
-                    b'n' => b'\n',
-                    b'r' => b'\r',
-                    b't' => b'\t',
-                    b'b' => 8,
-                    b'a' => 7,
-                    other => *other,
-                });
-                after
-            }
-            [b'\\', b'\'', after @ ..] if quote == b'\'' => {
-                word.push(b'\'');
-                after
-            }
-            [byte, after @ ..] if *byte == quote => return Some(after),
-            [byte, after @ ..] => {
-                word.push(*byte);
-                after
-            }
-        };
     }
 }
 
@@ -189,6 +120,8 @@ mod tests {
         assert_eq!(name("#!x name=a\n"), "ERR Engine 'x' not found");
         assert_eq!(name("#! name=a\n"), "ERR Engine '' not found");
         assert_eq!(name("#!lua name=a b=c\n"), "ERR Invalid metadata value given: b=c");
+        assert_eq!(name("#!lua\0name=a\n"), "ERR Library name was not given");
+        assert_eq!(name("#!'lua'\tname=a\"\\_\"\r\n"), "a_");
         assert!(name("#!lua name=a name=a\n").ends_with("given multiple times"));
         for bad in ["", "a-b", "\"a b\"", "ä"] {
             assert_eq!(name(&format!("#!lua name={bad}\n")), BAD_NAME.to_string(), "{bad:?}");
