@@ -3,9 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use crc::{CRC_16_XMODEM, Crc, Table};
 
 /// Number of hash slots.
 pub const SLOTS: u16 = 16_384;
+
+/// It takes sixteen bytes at a time, because a split needs it for every key.
+static CRC16: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
 
 /// Consecutive slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,7 +135,7 @@ impl Colocation {
 /// The slot of a key, as clients compute it.
 #[must_use]
 pub fn slot_of(key: &[u8]) -> u16 {
-    crc16(tag(key)) % SLOTS
+    CRC16.checksum(tag(key)) % SLOTS
 }
 
 /// The part of a key that is hashed: the text between the first `{` and the next `}`, unless it is
@@ -145,46 +149,20 @@ fn tag(key: &[u8]) -> &[u8] {
     }
 }
 
-/// CRC-16/XMODEM: polynomial 0x1021, from 0. Eight bytes at a time, because a split needs it for every key.
-fn crc16(bytes: &[u8]) -> u16 {
-    let (words, rest) = bytes.as_chunks::<8>();
-    let crc = words.iter().fold(0, |crc: u16, word| {
-        let word = (u64::from_be_bytes(*word) ^ u64::from(crc) << 48).to_le_bytes();
-        word.iter().zip(&CRCS).fold(0, |sum, (byte, crcs)| sum ^ crcs[usize::from(*byte)])
-    });
-    rest.iter().fold(crc, |crc, byte| crc << 8 ^ CRCS[0][usize::from((crc >> 8) as u8 ^ byte)])
-}
-
-/// `CRCS[n][byte]` is the CRC of the byte with `n` zero bytes after it.
-static CRCS: [[u16; 256]; 8] = {
-    let mut tables = [[0; 256]; 8];
-    let mut byte = 0;
-    while byte < 256 {
-        let (mut crc, mut bit) = ((byte as u16) << 8, 0);
-        while bit < 64 {
-            crc = if crc & 0x8000 == 0 { crc << 1 } else { crc << 1 ^ 0x1021 };
-            tables[bit / 8][byte] = crc;
-            bit += 1;
-        }
-        byte += 1;
-    }
-    tables
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn slots_are_those_of_redis() {
-        assert_eq!(crc16(b"123456789"), 0x31c3);
-        assert_eq!(crc16(b"a key of more than two words"), 0x6e47);
+        assert_eq!(CRC16.checksum(b"123456789"), 0x31c3);
+        assert_eq!(CRC16.checksum(b"a key of more than two words"), 0x6e47);
         assert_eq!(slot_of(b"foo"), 12_182);
         assert_eq!(slot_of(b"somekey"), 11_058);
         assert_eq!(slot_of(b"foo{hash_tag}"), 2_515);
         assert_eq!(slot_of(b"{user1000}.following"), slot_of(b"{user1000}.followers"));
-        assert_eq!(slot_of(b"foo{}{bar}"), crc16(b"foo{}{bar}") % SLOTS);
-        assert_eq!(slot_of(b"foo{{bar}}zap"), crc16(b"{bar") % SLOTS);
+        assert_eq!(slot_of(b"foo{}{bar}"), CRC16.checksum(b"foo{}{bar}") % SLOTS);
+        assert_eq!(slot_of(b"foo{{bar}}zap"), CRC16.checksum(b"{bar") % SLOTS);
         assert_eq!(slot_of(b""), 0);
     }
 }
