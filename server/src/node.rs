@@ -465,7 +465,7 @@ pub fn random_u64() -> u64 {
 pub fn random_hex(len: usize) -> String {
     let mut bytes = vec![0; len.div_ceil(2)];
     fill_random(&mut bytes);
-    let mut text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let mut text = data_encoding::HEXLOWER.encode(&bytes);
     text.truncate(len);
     text
 }

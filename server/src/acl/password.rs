@@ -1,18 +1,16 @@
 //! Passwords. Only their SHA-256 is stored, as 64 hexadecimal digits.
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
 
 /// A password's hash as hexadecimal digits.
 pub(super) type Hash = [u8; 64];
 
 /// The hash of a password.
 pub(super) fn hash(password: &[u8]) -> Hash {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut digits = [0; 64];
-    for (pair, byte) in digits.chunks_exact_mut(2).zip(Sha256::digest(password)) {
-        pair[0] = DIGITS[usize::from(byte >> 4)];
-        pair[1] = DIGITS[usize::from(byte & 15)];
-    }
+    HEXLOWER.encode_mut(&Sha256::digest(password), &mut digits);
     digits
 }
 
@@ -25,8 +23,7 @@ pub(super) fn read(text: &[u8]) -> Option<Hash> {
 
 /// Compares in constant time, so that the duration does not reveal the first difference.
 pub(super) fn is_same(a: &Hash, b: &Hash) -> bool {
-    let bytes = a.iter().zip(b).fold(0u8, |sum, (x, y)| sum | (x ^ y));
-    std::hint::black_box(bytes) == 0
+    a.ct_eq(b).into()
 }
 
 #[cfg(test)]

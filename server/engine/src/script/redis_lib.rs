@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use mlua::{Lua, MultiValue, Table, Value};
+use sha1::{Digest, Sha1};
 
 use super::args::{Args, LibError, LibResult, one, one_string, register};
 use super::{RespVersion, Sha, number};
@@ -50,14 +51,14 @@ fn sha1hex(args: Args<'_>) -> LibResult {
     if args.len() != 1 {
         return Err(LibError::Reply("ERR wrong number of arguments"));
     }
-    let mut sha = sha1_smol::Sha1::new();
+    let mut sha = Sha1::new();
     if let Value::String(_) | Value::Integer(_) | Value::Number(_) = args.get(1) {
         for piece in args.string(1)?.as_bytes().chunks(PIECE) {
             args.charge(piece.len() / 2)?;
             sha.update(piece);
         }
     }
-    one_string(args.lua, Sha::from(&sha).as_bytes())
+    one_string(args.lua, Sha::from(sha).as_bytes())
 }
 
 /// `{err = "CODE message"}`; a message of one word gets the code ERR.

@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use data_encoding::HEXLOWER;
+use sha1::{Digest, Sha1};
+
 /// Forty lower-case hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Sha([u8; Sha::LEN]);
@@ -13,7 +16,7 @@ impl Sha {
     /// The name of the script `body`.
     #[must_use]
     pub fn of(body: &[u8]) -> Self {
-        Self::from(&sha1_smol::Sha1::from(body))
+        Self::from(Sha1::new_with_prefix(body))
     }
 
     /// Parses a name as a client writes it, in either case; `None` if it is invalid.
@@ -40,14 +43,10 @@ impl Sha {
     }
 }
 
-impl From<&sha1_smol::Sha1> for Sha {
-    fn from(sha: &sha1_smol::Sha1) -> Self {
-        const DIGITS: &[u8; 16] = b"0123456789abcdef";
+impl From<Sha1> for Sha {
+    fn from(sha: Sha1) -> Self {
         let mut hex = [0; Self::LEN];
-        for (i, byte) in sha.digest().bytes().into_iter().enumerate() {
-            hex[2 * i] = DIGITS[usize::from(byte >> 4)];
-            hex[2 * i + 1] = DIGITS[usize::from(byte & 15)];
-        }
+        HEXLOWER.encode_mut(&sha.finalize(), &mut hex);
         Self(hex)
     }
 }
