@@ -11,8 +11,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
+use chrono::{DateTime, Utc};
 use holdfast_cluster::REQUEST_TARGET;
 use holdfast_config::Config;
 use holdfast_config::settings::{LogFormat, LogLevel, Settings, path};
@@ -26,6 +27,11 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{Registry, reload};
 
 use super::syslog::Syslog;
+
+/// `21 Nov 2026 01:01:54.476`
+const REDIS_TIME: &str = "%d %b %Y %T%.3f";
+/// `2026-11-21T01:01:54.476Z`
+const ISO_TIME: &str = "%FT%T%.3fZ";
 
 /// The letter after the process id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,16 +167,16 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
             fields.rest.push(("span", span.name().to_owned()));
             fields.rest.extend_from_slice(&of_span.rest);
         }
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let time = SystemTime::now().into();
         let role = char::from(ROLE.load(Relaxed));
         let (pid, level) = (std::process::id(), *event.metadata().level());
         if let Some(syslog) = &self.syslog {
             syslog.send(level, &fields.text());
         }
         let line = match self.settings.log_format() {
-            LogFormat::Text => line(pid, role, since_epoch, level, &fields),
-            LogFormat::Json => json(pid, role, since_epoch, level, &fields),
-            LogFormat::Logfmt => logfmt(pid, role, since_epoch, level, &fields),
+            LogFormat::Text => line(pid, role, time, level, &fields),
+            LogFormat::Json => json(pid, role, time, level, &fields),
+            LogFormat::Logfmt => logfmt(pid, role, time, level, &fields),
         };
         // A log that cannot be written must not stop the server, and there is nowhere to report it.
         let _ = self.target.write(line.as_bytes());
@@ -212,14 +218,14 @@ impl Visit for Fields {
     }
 }
 
-fn line(pid: u32, role: char, since_epoch: Duration, level: Level, fields: &Fields) -> String {
+fn line(pid: u32, role: char, time: DateTime<Utc>, level: Level, fields: &Fields) -> String {
     let mark = match level {
         Level::ERROR | Level::WARN => '#',
         Level::INFO => '*',
         Level::DEBUG => '-',
         Level::TRACE => '.',
     };
-    format!("{pid}:{role} {} {mark} {}\n", date(since_epoch), fields.text())
+    format!("{pid}:{role} {} {mark} {}\n", time.format(REDIS_TIME), fields.text())
 }
 
 /// Redis's name of a level.
@@ -241,8 +247,8 @@ fn role_name(role: char) -> &'static str {
 }
 
 /// `log-format json`: one object per line, with each further field of the event as a member.
-fn json(pid: u32, role: char, since_epoch: Duration, level: Level, fields: &Fields) -> String {
-    let (time, level, role) = (iso_time(since_epoch), level_name(level), role_name(role));
+fn json(pid: u32, role: char, time: DateTime<Utc>, level: Level, fields: &Fields) -> String {
+    let (time, level, role) = (time.format(ISO_TIME), level_name(level), role_name(role));
     let mut line = format!(
         "{{\"time\":\"{time}\",\"level\":\"{level}\",\"pid\":{pid},\"role\":\"{role}\",\"message\":{}",
         quoted(&fields.message)
@@ -254,8 +260,8 @@ fn json(pid: u32, role: char, since_epoch: Duration, level: Level, fields: &Fiel
 }
 
 /// `log-format logfmt`: `name=value` pairs.
-fn logfmt(pid: u32, role: char, since_epoch: Duration, level: Level, fields: &Fields) -> String {
-    let (time, level, role) = (iso_time(since_epoch), level_name(level), role_name(role));
+fn logfmt(pid: u32, role: char, time: DateTime<Utc>, level: Level, fields: &Fields) -> String {
+    let (time, level, role) = (time.format(ISO_TIME), level_name(level), role_name(role));
     let message = quoted(&fields.message);
     let mut line = format!("time={time} level={level} pid={pid} role={role} message={message}");
     for (name, value) in &fields.rest {
@@ -265,65 +271,8 @@ fn logfmt(pid: u32, role: char, since_epoch: Duration, level: Level, fields: &Fi
 }
 
 /// A JSON string.
-fn quoted(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
-    out.push('"');
-    for c in text.chars() {
-        match c {
-            '"' | '\\' => out.extend(['\\', c]),
-            c if c.is_control() => _ = write!(out, "\\u{:04x}", u32::from(c)),
-            c => out.push(c),
-        }
-    }
-    out.push('"');
-    out
-}
-
-/// `2026-11-21T01:01:54.476Z`
-fn iso_time(since_epoch: Duration) -> String {
-    let seconds = since_epoch.as_secs();
-    let (year, month, day) = civil(seconds / 86_400);
-    let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
-    let (month, ms) = (month + 1, since_epoch.subsec_millis());
-    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
-}
-
-/// `21 Nov 2026 01:01:54.476`, in UTC.
-fn date(since_epoch: Duration) -> String {
-    const MONTHS: [&str; 12] =
-        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let seconds = since_epoch.as_secs();
-    let (year, month, day) = civil(seconds / 86_400);
-    let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
-    let month = MONTHS[month];
-    let ms = since_epoch.subsec_millis();
-    format!("{day:02} {month} {year} {hour:02}:{minute:02}:{second:02}.{ms:03}")
-}
-
-/// The year, month (from 0) and day of the month for a day counted from 1970.
-fn civil(mut days: u64) -> (u64, usize, u64) {
-    let leap = |year: u64| {
-        year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-    };
-    let mut year = 1970;
-    loop {
-        let len = 365 + u64::from(leap(year));
-        if days < len {
-            break;
-        }
-        days -= len;
-        year += 1;
-    }
-    let february = 28 + u64::from(leap(year));
-    let mut month = 0;
-    for len in [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31] {
-        if days < len {
-            break;
-        }
-        days -= len;
-        month += 1;
-    }
-    (year, month, days + 1)
+fn quoted(text: &str) -> serde_json::Value {
+    text.into()
 }
 
 #[cfg(test)]
@@ -331,34 +280,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_those_of_the_calendar() {
-        for (seconds, expected) in [
-            (0, "01 Jan 1970 00:00:00.000"),
-            (951_782_399, "28 Feb 2000 23:59:59.000"),
-            (951_782_400, "29 Feb 2000 00:00:00.000"),
-            (1_795_222_914, "21 Nov 2026 01:01:54.000"),
-            (4_107_542_400, "01 Mar 2100 00:00:00.000"),
-        ] {
-            assert_eq!(date(Duration::from_secs(seconds)), expected);
-        }
-    }
-
-    #[test]
     fn lines_have_the_form_of_redis_and_stay_one() {
         let fields = Fields { message: "a\r\nb".into(), rest: vec![("port", "1".into())] };
-        let line = line(7, 'M', Duration::from_millis(476), Level::INFO, &fields);
+        let time = DateTime::from_timestamp_nanos(476_999_999);
+        let line = line(7, 'M', time, Level::INFO, &fields);
         assert_eq!(line, "7:M 01 Jan 1970 00:00:00.476 * a  b port=1\n");
-        let line = super::json(7, 'M', Duration::from_millis(476), Level::INFO, &fields);
+        let line = super::json(7, 'M', time, Level::INFO, &fields);
         assert_eq!(
             line,
             "{\"time\":\"1970-01-01T00:00:00.476Z\",\"level\":\"notice\",\"pid\":7,\
-             \"role\":\"primary\",\"message\":\"a\\u000d\\u000ab\",\"port\":\"1\"}\n"
+             \"role\":\"primary\",\"message\":\"a\\r\\nb\",\"port\":\"1\"}\n"
         );
-        let line = logfmt(7, 'C', Duration::ZERO, Level::WARN, &fields);
+        let line = logfmt(7, 'C', DateTime::UNIX_EPOCH, Level::WARN, &fields);
         assert_eq!(
             line,
             "time=1970-01-01T00:00:00.000Z level=warning pid=7 role=starting \
-             message=\"a\\u000d\\u000ab\" port=\"1\"\n"
+             message=\"a\\r\\nb\" port=\"1\"\n"
         );
     }
 
