@@ -3,19 +3,25 @@
 use std::fmt;
 
 /// Its text is for the operator.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The store or the source does not serve now. A later try may succeed.
+    #[error("{0}")]
     Unavailable(String),
     /// There is no object of this name.
+    #[error("the object {0} is missing")]
     Missing(String),
     /// An object of this name exists already.
+    #[error("another node has written the object {0}")]
     Exists(String),
     /// The object of this name is not as it was written.
+    #[error("the object {0} is cut or altered")]
     Damaged(String),
     /// The source no longer has the records that would continue the chain, for this reason.
+    #[error("a new snapshot is needed, because {0}")]
     Gap(String),
     /// The operator must change something.
+    #[error("{0}")]
     Refused(String),
 }
 
@@ -33,20 +39,6 @@ pub(crate) fn refused(why: impl fmt::Display) -> Error {
 pub(crate) fn if_readable<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
     read.map(Some).or_else(|error| if error.is_loss() { Ok(None) } else { Err(error) })
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unavailable(text) | Self::Refused(text) => f.write_str(text),
-            Self::Missing(name) => write!(f, "the object {name} is missing"),
-            Self::Exists(name) => write!(f, "another node has written the object {name}"),
-            Self::Damaged(name) => write!(f, "the object {name} is cut or altered"),
-            Self::Gap(why) => write!(f, "a new snapshot is needed, because {why}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
 
 impl From<std::io::Error> for Error {
     fn from(error: std::io::Error) -> Self {

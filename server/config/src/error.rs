@@ -23,10 +23,14 @@ impl std::fmt::Display for Origin {
 }
 
 /// Why the server cannot start. `Display` gives the text for standard error; the exit code is 1.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// An invalid line.
+    #[error(
+        "\n*** FATAL CONFIG FILE ERROR (Holdfast {version}) ***\n{place}\n>>> '{text}'\n{reason}",
+        version = env!("CARGO_PKG_VERSION")
+    )]
     Line {
         /// Its file and line number.
         place: Origin,
@@ -36,8 +40,10 @@ pub enum ConfigError {
         reason: String,
     },
     /// Options that cannot be used, and why.
+    #[error("{0}")]
     Usage(String),
     /// A file that cannot be read.
+    #[error("Fatal error, can't open config file '{path}': {reason}")]
     Open {
         /// Its path.
         path: PathBuf,
@@ -45,21 +51,3 @@ pub enum ConfigError {
         reason: String,
     },
 }
-
-impl std::fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Line { place, text, reason } => write!(
-                f,
-                "\n*** FATAL CONFIG FILE ERROR (Holdfast {}) ***\n{place}\n>>> '{text}'\n{reason}",
-                env!("CARGO_PKG_VERSION"),
-            ),
-            Self::Usage(reason) => f.write_str(reason),
-            Self::Open { path, reason } => {
-                write!(f, "Fatal error, can't open config file '{}': {reason}", path.display())
-            }
-        }
-    }
-}
-
-impl std::error::Error for ConfigError {}

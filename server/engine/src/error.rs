@@ -4,7 +4,8 @@
 ///
 /// `Display` gives the whole error line without the leading `-`, its code first
 /// (`ERR syntax error`, `WRONGTYPE Operation against …`).
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{}", self.text())]
 pub struct CommandError {
     text: Text,
 }
@@ -192,11 +193,3 @@ impl PartialEq for CommandError {
 }
 
 impl Eq for CommandError {}
-
-impl std::fmt::Display for CommandError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.text())
-    }
-}
-
-impl std::error::Error for CommandError {}

@@ -107,7 +107,8 @@ impl Limits {
 
 /// Why a connection's bytes cannot be parsed any further. The error is sent and the connection
 /// closed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("{}", String::from_utf8_lossy(&self.text()))]
 pub enum ProtocolError {
     /// `*` without a valid count, or with one that is too great.
     InvalidMultibulkLength,
@@ -159,11 +160,3 @@ impl ProtocolError {
         known.to_vec()
     }
 }
-
-impl std::fmt::Display for ProtocolError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&String::from_utf8_lossy(&self.text()))
-    }
-}
-
-impl std::error::Error for ProtocolError {}

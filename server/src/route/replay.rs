@@ -20,19 +20,13 @@ use crate::node::Node;
 use crate::session::{Client, Session};
 
 /// Why a command did not run, or not completely.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub enum NotReplayed {
     /// There is no such command here, or it changes a server rather than data. The text names it.
     Unsupported(String),
     /// It failed here, so the data differs from that of the other server. The text names it.
     Failed(String),
-}
-
-impl std::fmt::Display for NotReplayed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (Self::Unsupported(text) | Self::Failed(text)) = self;
-        f.write_str(text)
-    }
 }
 
 /// Runs the commands of one server, in order.

@@ -7,52 +7,40 @@ use std::sync::Arc;
 use super::lzf;
 use super::spool::Spool;
 
+const WAY_AROUND: &str =
+    "At the source, delete such keys, or store their content in a type of Redis 7";
+
 /// Why RDB data could not be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum DumpError {
     /// The data ends too early.
+    #[error("it ends too early")]
     Truncated,
     /// Reading failed.
+    #[error("it could not be read: {0}")]
     Io(std::io::Error),
     /// A collection has no elements, which no key may have.
+    #[error("it holds an empty collection")]
     Empty,
     /// The data is invalid.
+    #[error("it is damaged: {0}")]
     Damaged(&'static str),
     /// The data uses a feature that this server does not have.
+    #[error("it holds {0}, which is not supported. {WAY_AROUND}")]
     Unsupported(&'static str),
     /// A value has an unknown type.
+    #[error(
+        "it holds a value of type {0}, which is unknown here: a newer server wrote it, or it is \
+         damaged. {WAY_AROUND}"
+    )]
     UnknownType(u8),
     /// Between values is an unknown opcode.
+    #[error(
+        "it holds the mark {0}, which is unknown here: a newer server wrote it, or it is damaged. \
+         Copy the data with ordinary commands instead"
+    )]
     UnknownMark(u8),
 }
-
-impl std::fmt::Display for DumpError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        const WAY_AROUND: &str =
-            "At the source, delete such keys, or store their content in a type of Redis 7";
-        match self {
-            Self::Truncated => f.write_str("it ends too early"),
-            Self::Empty => f.write_str("it holds an empty collection"),
-            Self::Io(error) => write!(f, "it could not be read: {error}"),
-            Self::Damaged(what) => write!(f, "it is damaged: {what}"),
-            Self::UnknownType(number) => write!(
-                f,
-                "it holds a value of type {number}, which is unknown here: a newer server wrote it, or \
-                 it is damaged. {WAY_AROUND}"
-            ),
-            Self::UnknownMark(number) => write!(
-                f,
-                "it holds the mark {number}, which is unknown here: a newer server wrote it, or it is \
-                 damaged. Copy the data with ordinary commands instead"
-            ),
-            Self::Unsupported(what) => {
-                write!(f, "it holds {what}, which is not supported. {WAY_AROUND}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for DumpError {}
 
 impl From<std::io::Error> for DumpError {
     fn from(error: std::io::Error) -> Self {

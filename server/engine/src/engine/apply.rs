@@ -14,24 +14,17 @@ use crate::keyspace::{LockMode, Plan, ShardId, View};
 use crate::popped::Popped;
 
 /// Why a record was not applied. Nothing of it was.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unappliable {
     /// Its bytes are no record.
+    #[error("it is damaged")]
     Damaged,
     /// It has this command, or a database, that this engine lacks.
+    #[error("it needs {0}, which this release does not have")]
     Unknown(String),
     /// The host has ended the wait for its shards.
+    #[error("{0}")]
     Busy(CommandError),
-}
-
-impl std::fmt::Display for Unappliable {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Damaged => f.write_str("it is damaged"),
-            Self::Unknown(what) => write!(f, "it needs {what}, which this release does not have"),
-            Self::Busy(error) => write!(f, "{error}"),
-        }
-    }
 }
 
 /// A call of a record: its row if it is a command, and where its arguments are.

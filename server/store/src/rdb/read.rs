@@ -134,7 +134,8 @@ impl Loaded {
 }
 
 /// Why a file could not be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("at byte {offset}{}: {reason}", at_key(.key.as_deref()))]
 pub struct RdbError {
     /// Number of bytes read before the error.
     pub offset: u64,
@@ -144,17 +145,9 @@ pub struct RdbError {
     pub reason: String,
 }
 
-impl std::fmt::Display for RdbError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "at byte {}", self.offset)?;
-        if let Some(key) = &self.key {
-            write!(f, ", at key '{}'", key.escape_ascii())?;
-        }
-        write!(f, ": {}", self.reason)
-    }
+fn at_key(key: Option<&[u8]>) -> String {
+    key.map(|key| format!(", at key '{}'", key.escape_ascii())).unwrap_or_default()
 }
-
-impl std::error::Error for RdbError {}
 
 /// Reads a file into `keyspace`. Calls `progress` periodically with the number of bytes read and
 /// the result so far.
