@@ -51,11 +51,9 @@ impl Key {
         let read = std::fs::File::open(path)
             .and_then(|file| file.take(2 * *KEY_LENS.end() as u64).read_to_end(&mut bytes));
         read.map_err(|error| refused(&error.to_string()))?;
+        // Invariant: this trimming never changes, because it defines the keys of existing backups.
         let key = str::from_utf8(&bytes)
             .map_or(&bytes[..], |text| text.trim_start_matches('\u{feff}').trim().as_bytes());
-        if matches!(key, [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, _, ..]) {
-            return Err(refused("it is saved as UTF-16: save it as UTF-8"));
-        }
         match KEY_LENS.contains(&key.len()) {
             true => Ok(Self(key.to_vec())),
             false => Err(refused(

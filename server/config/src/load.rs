@@ -95,7 +95,7 @@ impl Draft {
             content = std::fs::read(path).map_err(cannot)?;
         }
         let content = words::text_of(&content)
-            .map_err(|reason| ConfigError::Open { path: path.to_owned(), reason: reason.into() })?;
+            .map_err(|reason| ConfigError::Open { path: path.to_owned(), reason })?;
         for (index, line) in content.split(|b| *b == b'\n').enumerate() {
             let line = line.trim_ascii();
             if line.is_empty() || line[0] == b'#' {

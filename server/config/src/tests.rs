@@ -579,10 +579,24 @@ fn likely_mistakes_are_named() {
 }
 
 #[test]
-fn lines_may_end_with_cr_alone() {
-    let path = scratch("cr.conf", "# comment\rport 7000\rmaxclients 5\r");
+fn a_file_may_have_a_byte_order_mark_and_crlf() {
+    let path = scratch("crlf.conf", "\u{feff}# comment\r\nport 7000\r\nmaxclients 5\r\n");
     let config = config_of(&[path.to_str().expect("utf-8"), "--port", "7001"]);
     assert_eq!(value(&config, "maxclients"), "5");
     rewrite::rewrite(&config, &[]).expect("written");
-    assert_eq!(std::fs::read(path).expect("a file"), b"# comment\nport 7001\nmaxclients 5\n");
+    assert_eq!(std::fs::read(path).expect("a file"), b"# comment\r\nport 7001\nmaxclients 5\r\n");
+}
+
+#[test]
+fn another_kind_of_file_is_refused_at_its_line() {
+    for (content, number) in [
+        ("# A comment\rrequirepass hunter2\r", 1),
+        ("#\0 \0a\0", 1),
+        ("port 1\r\n\r\nrequirepass\0hunter2\r\n", 3),
+    ] {
+        let path = scratch("other.conf", content);
+        let text = request(&[path.to_str().expect("utf-8")]).expect_err(content).to_string();
+        assert!(text.contains(&format!("line {number} contains a NUL or a CR")), "{text}");
+        assert!(!text.contains("hunter2"), "{text}");
+    }
 }

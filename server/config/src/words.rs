@@ -1,26 +1,21 @@
 //! The text and the words of files that operators edit.
 
-use std::borrow::Cow;
-
 pub use holdfast_engine::words::{quoted, split};
 
-/// The text of a file, without the byte order mark that some editors put before UTF-8. Each line ends with LF,
-/// also one that ended with CR alone.
+/// The text of a file, without the byte order mark that some editors put before UTF-8. Other bytes
+/// need not be UTF-8, because passwords and patterns are binary.
 ///
 /// # Errors
-/// What to do about a file in UTF-16.
-pub fn text_of(content: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
-    let mut text = Cow::Borrowed(match content {
-        [0xef, 0xbb, 0xbf, text @ ..] => text,
-        [0xff, 0xfe, ..]
-        | [0xfe, 0xff, ..]
-        | [1..=0xff, 0, 1..=0xff, 0, ..]
-        | [0, 1..=0xff, 0, 1..=0xff, ..] => return Err("it is in UTF-16: save it as UTF-8"),
-        text => text,
-    });
-    for at in 0..text.len() {
-        if text[at] == b'\r' && text.get(at + 1) != Some(&b'\n') {
-            text.to_mut()[at] = b'\n';
+/// Names the first line with a NUL or a CR inside. Otherwise a first comment could hide the whole
+/// file, and with it the password.
+pub fn text_of(content: &[u8]) -> Result<&[u8], String> {
+    let text = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
+    for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
+        if line.trim_ascii().iter().any(|byte| matches!(byte, 0 | b'\r')) {
+            return Err(format!(
+                "line {number} contains a NUL or a CR: save the file as UTF-8, not UTF-16, with LF or \
+                 CRLF line ends"
+            ));
         }
     }
     Ok(text)

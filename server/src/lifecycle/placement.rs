@@ -28,7 +28,7 @@ pub(super) fn read(node: &Node) -> Result<Vec<Bytes>, String> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
         read => read.map_err(|error| format!("{FILE}: {error}"))?,
     };
-    let prefixes = words::split(&words::text_of(&content)?)
-        .ok_or_else(|| format!("{FILE} has unbalanced quotes"))?;
+    let text = words::text_of(&content).map_err(|reason| format!("{FILE}: {reason}"))?;
+    let prefixes = words::split(text).ok_or_else(|| format!("{FILE} has unbalanced quotes"))?;
     Ok(prefixes.into_iter().map(Bytes::from).collect())
 }

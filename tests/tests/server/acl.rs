@@ -104,7 +104,7 @@ fn rewriting_the_configuration_keeps_the_users() {
 #[test]
 fn an_aclfile_may_have_tabs_and_leaves_default_to_requirepass() {
     let args = ["--aclfile", "users.acl", "--requirepass", "secret"];
-    let file = b"# users\ruser\talice on >pw\t~a*\t+get\r";
+    let file = b"# users\r\nuser\talice on >pw\t~a*\t+get\r\n";
     let mut server = Server::start_with_files(Kind::Ours, &args, &[("users.acl", file)]);
     for _ in 0..2 {
         let mut client = server.client();

@@ -39,8 +39,8 @@ pub(super) fn configurations(out: &Path) -> Result<BTreeMap<String, Template>, S
 pub(super) fn read(path: &Path) -> Result<String, String> {
     let failed = |why: &str| format!("{} cannot be read: {why}", path.display());
     let bytes = fs::read(path).map_err(|error| failed(&reason_of(&error)))?;
-    let text = words::text_of(&bytes).map_err(failed)?;
-    String::from_utf8(text.into_owned()).map_err(|_| failed("it is not UTF-8"))
+    let text = words::text_of(&bytes).map_err(|why| failed(&why))?;
+    String::from_utf8(text.to_vec()).map_err(|_| failed("it is not UTF-8"))
 }
 
 pub(super) fn shell_word(path: &Path) -> String {
