@@ -55,7 +55,7 @@ pub fn rewrite(config: &Config, users: &[Vec<u8>]) -> CommandResult {
 /// The new content of the file: `old` changed so that it sets the current values and these users.
 fn rewritten(old: &[u8], config: &Config, users: &[Vec<u8>]) -> Vec<u8> {
     let values = config.values.read().clone();
-    let old = words::text_of(old).unwrap_or(old.into());
+    let old = words::text_of(old).unwrap_or(old);
     let mut lines: Vec<Option<Vec<u8>>> =
         old.split(|b| *b == b'\n').map(|line| Some(line.to_vec())).collect();
     if lines.last().is_some_and(|line| line.as_ref().is_some_and(Vec::is_empty)) {
