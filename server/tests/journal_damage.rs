@@ -61,23 +61,6 @@ fn run(engine: &Engine, sequence: u64, line: &str, host: &dyn Host) {
     assert!(!outcome.reply.is_error(), "{line}: {:?}", outcome.reply);
 }
 
-/// A directory that is removed after the test.
-struct Dir(PathBuf);
-
-impl Dir {
-    fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("holdfast-{name}-{}", std::process::id()));
-        fs::create_dir_all(&path).unwrap();
-        Self(path)
-    }
-}
-
-impl Drop for Dir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
 /// A journal, with its length and the state's digest after every command.
 struct Told {
     location: Location,
@@ -122,8 +105,8 @@ fn replayed(told: &Told) -> Result<u64, String> {
 
 #[test]
 fn the_last_records_damaged_at_every_byte() {
-    let dir = Dir::new("damage");
-    let told = write_journal(&dir.0);
+    let dir = tempfile::tempdir().unwrap();
+    let told = write_journal(dir.path());
     let whole = fs::read(&told.log).unwrap();
     let (len, last) = *told.states.last().unwrap();
     assert_eq!(whole.len() as u64, len);
@@ -141,7 +124,7 @@ fn the_last_records_damaged_at_every_byte() {
             if let Err(told) = &state {
                 assert!(told.contains(name) && told.contains("at byte"), "{what} at {at}: {told}");
                 assert!(told.contains("--repair-journal"), "{told}");
-                assert_eq!(fs::read(dir.0.join(name)).unwrap(), bytes, "nothing is touched");
+                assert_eq!(fs::read(dir.path().join(name)).unwrap(), bytes, "nothing is touched");
             }
             state
         };
@@ -173,15 +156,15 @@ fn the_last_records_damaged_at_every_byte() {
     let lines = repair(&told.location).unwrap();
     assert!(lines[0].contains(&format!("at byte {middle}")), "{lines:?}");
     assert_eq!(replayed(&told), Ok(state_at(middle)));
-    let kept = dir.0.join(format!("a.aof.1.log.cut-at-{middle}"));
+    let kept = dir.path().join(format!("a.aof.1.log.cut-at-{middle}"));
     assert_eq!(fs::read(kept).unwrap(), &damaged[middle..]);
 }
 
 /// After a damaged tail was dropped, new records follow the last good one.
 #[test]
 fn new_records_follow_the_last_good_one() {
-    let dir = Dir::new("resume");
-    let told = write_journal(&dir.0);
+    let dir = tempfile::tempdir().unwrap();
+    let told = write_journal(dir.path());
     let whole = fs::read(&told.log).unwrap();
     let last = told.states.last().unwrap().1;
     // One without its end mark and with zeros after it, and one with half a record more.
@@ -190,7 +173,7 @@ fn new_records_follow_the_last_good_one() {
     for bytes in [unmarked, half] {
         fs::write(&told.log, &bytes).unwrap();
         let engine = Engine::new(table(), 16, 9);
-        let manifest = Manifest::read(&dir.0, &told.location.names).unwrap().unwrap();
+        let manifest = Manifest::read(dir.path(), &told.location.names).unwrap().unwrap();
         let found = replay(&engine, &told.location, manifest, true, |_| {}).unwrap();
         assert_eq!(engine.keyspace().content_digest(NOW), last);
         let journal: Arc<Journal> = Arc::default();

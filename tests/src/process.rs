@@ -8,8 +8,9 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
+
+use tempfile::TempDir;
 
 use crate::client::{Client, Received};
 use crate::preload::Environment;
@@ -25,7 +26,7 @@ const TAIL_LINES: usize = 20;
 pub struct Process {
     /// Marks the log lines that a failed test prints.
     name: String,
-    dir: PathBuf,
+    dir: TempDir,
     /// Additional environment variables for every start.
     pub(crate) environment: Environment,
     /// Whether a server gets `enable-debug-command`, which Redis 6 does not know.
@@ -41,13 +42,7 @@ impl Process {
     /// When the directory cannot be created.
     #[must_use]
     pub fn new(name: &str) -> Self {
-        static SERIAL: AtomicU32 = AtomicU32::new(0);
-        let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
-        let dir = format!("holdfast-tests-{}-{serial}", std::process::id());
-        let dir = std::env::temp_dir().join(dir);
-        // A test that was killed has left its directory, and process ids are used again.
-        let _ = fs::remove_dir_all(&dir);
-        fs::create_dir_all(&dir).expect("a directory for the server");
+        let dir = TempDir::with_prefix("holdfast-tests-").expect("a directory for the server");
         Self {
             name: name.to_owned(),
             dir,
@@ -68,7 +63,7 @@ impl Process {
         command
             .args(["--port", &addr.port().to_string(), "--bind", &addr.ip().to_string()])
             .arg("--dir")
-            .arg(&self.dir)
+            .arg(self.dir.path())
             .args(["--save", ""]);
         if self.enables_debug {
             command.args(["--enable-debug-command", "yes"]);
@@ -132,11 +127,11 @@ impl Process {
     /// Its directory, which is deleted on drop.
     #[must_use]
     pub fn dir(&self) -> &Path {
-        &self.dir
+        self.dir.path()
     }
 
     fn log_path(&self) -> PathBuf {
-        self.dir.join("log")
+        self.dir().join("log")
     }
 
     /// Returns what it has logged since it was last started.
@@ -285,6 +280,5 @@ impl Drop for Process {
                 eprintln!("[{}] {line}", self.name);
             }
         }
-        let _ = fs::remove_dir_all(&self.dir);
     }
 }

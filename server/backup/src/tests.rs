@@ -1,7 +1,6 @@
 //! Writes backups of a counter, and reads them back.
 
 use std::io::Read;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
 
@@ -93,36 +92,28 @@ impl Source for Counter {
     }
 }
 
-struct Place(PathBuf);
+struct Place(tempfile::TempDir);
 
 impl Place {
-    fn new(name: &str) -> Self {
-        let dir =
-            std::env::temp_dir().join(format!("holdfast backup {} {name}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
-        Self(dir)
+    /// Its name has spaces, which the URL must keep.
+    fn new() -> Self {
+        Self(tempfile::TempDir::with_prefix("holdfast backup ").unwrap())
     }
 
     fn archive(&self, key: Option<&str>) -> Archive {
         let key = key.map(|text| {
-            std::fs::write(self.0.join("key"), text)
-                .map(|()| Key::read(&self.0.join("key")).unwrap())
+            std::fs::write(self.0.path().join("key"), text)
+                .map(|()| Key::read(&self.0.path().join("key")).unwrap())
                 .unwrap()
         });
         Archive::new(
             Store::at(&Location {
-                url: format!("file://{}/b", self.0.display()),
+                url: format!("file://{}/b", self.0.path().display()),
                 ..Location::default()
             })
             .unwrap(),
             key,
         )
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
@@ -158,7 +149,7 @@ fn ranges(archive: &Archive) -> Vec<(i64, i64)> {
 
 #[test]
 fn a_successor_continues_the_chain_and_a_gap_begins_another() {
-    let place = Place::new("chains");
+    let place = Place::new();
     let archive = place.archive(None);
     [1..3, 3..5, 8..10].into_iter().for_each(|counts| count(&archive, 1, counts, 0));
     count(&archive, 2, 10..20, 1);
@@ -180,7 +171,7 @@ fn a_successor_continues_the_chain_and_a_gap_begins_another() {
 
 #[test]
 fn pruning_keeps_every_moment_of_the_retention() {
-    let place = Place::new("pruning");
+    let place = Place::new();
     let archive = place.archive(None);
     [1..2, 5..7, 20..40].into_iter().for_each(|counts| count(&archive, 1, counts, 5));
     let [(from @ 21..=35, 40)] = ranges(&archive)[..] else { panic!("{:?}", ranges(&archive)) };
@@ -192,7 +183,7 @@ fn pruning_keeps_every_moment_of_the_retention() {
 #[test]
 fn each_object_that_is_missing_cut_or_altered_is_named() {
     for key in [None, Some("0123456789abcdef0123456789abcdef")] {
-        let place = Place::new("damage");
+        let place = Place::new();
         let archive = place.archive(key);
         count(&archive, 1, 1..4, 0);
         // The first segment only claims the chain's number.
@@ -203,7 +194,7 @@ fn each_object_that_is_missing_cut_or_altered_is_named() {
             .into_iter()
             .filter(|name| !name.ends_with("/0000000000") && name != "probe")
         {
-            let path = place.0.join("b").join(&name);
+            let path = place.0.path().join("b").join(&name);
             let (whole, mut flipped) =
                 (std::fs::read(&path).unwrap(), std::fs::read(&path).unwrap());
             flipped[whole.len() / 2] ^= 1;
@@ -226,7 +217,7 @@ fn each_object_that_is_missing_cut_or_altered_is_named() {
 
 #[test]
 fn only_its_key_opens_a_backup_however_the_file_is_saved() {
-    let (place, key) = (Place::new("keys"), "0123456789abcdef".repeat(2));
+    let (place, key) = (Place::new(), "0123456789abcdef".repeat(2));
     count(&place.archive(Some(&key)), 1, 1..2, 0);
     assert_eq!(restored(&place.archive(Some(&format!("\u{feff}{key}\r\n"))), None), Ok(2));
     for (key, why) in
@@ -238,7 +229,7 @@ fn only_its_key_opens_a_backup_however_the_file_is_saved() {
 
 #[test]
 fn a_retired_branch_is_restorable_until_the_retention_has_passed() {
-    let place = Place::new("branches");
+    let place = Place::new();
     let archive = place.archive(None);
     [3..6, 1..3].into_iter().for_each(|counts| count(&archive, 1, counts, 0));
     let end = |branch| restored(&archive.choose(branch)?, None);
@@ -256,11 +247,11 @@ fn a_retired_branch_is_restorable_until_the_retention_has_passed() {
 
 #[test]
 fn a_segment_of_another_history_is_refused() {
-    let (own, other) = (Place::new("own"), Place::new("other"));
+    let (own, other) = (Place::new(), Place::new());
     count(&own.archive(None), 1, 2..6, 0);
     count(&other.archive(None), 1, 1..5, 0);
     let name = "b/records/0000000001/0000000003";
-    std::fs::copy(other.0.join(name), own.0.join(name)).unwrap();
+    std::fs::copy(other.0.path().join(name), own.0.path().join(name)).unwrap();
     assert!(
         restored(&own.archive(None), None).unwrap_err().to_string().contains("does not continue")
     );

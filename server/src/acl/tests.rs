@@ -184,9 +184,8 @@ fn passwords_are_known_by_their_hashes() {
 
 #[test]
 fn a_file_is_taken_whole_or_not_at_all() {
-    let dir = std::env::temp_dir().join(format!("holdfast-acl-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("a directory");
-    let path = dir.join("users.acl");
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("users.acl");
     let users = users();
     users.set(b"alice", &words("on >pw ~a* +get (+set ~b*)")).expect("valid rules");
     file::save(&users, &path).expect("writable");
@@ -219,7 +218,6 @@ fn a_file_is_taken_whole_or_not_at_all() {
         );
         assert!(users.get(b"alice").is_some());
     }
-    std::fs::remove_dir_all(&dir).expect("ours");
 }
 
 #[test]

@@ -301,7 +301,8 @@ mod tests {
 
     #[test]
     fn events_reach_the_file_by_level() {
-        let path = std::env::temp_dir().join(format!("holdfast-log-{}", std::process::id()));
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("log");
         let (filter, handle) = reload::Layer::new(LevelFilter::INFO);
         let settings = Arc::clone(Config::default().settings());
         let layer = Lines { target: Target::File(path.clone()), syslog: None, settings };
@@ -314,7 +315,6 @@ mod tests {
             tracing::warn!("careful");
         });
         let text = std::fs::read_to_string(&path).expect("written");
-        std::fs::remove_file(&path).expect("removed");
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines.len(), 2, "{text}");
         assert!(lines[0].ends_with(" * listening on all port=6379"), "{text}");

@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn the_pid_file_is_there_while_it_is_held() {
-        let path = std::env::temp_dir().join(format!("holdfast-pid-{}", std::process::id()));
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("pid");
         let text = path.to_str().expect("utf-8");
         let config = match Config::from_args(["x", "--pidfile", text]) {
             Ok(Request::Serve(config)) => config,

@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 
@@ -11,20 +10,17 @@ use super::*;
 
 /// A directory that is deleted at the end, with a certificate authority `ca.pem` in it.
 struct Files {
-    dir: PathBuf,
+    dir: tempfile::TempDir,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Files {
     fn new() -> Self {
-        static SERIAL: AtomicU32 = AtomicU32::new(0);
-        let name = format!("holdfast-tls-{}-{}", std::process::id(), SERIAL.fetch_add(1, Relaxed));
-        let dir = std::env::temp_dir().join(name);
-        fs::create_dir_all(&dir).unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(Vec::<String>::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        fs::write(dir.join("ca.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
+        fs::write(dir.path().join("ca.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
         Self { dir, issuer: Issuer::new(params, key) }
     }
 
@@ -35,23 +31,17 @@ impl Files {
         params.distinguished_name.push(DnType::CommonName, name);
         params.not_after = date_time_ymd(2040, 1, 1);
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
-        fs::write(self.dir.join(format!("{name}.pem")), certificate.pem()).unwrap();
-        fs::write(self.dir.join(format!("{name}.key")), key.serialize_pem()).unwrap();
+        fs::write(self.dir.path().join(format!("{name}.pem")), certificate.pem()).unwrap();
+        fs::write(self.dir.path().join(format!("{name}.key")), key.serialize_pem()).unwrap();
     }
 
     fn options(&self, cert: &str, key: &str) -> Options {
         Options {
-            cert: self.dir.join(cert),
-            key: self.dir.join(key),
-            ca_file: self.dir.join("ca.pem"),
+            cert: self.dir.path().join(cert),
+            key: self.dir.path().join(key),
+            ca_file: self.dir.path().join("ca.pem"),
             ..Options::default()
         }
-    }
-}
-
-impl Drop for Files {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -86,7 +76,7 @@ fn what_cannot_be_used_is_named() {
     refused(&files.options("a.pem", "a.pem"), "there is no private key in it");
     let kind = "ENCRYPTED PRIVATE KEY";
     let encrypted = format!("-----BEGIN {kind}-----\nAAAA\n-----END {kind}-----\n");
-    fs::write(files.dir.join("secret.key"), encrypted).unwrap();
+    fs::write(files.dir.path().join("secret.key"), encrypted).unwrap();
     refused(&files.options("a.pem", "secret.key"), "the key is encrypted");
     refused(&Options { ca_file: PathBuf::new(), ..good.clone() }, "Either tls-ca-cert-file or");
     refused(&Options { protocols: "TLSv1.1".into(), ..good.clone() }, "'TLSv1.1' is not supported");
@@ -115,6 +105,6 @@ fn common_names_are_found() {
     let files = Files::new();
     files.issue("alice");
     let read = |path: &Path| CertificateDer::from_pem_file(path).unwrap();
-    assert_eq!(common_name(&read(&files.dir.join("alice.pem"))).as_deref(), Some("alice"));
+    assert_eq!(common_name(&read(&files.dir.path().join("alice.pem"))).as_deref(), Some("alice"));
     assert_eq!(common_name(b"not DER"), None);
 }

@@ -64,7 +64,8 @@ fn every_member_writes_a_backup_at_one_position_of_the_log() {
         for field in ["raft-cluster-id", "raft-term", "raft-index"] {
             assert!(file.windows(field.len()).any(|part| part == field.as_bytes()), "{field}");
         }
-        let place = tempdir(&format!("backup-{}", node.port));
+        let parent = tempfile::tempdir().unwrap();
+        let place = parent.path().join("restored");
         let done = restore(&node.dir().join("dump.rdb"), &place);
         assert!(done.status.success(), "{done:?}");
         let told = String::from_utf8_lossy(&done.stdout).into_owned();
@@ -73,18 +74,10 @@ fn every_member_writes_a_backup_at_one_position_of_the_log() {
         let server = Server::start_with_files(Kind::Ours, &[], &[("dump.rdb", &dump[..])]);
         let values = server.client().line("MGET a b").texts();
         assert_eq!(values[0], values[1], "half of a transaction is in the backup");
-        std::fs::remove_dir_all(&place).unwrap();
     }
     ends.store(true, Ordering::Relaxed);
     writing.join().unwrap();
     cluster.assert_alike();
-}
-
-/// A directory that does not exist yet.
-fn tempdir(name: &str) -> std::path::PathBuf {
-    let path = std::env::temp_dir().join(format!("holdfast-{}-{name}", std::process::id()));
-    let _ = std::fs::remove_dir_all(&path);
-    path
 }
 
 #[test]

@@ -81,11 +81,8 @@ fn timeout_closes_the_idle_but_not_subscribers() {
 #[test]
 fn a_unix_socket_serves_too() {
     for kind in server::available() {
-        let path = std::env::temp_dir().join(format!(
-            "holdfast-{}-{}.sock",
-            kind.name(),
-            std::process::id()
-        ));
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("socket");
         let server = Server::start(
             kind,
             &["--unixsocket", path.to_str().unwrap(), "--unixsocketperm", "700"],
@@ -96,8 +93,6 @@ fn a_unix_socket_serves_too() {
         let mode = std::fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
         assert!(c.line("CLIENT LIST").text().contains("laddr="));
-        drop(server);
-        let _ = std::fs::remove_file(path);
     }
 }
 
@@ -152,11 +147,8 @@ fn protected_mode_speaks_to_loopback_only() {
 #[test]
 fn a_configuration_file_is_read_and_rewritten() {
     for kind in server::available() {
-        let path = std::env::temp_dir().join(format!(
-            "holdfast-{}-{}.conf",
-            kind.name(),
-            std::process::id()
-        ));
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("holdfast.conf");
         let text = "# a comment\n\ntimeout 33\nmaxclients 50\nrequirepass \"from file\"\n\
                     maxmemory 100mb\nclient-output-buffer-limit pubsub 5mb 1mb 30\n";
         std::fs::write(&path, text).unwrap();
@@ -173,8 +165,6 @@ fn a_configuration_file_is_read_and_rewritten() {
         let rewritten = std::fs::read_to_string(&path).unwrap();
         assert!(rewritten.contains("timeout 77"), "{rewritten}");
         assert!(rewritten.contains("# a comment"), "comments stay");
-        drop(server);
-        std::fs::remove_file(path).unwrap();
     }
 }
 

@@ -3,8 +3,6 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::Client;
@@ -14,27 +12,17 @@ use holdfast_tests::wire::Reply;
 use holdfast_tests::{skip, wall_clock};
 
 /// A data directory that survives its servers.
-struct Dir(PathBuf);
+struct Dir(tempfile::TempDir);
 
 impl Dir {
     fn new() -> Self {
-        static SERIAL: AtomicU32 = AtomicU32::new(0);
-        let name = format!("{}-{}", std::process::id(), SERIAL.fetch_add(1, Relaxed));
-        let dir = std::env::temp_dir().join(format!("holdfast-restart-{name}"));
-        fs::create_dir_all(&dir).unwrap();
-        Self(dir)
+        Self(tempfile::tempdir().unwrap())
     }
 
     /// Starts a server in this directory. Dropping it sends SIGKILL.
     fn start(&self, args: &[&str]) -> Server {
-        let dir = ["--dir", self.0.to_str().unwrap()];
+        let dir = ["--dir", self.0.path().to_str().unwrap()];
         Server::start(Kind::Ours, &[&dir[..], args].concat())
-    }
-}
-
-impl Drop for Dir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 
@@ -223,7 +211,7 @@ fn the_scope_may_include_plain_locks() {
 fn a_damaged_file_is_told_and_not_ignored() {
     let dir = Dir::new();
     token(&dir.start(&[]).client().line("LOCK.ACQUIRE k a 1000"));
-    let path = dir.0.join("holdfast-locks");
+    let path = dir.0.path().join("holdfast-locks");
     let mut bytes = fs::read(&path).unwrap();
     bytes[25] ^= 1;
     fs::write(&path, bytes).unwrap();
@@ -242,7 +230,7 @@ fn a_server_without_locks_leaves_no_file() {
     let mut server = dir.start(&[]);
     assert!(server.client().line("SET k v NX PX 1000").is_ok());
     terminate(&mut server);
-    assert!(!dir.0.join("holdfast-locks").exists());
+    assert!(!dir.0.path().join("holdfast-locks").exists());
 }
 
 const JOURNAL: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
@@ -316,7 +304,7 @@ fn a_synced_journal_brings_locks_and_tokens_back() {
 #[test]
 fn a_restart_at_another_wall_time_neither_ends_locks_nor_keeps_them() {
     let dir = Dir::new();
-    let environment = match wall_clock::environment(&dir.0) {
+    let environment = match wall_clock::environment(dir.0.path()) {
         Ok(environment) => environment,
         Err(why) => return skip::unsupported(&format!("a wall clock that is set: {why}")),
     };
@@ -324,7 +312,7 @@ fn a_restart_at_another_wall_time_neither_ends_locks_nor_keeps_them() {
     let held = token(&server.client().line("LOCK.ACQUIRE k a 600000"));
     for seconds in [3_600, -3_600] {
         server.crash();
-        wall_clock::set(&dir.0, seconds);
+        wall_clock::set(dir.0.path(), seconds);
         server.start_again(&JOURNAL).unwrap();
         let mut client = server.client();
         assert!(client.cmd(&["LOCK.CHECK", "k", &held.to_string()]).is_ok(), "{seconds} s");
@@ -339,7 +327,7 @@ fn a_restart_at_another_wall_time_neither_ends_locks_nor_keeps_them() {
     let mut bytes = fs::read(&path).unwrap();
     bytes[60] ^= 1;
     fs::write(&path, bytes).unwrap();
-    wall_clock::set(&dir.0, 0);
+    wall_clock::set(dir.0.path(), 0);
     server.start_again(&JOURNAL).unwrap();
     assert!(server.client().cmd(&["LOCK.CHECK", "k", &held.to_string()]).is_ok());
 }
@@ -349,19 +337,19 @@ fn a_restart_at_another_wall_time_neither_ends_locks_nor_keeps_them() {
 #[test]
 fn a_wall_clock_that_is_set_right_is_followed_while_nothing_expires() {
     let dir = Dir::new();
-    let environment = match wall_clock::environment(&dir.0) {
+    let environment = match wall_clock::environment(dir.0.path()) {
         Ok(environment) => environment,
         Err(why) => return skip::unsupported(&format!("a wall clock that is set: {why}")),
     };
     for wrong_s in [7_200, -7_200] {
-        wall_clock::set(&dir.0, wrong_s);
+        wall_clock::set(dir.0.path(), wrong_s);
         let server = Server::start_in(Kind::Ours, &[], &environment);
         let mut client = server.client();
         let time_s = |client: &mut Client| client.line("TIME").elements()[0].int();
         let right_s = time_s(&mut client) - wrong_s;
         assert!(client.line("SET plain v").is_ok());
         let held = token(&client.line("LOCK.ACQUIRE k a 600000"));
-        wall_clock::set(&dir.0, 0);
+        wall_clock::set(dir.0.path(), 0);
         // While a lock is held, the server's clock is only slewed, and the log says so.
         wait_until_within(Duration::from_secs(60), "the log says how the clock runs", || {
             server.log().contains("runs ")

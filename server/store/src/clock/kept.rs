@@ -112,19 +112,17 @@ mod tests {
 
     #[test]
     fn what_is_kept_is_read_and_written_again_only_if_it_moved() {
-        let dir = std::env::temp_dir().join(format!("holdfast-clock-{}", std::process::id()));
-        fs::create_dir_all(&dir).unwrap();
-        assert_eq!(read(&dir), None);
-        keep(&dir, MOMENT).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(read(dir.path()), None);
+        keep(dir.path(), MOMENT).unwrap();
         if holdfast_os::boot_id().is_some() {
-            assert_eq!(read(&dir), Some(MOMENT));
+            assert_eq!(read(dir.path()), Some(MOMENT));
             let later = Moment { boot_ns: MOMENT.boot_ns + 9, clock_ns: MOMENT.clock_ns + 9 };
-            keep(&dir, later).unwrap();
-            assert_eq!(read(&dir), Some(MOMENT));
+            keep(dir.path(), later).unwrap();
+            assert_eq!(read(dir.path()), Some(MOMENT));
             let moved = Moment { clock_ns: later.clock_ns + MOVED_NS_MIN, ..later };
-            keep(&dir, moved).unwrap();
-            assert_eq!(read(&dir), Some(moved));
+            keep(dir.path(), moved).unwrap();
+            assert_eq!(read(dir.path()), Some(moved));
         }
-        fs::remove_dir_all(&dir).unwrap();
     }
 }

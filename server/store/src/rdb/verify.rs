@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_flipped_byte_and_a_cut_are_seen() {
-        let path = std::env::temp_dir().join(format!("holdfast-verify-{}", std::process::id()));
+        let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
         let mut file = b"REDIS0010".to_vec();
         file.extend(std::iter::repeat_n(7, 600_000));
         file.push(opcode::END);
@@ -76,6 +76,5 @@ mod tests {
             fs::write(&path, &file[..len]).unwrap();
             assert!(verify(&path).unwrap().is_some(), "cut at {len}");
         }
-        fs::remove_file(&path).unwrap();
     }
 }

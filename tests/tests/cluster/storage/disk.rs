@@ -5,7 +5,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received};
@@ -99,22 +98,18 @@ fn a_snapshot_that_was_cut_is_refused_at_the_start() {
 }
 
 /// A small file system in memory; unmounted when dropped.
-struct Mount(PathBuf);
+struct Mount(tempfile::TempDir);
 
 impl Mount {
     fn new(size: &str) -> Result<Self, String> {
-        static SERIAL: AtomicU32 = AtomicU32::new(0);
-        let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
-        let name = format!("holdfast-full-{}-{serial}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        fs::create_dir_all(&path).map_err(|error| error.to_string())?;
-        mount(&["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"], &path)?;
-        Ok(Self(path))
+        let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
+        mount(&["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"], dir.path())?;
+        Ok(Self(dir))
     }
 
     /// Takes all free space, as another program might. Returns the file.
     fn fill(&self) -> PathBuf {
-        let ballast = self.0.join("ballast");
+        let ballast = self.0.path().join("ballast");
         let mut file = fs::File::create(&ballast).unwrap();
         std::io::copy(&mut std::io::repeat(0), &mut file).unwrap_err();
         ballast
@@ -123,8 +118,7 @@ impl Mount {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
-        let _ = fs::remove_dir(&self.0);
+        let _ = Command::new("umount").arg("-l").arg(self.0.path()).status();
     }
 }
 
@@ -178,7 +172,7 @@ fn a_full_disk_holds_up_its_node_alone_until_there_is_room() {
         Err(why) => return skip::unsupported(&format!("a full disk: {why}")),
     };
     let mut cluster = Cluster::new(2, &[]);
-    let dir = disk.0.display().to_string();
+    let dir = disk.0.path().display().to_string();
     let full = cluster.add(&["--dir", &dir]);
     let id = cluster.nodes[full].number("raft_node_id").to_string();
     let moved = cluster.client().cmd(&["RAFT.TRANSFER_LEADER", &id]).text();
@@ -193,7 +187,7 @@ fn a_full_disk_holds_up_its_node_alone_until_there_is_room() {
     assert!(client.line("SET k v").is_ok());
     assert_kept(&mut client, &acknowledged);
     // Once there is room again, the node continues without a restart.
-    mount(&["-o", "remount,size=2g"], &disk.0).unwrap();
+    mount(&["-o", "remount,size=2g"], disk.0.path()).unwrap();
     wait_until("the node writes again", || {
         cluster.nodes[full].info("raft_error").as_deref() == Some("")
     });
@@ -208,7 +202,7 @@ fn a_cluster_whose_disks_are_full_answers_and_goes_on_once_there_is_room() {
         Ok(disk) => disk,
         Err(why) => return skip::unsupported(&format!("a full disk: {why}")),
     };
-    let dir = disk.0.display().to_string();
+    let dir = disk.0.path().display().to_string();
     let admin = holdfast_tests::server::free_port();
     let mut cluster = Cluster::new(1, &["--dir", &dir, "--admin-port", &admin.to_string()]);
     let acknowledged = fill_disk(&cluster.nodes[0]);
@@ -219,7 +213,7 @@ fn a_cluster_whose_disks_are_full_answers_and_goes_on_once_there_is_room() {
     assert!(told.contains("MISCONF the Raft log cannot be written: No space left"), "{told}");
     assert!(told.contains("goes on by itself"), "{told}");
     assert!(began.elapsed() < Duration::from_secs(2), "refused at once");
-    mount(&["-o", "remount,size=2g"], &disk.0).unwrap();
+    mount(&["-o", "remount,size=2g"], disk.0.path()).unwrap();
     wait_until("the node writes again", || cluster.nodes[0].client().line("SET k v").is_ok());
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
@@ -234,8 +228,10 @@ fn a_leader_whose_disk_fills_hands_over_without_an_error() {
         Err(why) => return skip::unsupported(&format!("a full disk: {why}")),
     };
     let admin = holdfast_tests::server::free_port();
-    let mut cluster =
-        Cluster::new(1, &["--dir", disk.0.to_str().unwrap(), "--admin-port", &admin.to_string()]);
+    let mut cluster = Cluster::new(
+        1,
+        &["--dir", disk.0.path().to_str().unwrap(), "--admin-port", &admin.to_string()],
+    );
     cluster.add(&[]);
     cluster.add(&[]);
     disk.fill();
@@ -261,7 +257,7 @@ fn with_all_disks_full_reads_and_the_way_out_stay_open() {
         Err(why) => return skip::unsupported(&format!("a full disk: {why}")),
     };
     let start = |disk: &Mount| {
-        Node::new(&["--dir", disk.0.to_str().unwrap(), "--raft-snapshot-log-size", "1gb"])
+        Node::new(&["--dir", disk.0.path().to_str().unwrap(), "--raft-snapshot-log-size", "1gb"])
     };
     let mut cluster = Cluster::form(disks.iter().map(start));
     let mut client = cluster.nodes[1].client();
@@ -272,7 +268,7 @@ fn with_all_disks_full_reads_and_the_way_out_stay_open() {
     cluster.settle();
     for disk in &disks {
         // What the two segments and the reserve take.
-        mount(&["-o", "remount,size=145m"], &disk.0).unwrap();
+        mount(&["-o", "remount,size=145m"], disk.0.path()).unwrap();
     }
     let refusal = (70..300).map(set).find(|reply| !reply.is_ok()).unwrap();
     assert!(refusal.is_error("MISCONF"), "{refusal:?}");
@@ -300,7 +296,7 @@ fn a_split_on_a_full_disk_waits_for_room_also_after_a_start() {
         Ok(disk) => disk,
         Err(why) => return skip::unsupported(&format!("a full disk: {why}")),
     };
-    let dir = disk.0.display().to_string();
+    let dir = disk.0.path().display().to_string();
     let mut cluster = Cluster::new(1, &["--dir", &dir]);
     let node = &mut cluster.nodes[0];
     assert!(node.client().line("MSET a 1 b 2").is_ok());
@@ -344,13 +340,8 @@ fn messages_from_another_cluster_are_ignored() {
 
 /// Three nodes whose disks can be slow or fail. `None`, reported loudly, if that is not possible here.
 fn with_disks_that_fail() -> Option<Cluster> {
-    static SERIAL: AtomicU32 = AtomicU32::new(0);
-    let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
-    let probe = std::env::temp_dir().join(format!("holdfast-slow-{}-{serial}", std::process::id()));
-    fs::create_dir_all(&probe).unwrap();
-    let possible = slow_disk::environment(&probe);
-    fs::remove_dir_all(&probe).unwrap();
-    if let Err(why) = possible {
+    let probe = tempfile::tempdir().unwrap();
+    if let Err(why) = slow_disk::environment(probe.path()) {
         skip::unsupported(&format!("slow disks: {why}"));
         return None;
     }

@@ -31,10 +31,8 @@ const TIME: Duration = Duration::from_millis(900);
 pub(crate) fn place() -> Option<Place> {
     static WORKS: OnceLock<Result<(), String>> = OnceLock::new();
     let works = WORKS.get_or_init(|| {
-        let probe = std::env::temp_dir().join(format!("holdfast-power-{}", std::process::id()));
-        let works = power::environment(&probe).map(drop);
-        power::clean(&probe);
-        works
+        let probe = tempfile::tempdir().unwrap();
+        power::environment(&probe.path().join("node")).map(drop)
     });
     if let Err(why) = works {
         skip::unsupported(&format!("power failures: {why}"));
