@@ -11,18 +11,19 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::time::Instant;
 
+use clap::Parser;
 use holdfast_tests::client::Client;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wire::Reply;
 
-fn argument(name: &str) -> Option<String> {
-    let mut args = std::env::args().skip_while(|arg| arg != name);
-    args.next();
-    args.next()
-}
-
-fn number(name: &str, default: usize) -> usize {
-    argument(name).and_then(|text| text.parse().ok()).unwrap_or(default)
+#[derive(Parser)]
+struct Options {
+    #[arg(long, default_value_t = 64)]
+    waiters: usize,
+    #[arg(long, default_value_t = 10_000)]
+    rounds: usize,
+    #[arg(long)]
+    addr: Option<SocketAddr>,
 }
 
 /// Takes the lock in turn until all rounds are over. Returns the delays of this client's grants in
@@ -54,16 +55,9 @@ fn take_turns(
 }
 
 fn main() -> ExitCode {
-    let (waiters, rounds) = (number("--waiters", 64), number("--rounds", 10_000));
+    let Options { waiters, rounds, addr } = Options::parse();
     let mut started = None;
-    let addr = match argument("--addr").map(|text| text.parse::<SocketAddr>()) {
-        Some(Ok(addr)) => addr,
-        Some(Err(error)) => {
-            println!("--addr: {error}");
-            return ExitCode::FAILURE;
-        }
-        None => started.insert(Server::start(Kind::Ours, &[])).addr(),
-    };
+    let addr = addr.unwrap_or_else(|| started.insert(Server::start(Kind::Ours, &[])).addr());
     let (released_ns, done) = (AtomicU64::new(0), AtomicUsize::new(0));
     let (began, all) = (Instant::now(), Mutex::new(Vec::new()));
     std::thread::scope(|scope| {
