@@ -181,14 +181,12 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read() {
-        let dir = std::env::temp_dir().join(format!("holdfast-locks-file-{}", std::process::id()));
-        fs::create_dir_all(&dir).unwrap();
-        assert_eq!(read(&dir).unwrap(), None);
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(read(dir.path()).unwrap(), None);
         let state = without_names(Stop::Clean, 5, 9);
-        write(&dir, &state).unwrap();
-        assert_eq!(read(&dir).unwrap(), Some(state));
-        fs::write(path(&dir), "holdfast-locks 1\n").unwrap();
-        assert_eq!(read(&dir).unwrap_err().kind(), io::ErrorKind::InvalidData);
-        fs::remove_dir_all(&dir).unwrap();
+        write(dir.path(), &state).unwrap();
+        assert_eq!(read(dir.path()).unwrap(), Some(state));
+        fs::write(path(dir.path()), "holdfast-locks 1\n").unwrap();
+        assert_eq!(read(dir.path()).unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 }
