@@ -1,27 +1,12 @@
 //! Tests of the quarantine after a restart.
 
 use holdfast_engine::host::GrantTarget;
+use tempfile::TempDir;
 
 use super::bounds::NAMES_MAX;
 use super::*;
 
 const DAY_MS: i64 = 86_400_000;
-
-struct Dir(PathBuf);
-
-impl Dir {
-    fn new(name: &str) -> Self {
-        let dir = std::env::temp_dir().join(format!("holdfast-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
-        Self(dir)
-    }
-}
-
-impl Drop for Dir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 fn grant(lifetime_ms: i64, token: u64) -> Grant<'static> {
     Grant { kind: GrantKind::Native, target: GrantTarget::Key(b"k"), lifetime_ms, token }
@@ -39,7 +24,7 @@ fn no_scan(_: i64) -> Option<HeldLocks> {
 }
 
 /// Grants a lock for a day, and lets `scan` say what is held a little later.
-fn grant_for_a_day(dir: &Dir, scan: impl FnOnce(&Quarantine) -> HeldLocks) -> Quarantine {
+fn grant_for_a_day(dir: &TempDir, scan: impl FnOnce(&Quarantine) -> HeldLocks) -> Quarantine {
     let (first, ..) = open(dir, Policy::Auto, 0);
     first.may_grant(grant(DAY_MS, 1), || 0).unwrap();
     first.lower(|| 0, no_scan);
@@ -51,16 +36,16 @@ fn allows(quarantine: &Quarantine, target: GrantTarget<'_>) -> bool {
     quarantine.may_grant(Grant { target, ..grant(10, 1) }, || 0).is_ok()
 }
 
-fn open(dir: &Dir, policy: Policy, now_us: u64) -> (Quarantine, i64, u64) {
+fn open(dir: &TempDir, policy: Policy, now_us: u64) -> (Quarantine, i64, u64) {
     let quarantine = Quarantine::default();
     let (left_ms, tokens) =
-        quarantine.open(&dir.0, policy, Recovery::Incomplete, 0, now_us).unwrap();
+        quarantine.open(dir.path(), policy, Recovery::Incomplete, 0, now_us).unwrap();
     (quarantine, left_ms, tokens)
 }
 
 #[test]
 fn a_crash_costs_the_longest_lock_and_no_token_twice() {
-    let dir = Dir::new("crash");
+    let dir = TempDir::new().unwrap();
     let (first, left_ms, tokens) = open(&dir, Policy::Auto, 0);
     assert_eq!((left_ms, tokens), (0, 0), "an empty directory is a new node");
     first.may_grant(grant(5_000, 1), || 0).unwrap();
@@ -85,7 +70,7 @@ fn a_crash_costs_the_longest_lock_and_no_token_twice() {
 
 #[test]
 fn a_crash_within_the_quarantine_changes_nothing() {
-    let dir = Dir::new("again");
+    let dir = TempDir::new().unwrap();
     open(&dir, Policy::Auto, 0).0.may_grant(grant(5_000, 1), || 0).unwrap();
     let before = open(&dir, Policy::Auto, 0).1;
     assert_eq!(open(&dir, Policy::Auto, 0).1, before);
@@ -93,10 +78,10 @@ fn a_crash_within_the_quarantine_changes_nothing() {
 
 #[test]
 fn a_clean_stop_leaves_what_was_held() {
-    let dir = Dir::new("clean");
+    let dir = TempDir::new().unwrap();
     let (first, ..) = open(&dir, Policy::Auto, 0);
     first.close(&held(0), 0, 0);
-    assert!(!file::path(&dir.0).exists(), "a server without locks leaves no file");
+    assert!(!file::path(dir.path()).exists(), "a server without locks leaves no file");
     first.may_grant(grant(5_000, 1), || 0).unwrap();
     first.refuse();
     assert!(first.may_grant(grant(5_000, 2), || 1 << 50).is_err());
@@ -113,11 +98,11 @@ fn a_clean_stop_leaves_what_was_held() {
 
 #[test]
 fn a_synced_journal_that_is_whole_costs_nothing() {
-    let dir = Dir::new("journaled");
+    let dir = TempDir::new().unwrap();
     let start = |recovery| {
         let quarantine = Quarantine::default();
         quarantine
-            .open(&dir.0, Policy::Auto, recovery, 0, 0)
+            .open(dir.path(), Policy::Auto, recovery, 0, 0)
             .map(|(left_ms, _)| (quarantine, left_ms))
     };
     let (first, _) = start(Recovery::Incomplete).unwrap();
@@ -131,7 +116,7 @@ fn a_synced_journal_that_is_whole_costs_nothing() {
 
 #[test]
 fn the_mark_falls_when_long_locks_are_no_longer_taken() {
-    let dir = Dir::new("lower");
+    let dir = TempDir::new().unwrap();
     let (first, ..) = open(&dir, Policy::Auto, 0);
     first.may_grant(grant(1_000, 1), || 0).unwrap();
     let mark_us = first.lifetime_ms.load(Acquire) as u64 * 1000;
@@ -147,7 +132,7 @@ fn the_mark_falls_when_long_locks_are_no_longer_taken() {
 
 #[test]
 fn a_long_lock_is_named_until_it_is_released() {
-    let dir = Dir::new("named");
+    let dir = TempDir::new().unwrap();
     let first = grant_for_a_day(&dir, |_| held(DAY_MS));
     let (second, left_ms, _) = open(&dir, Policy::Auto, 0);
     assert!(left_ms >= DAY_MS && second.left_for_all_ms(0) == 0);
@@ -157,12 +142,12 @@ fn a_long_lock_is_named_until_it_is_released() {
 
 #[test]
 fn a_forgotten_name_outlasts_runs_that_forget_nothing() {
-    let dir = Dir::new("inherited");
+    let dir = TempDir::new().unwrap();
     grant_for_a_day(&dir, |_| held(DAY_MS));
     for run in 0..3 {
         let next = Quarantine::default();
         next.set_journaled(true).unwrap();
-        let (_, tokens) = next.open(&dir.0, Policy::Auto, Recovery::Complete, 0, 0).unwrap();
+        let (_, tokens) = next.open(dir.path(), Policy::Auto, Recovery::Complete, 0, 0).unwrap();
         assert!(!allows(&next, GrantTarget::Key(b"k")) && allows(&next, GrantTarget::Key(b"j")));
         assert!(!allows(&next, GrantTarget::Lease(1)));
         assert!(allows(&next, GrantTarget::Lease(tokens + 1)));
@@ -176,7 +161,7 @@ fn a_forgotten_name_outlasts_runs_that_forget_nothing() {
 
 #[test]
 fn a_grant_during_the_scan_stays_covered() {
-    let dir = Dir::new("racing");
+    let dir = TempDir::new().unwrap();
     grant_for_a_day(&dir, |first| {
         first.may_grant(grant(DAY_MS / 2, 2), || 0).unwrap();
         held(0)
@@ -186,7 +171,7 @@ fn a_grant_during_the_scan_stays_covered() {
 
 #[test]
 fn the_bound_covers_the_locks_that_get_no_name() {
-    let dir = Dir::new("many");
+    let dir = TempDir::new().unwrap();
     grant_for_a_day(&dir, |_| {
         let mut locks = held(DAY_MS / 2);
         (0..NAMES_MAX).for_each(|n| locks.add(&n.to_le_bytes(), DAY_MS));
@@ -197,7 +182,7 @@ fn the_bound_covers_the_locks_that_get_no_name() {
 
 #[test]
 fn tokens_are_reserved_in_blocks() {
-    let dir = Dir::new("tokens");
+    let dir = TempDir::new().unwrap();
     let (first, ..) = open(&dir, Policy::Auto, 0);
     first.may_grant(grant(10, 1), || 0).unwrap();
     let reserved = first.tokens.load(Acquire);
@@ -218,17 +203,17 @@ fn lengths_are_rounded_up_by_little() {
 
 #[test]
 fn a_directory_that_cannot_be_written_grants_nothing() {
-    let dir = Dir::new("gone");
+    let dir = TempDir::new().unwrap();
     let (first, ..) = open(&dir, Policy::Auto, 0);
-    std::fs::remove_dir_all(&dir.0).unwrap();
+    std::fs::remove_dir_all(dir.path()).unwrap();
     assert_eq!(first.may_grant(grant(10, 1), || 0).unwrap_err().code(), "MISCONF");
 }
 
 #[test]
 fn locks_that_were_loaded_count_as_granted() {
-    let dir = Dir::new("loaded");
+    let dir = TempDir::new().unwrap();
     let quarantine = Quarantine::default();
-    quarantine.open(&dir.0, Policy::Auto, Recovery::Incomplete, 70_000, 0).unwrap();
+    quarantine.open(dir.path(), Policy::Auto, Recovery::Incomplete, 70_000, 0).unwrap();
     quarantine.lower(|| 5, no_scan);
     quarantine.may_grant(grant(5, 1), || 0).unwrap();
     assert!(open(&dir, Policy::Auto, 0).1 >= 70_000);
