@@ -199,7 +199,8 @@ mod tests {
 
     #[test]
     fn a_directory_has_one_holder_whose_name_is_told() {
-        let dir = std::env::temp_dir().join(format!("holdfast-claim-{}", std::process::id()));
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("data");
         files::create_dir(&dir).unwrap();
         let first = Claims::default();
         assert!(!first.any());
@@ -222,7 +223,5 @@ mod tests {
         assert!(second.take(&link).unwrap());
         let gone = Claims::default().take(&dir.join("nosuch")).unwrap_err();
         assert_eq!(gone.kind(), io::ErrorKind::NotFound);
-        fs::remove_file(&link).unwrap();
-        fs::remove_dir_all(&dir).unwrap();
     }
 }
