@@ -174,7 +174,8 @@ mod tests {
 
     #[test]
     fn what_is_saved_is_read_and_is_the_servers_alone() {
-        let dir = std::env::temp_dir().join(format!("holdfast-identity-{}", std::process::id()));
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("raft");
         assert_eq!(Identity::load(&dir).unwrap(), None);
         known().save(&dir).unwrap();
         assert_eq!(Identity::load(&dir).unwrap(), Some(known()));
@@ -183,6 +184,5 @@ mod tests {
         fs::write(path(&dir), "holdfast-identity 2\n").unwrap();
         let error = Identity::load(&dir).unwrap_err();
         assert!(error.to_string().contains("damaged"), "{error}");
-        fs::remove_dir_all(&dir).unwrap();
     }
 }

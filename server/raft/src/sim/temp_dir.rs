@@ -1,10 +1,9 @@
 //! Directories for tests.
 
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::path::Path;
 
 /// A temporary directory, removed on drop.
-pub struct TempDir(PathBuf);
+pub struct TempDir(tempfile::TempDir);
 
 impl TempDir {
     /// One in the system's temporary directory.
@@ -19,31 +18,17 @@ impl TempDir {
     }
 
     fn under(parent: &Path) -> Self {
-        static SERIAL: AtomicU32 = AtomicU32::new(0);
-        let name = format!(
-            "holdfast-log-{}-{}",
-            std::process::id(),
-            SERIAL.fetch_add(1, Ordering::Relaxed)
-        );
-        let path = parent.join(name);
-        std::fs::create_dir_all(&path).expect("a directory");
-        Self(path)
+        Self(tempfile::TempDir::with_prefix_in("holdfast-log-", parent).expect("a directory"))
     }
 
     /// Where it is.
     pub fn path(&self) -> &Path {
-        &self.0
+        self.0.path()
     }
 }
 
 impl Default for TempDir {
     fn default() -> Self {
         Self::new()
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
     }
 }
