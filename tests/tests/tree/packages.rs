@@ -126,9 +126,8 @@ fn kubernetes_manifests_fit_server_and_image() {
     assert_eq!(*map, set["template"]["spec"]["volumes"][0]["configMap"]["name"]);
 
     // The server's configuration: a file that is mounted, and arguments.
-    let dir = std::env::temp_dir().join(format!("holdfast-packages-{}", std::process::id()));
-    fs::create_dir_all(&dir).unwrap();
-    let file = dir.join("holdfast.conf");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("holdfast.conf");
     let configured = of_kind("ConfigMap").next().unwrap()["data"]["holdfast.conf"].as_str();
     fs::write(&file, configured.unwrap()).unwrap();
     let mut args = strings(&container["args"]);
@@ -142,7 +141,6 @@ fn kubernetes_manifests_fit_server_and_image() {
     args[0] = file.to_str().unwrap().to_owned();
     let args: Vec<String> = args.iter().map(|arg| arg.replace("$(ZONE)", "zone-a")).collect();
     let config = accepted("kubernetes", &args);
-    fs::remove_dir_all(&dir).unwrap();
 
     let ports: Vec<(&str, String)> = container["ports"]
         .as_array()
@@ -181,26 +179,24 @@ fn kubernetes_manifests_fit_server_and_image() {
 
 #[test]
 fn the_container_passes_secrets_on_unchanged() {
-    let dir = std::env::temp_dir().join(format!("holdfast-entrypoint-{}", std::process::id()));
-    fs::create_dir_all(&dir).unwrap();
+    let dir = tempfile::tempdir().unwrap();
     // Stands in for the server, and keeps what it is given on standard input.
-    let server = dir.join("holdfast-server");
+    let server = dir.path().join("holdfast-server");
     fs::write(&server, "#!/bin/sh\necho \"$*\"\ncat >\"${0%/*}/holdfast.conf\"\n").unwrap();
     assert!(Command::new("chmod").arg("755").arg(&server).status().unwrap().success());
     let password = r#"two words, "quotes", \x41, $HOME, `id` and 'more'"#;
     let output = Command::new("sh")
         .arg(path("docker/entrypoint"))
         .args(["--port", "7000"])
-        .env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap()))
+        .env("PATH", format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap()))
         .env("HOLDFAST_PASSWORD", password)
         .env("HOLDFAST_RAFT_SECRET", "secret")
         .env("HOLDFAST_JOIN", "a:6379\nb:6379")
         .output()
         .unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout), "--port 7000 -\n", "{output:?}");
-    let file = dir.join("holdfast.conf").display().to_string();
+    let file = dir.path().join("holdfast.conf").display().to_string();
     let config = accepted("entrypoint", &[file, "--raft".to_owned(), "yes".to_owned()]);
-    fs::remove_dir_all(&dir).unwrap();
     assert_eq!(value(&config, "requirepass"), password);
     assert_eq!(value(&config, "raft-secret"), "secret");
     assert_eq!(value(&config, "raft-join"), "a:6379 b:6379");
