@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use data_encoding::HEXLOWER_PERMISSIVE;
 use holdfast_engine::command::{Args, Flags};
 use hyper::{Response, StatusCode};
 use redis_protocol::resp3::decode::complete::decode;
@@ -106,30 +107,18 @@ fn argument(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.clone().into_bytes()),
         Value::Number(number) => Some(number.to_string().into_bytes()),
-        Value::Object(fields) => from_hex(fields.get("hex")?.as_str()?),
+        Value::Object(fields) => {
+            HEXLOWER_PERMISSIVE.decode(fields.get("hex")?.as_str()?.as_bytes()).ok()
+        }
         _ => None,
     }
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let pairs = text.as_bytes().chunks(2);
-    pairs
-        .map(|pair| match pair {
-            [high, low] => u8::try_from(digit(*high)? * 16 + digit(*low)?).ok(),
-            _ => None,
-        })
-        .collect()
 }
 
 /// Bytes as JSON: a string, or hex digits if they are no text.
 pub(super) fn bytes(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.into(),
-        Err(_) => {
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            json!({ "hex": hex })
-        }
+        Err(_) => json!({ "hex": HEXLOWER_PERMISSIVE.encode(bytes) }),
     }
 }
 
