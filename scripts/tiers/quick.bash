@@ -6,7 +6,7 @@
 quick_tests=(
     'every command, by transcripts on a server and at a follower|transcripts our_server_follows a_follower_follows'
     'a failover, RedLock and released backups, on real processes|smoke failover:: redlock:: backups::'
-    'the stored data and the names of every release|tree releases::'
+    'the stored data of every release|tree releases::'
 )
 
 # A subject, and after the bar the package whose unit tests run.

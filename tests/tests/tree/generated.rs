@@ -7,7 +7,7 @@ mod commands;
 mod completions;
 mod directives;
 mod manual_page;
-pub(crate) mod metrics;
+mod metrics;
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! This build keeps the promises of the released commits in `tests/releases/commits.txt`.
+//! This build opens the stored data of the released commits in `tests/releases/commits.txt`.
 //!
 //! Each commit has a folder there, which [`record`] wrote with that commit's server. So these tests
 //! need no old program.
@@ -7,7 +7,6 @@
 mod data;
 mod jobs;
 mod memory;
-mod surface;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -33,7 +32,6 @@ fn record() {
     let folder = folders().into_iter().find(|folder| !folder.exists());
     let folder = folder.expect("a commit in commits.txt that has no folder yet");
     fs::create_dir_all(folder.join("data")).unwrap();
-    surface::record(&program, folder.file_name().unwrap().to_str().unwrap());
     data::record(&program, &folder.join("data"));
     jobs::record(&program, &folder);
 }

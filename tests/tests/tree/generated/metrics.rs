@@ -4,7 +4,12 @@
 //! are read from the string literals. `releases` checks that none is missed.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
+
+use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::server::free_port;
 
 use super::NOTICE;
 
@@ -60,7 +65,7 @@ fn description(literals: &[Literal], at: usize) -> Option<String> {
     }
 }
 
-pub(crate) fn reference() -> String {
+pub(super) fn reference() -> String {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/src/admin_port/metrics");
     let mut text = format!("# Metrics\n\n<!-- {NOTICE} -->\n\n{INTRODUCTION}");
     for (title, file) in SECTIONS {
@@ -73,4 +78,37 @@ pub(crate) fn reference() -> String {
         }
     }
     text
+}
+
+#[test]
+fn the_reference_has_every_metric_that_a_cluster_serves() {
+    let ports = [free_port(), free_port()];
+    let start =
+        |port: &u16| Node::new(&["--admin-port", &port.to_string(), "--admin-token", "token"]);
+    let cluster = Cluster::form(ports.iter().map(start));
+    // Some metrics need a key, a snapshot, a second group or an error.
+    for line in ["SET key value", "BGREWRITEAOF", "RAFT.GROUP SPLIT 0"] {
+        let reply = cluster.nodes[0].operate(line);
+        assert!(!reply.is_any_error(), "{line}: {reply:?}");
+    }
+    assert!(cluster.nodes[0].operate("NOSUCH").is_any_error());
+
+    let reference = reference();
+    for port in ports {
+        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
+        let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\
+                       Authorization: Bearer token\r\nConnection: close\r\n\r\n";
+        stream.write_all(request.as_bytes()).unwrap();
+        let mut page = String::new();
+        stream.read_to_string(&mut page).unwrap();
+        assert!(page.contains("# TYPE "), "{page}");
+        for name in page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next())
+        {
+            let is_listed = |ending| reference.contains(&format!("| `{name}{ending}` |"));
+            assert!(
+                is_listed("") || is_listed("_total"),
+                "the reference's generator misses {name}"
+            );
+        }
+    }
 }

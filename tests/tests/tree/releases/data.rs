@@ -28,16 +28,22 @@ enum Fixture {
     EightGroups,
     /// The continuous backup of a cluster: a snapshot, and records behind it.
     Backup,
+    /// The folder `raft/rescued`, in which a member has saved its data.
+    Rescued,
+    /// The same with a file for each of eight groups.
+    RescuedGroups,
 }
 
 impl Fixture {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 8] = [
         Self::Rdb,
         Self::Journal,
         Self::RaftLog,
         Self::RaftSnapshot,
         Self::EightGroups,
         Self::Backup,
+        Self::Rescued,
+        Self::RescuedGroups,
     ];
 
     fn name(self) -> &'static str {
@@ -48,11 +54,36 @@ impl Fixture {
             Self::RaftSnapshot => "raft-snapshot",
             Self::EightGroups => "eight-groups",
             Self::Backup => "backup",
+            Self::Rescued => "rescued",
+            Self::RescuedGroups => "rescued-groups",
         }
     }
 
     fn is_raft(self) -> bool {
-        !matches!(self, Self::Rdb | Self::Journal | Self::Backup)
+        matches!(self, Self::RaftLog | Self::RaftSnapshot | Self::EightGroups)
+    }
+
+    /// Whether it is opened with `--restore`.
+    fn is_restored(self) -> bool {
+        matches!(self, Self::Backup | Self::Rescued | Self::RescuedGroups)
+    }
+
+    /// The command that founds its cluster.
+    fn init(self) -> &'static str {
+        match self {
+            Self::EightGroups | Self::RescuedGroups => "RAFT.CLUSTER INIT GROUPS 8",
+            _ => "RAFT.CLUSTER INIT",
+        }
+    }
+
+    /// The position of the first release that wrote it, in `commits.txt`.
+    fn first_release(self) -> usize {
+        match self {
+            Self::Rdb | Self::Journal | Self::RaftLog | Self::RaftSnapshot => 0,
+            Self::EightGroups => 1,
+            Self::Backup => 2,
+            Self::Rescued | Self::RescuedGroups => 9,
+        }
     }
 
     fn args(self) -> &'static [&'static str] {
@@ -60,7 +91,7 @@ impl Fixture {
             Self::Journal => &["--appendonly", "yes", "--appendfsync", "always"],
             // The least size, so that `FILLER_LEN` bytes cause a snapshot.
             Self::RaftSnapshot => &["--raft-snapshot-log-size", "65536"],
-            Self::Rdb | Self::RaftLog | Self::EightGroups | Self::Backup => &[],
+            _ => &[],
         }
     }
 }
@@ -174,7 +205,7 @@ fn snapshot(client: &mut Client, fixture: Fixture) {
             std::thread::sleep(BACKUP_TIME);
             assert!(client.line("CONFIG SET backup-interval 3600").is_ok());
         }
-        Fixture::Rdb | Fixture::RaftLog | Fixture::EightGroups => {}
+        _ => {}
     }
 }
 
@@ -188,10 +219,15 @@ fn url_of(store: &Process) -> String {
     format!("file://{}/backup", store.dir().display())
 }
 
-/// Starts `server` again on what `program` restores from the backup in `store`.
-fn restore(program: &mut Command, store: &Process, server: &mut Server) {
+/// Starts `server` again on what `program` restores from the fixture in `store`.
+fn restore(program: &mut Command, fixture: Fixture, store: &Process, server: &mut Server) {
     server.crash();
-    program.arg("--dir").arg(server.dir()).args(["--restore", &url_of(store)]);
+    empty(server);
+    let source = match fixture {
+        Fixture::Backup => url_of(store),
+        _ => store.dir().join("rescued").display().to_string(),
+    };
+    program.arg("--dir").arg(server.dir()).args(["--restore", &source]);
     let output = program.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     server.start_again(&[]).unwrap();
@@ -213,7 +249,34 @@ fn folder_of_records() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/protocol-2")
 }
 
-/// Writes all fixtures that the release can make.
+/// A cluster of one member that runs `program`.
+fn found(program: &Path, fixture: Fixture, args: &[&str]) -> Node {
+    let place = Place { program: Some(program.to_owned()), ..Place::default() };
+    let node = Node::at(&place, args);
+    assert!(!node.operate(fixture.init()).is_any_error());
+    wait_until_serving(&node);
+    node
+}
+
+/// Leaves a backup or rescued files in `store`. Returns the queries.
+fn fill_store(program: &Path, fixture: Fixture, store: &Process) -> Vec<String> {
+    if fixture == Fixture::Backup {
+        let node = found(program, fixture, &["--backup-url", &url_of(store), "--backup-lag", "1"]);
+        let queries = write_seed(&mut node.client(), fixture);
+        std::thread::sleep(BACKUP_TIME);
+        return queries;
+    }
+    let mut node = found(program, fixture, &[]);
+    let queries = write_seed(&mut node.client(), fixture);
+    // A member that finds this folder saves its data there when it stops.
+    let rescued = node.dir().join("raft/rescued");
+    fs::create_dir(&rescued).unwrap();
+    assert_eq!(node.stop(), Some(0));
+    fs::rename(rescued, store.dir().join("rescued")).unwrap();
+    queries
+}
+
+/// Writes all fixtures.
 pub(super) fn record(program: &Path, folder: &Path) {
     for fixture in Fixture::ALL {
         let archive = folder.join(format!("{}.tar.gz", fixture.name()));
@@ -221,37 +284,19 @@ pub(super) fn record(program: &Path, folder: &Path) {
             queries.iter().map(|query| format!("> {query}\n{}\n", ask(client, query))).collect()
         };
         let replies = if fixture.is_raft() {
-            let place = Place { program: Some(program.to_owned()), ..Place::default() };
-            let mut node = Node::at(&place, fixture.args());
-            let groups = if fixture == Fixture::EightGroups { " GROUPS 8" } else { "" };
-            if node.operate(&format!("RAFT.CLUSTER INIT{groups}")).is_any_error() {
-                assert_eq!(
-                    fixture,
-                    Fixture::EightGroups,
-                    "only groups came after the first release"
-                );
-                continue;
-            }
-            wait_until_serving(&node);
+            let mut node = found(program, fixture, fixture.args());
             let queries = write_seed(&mut node.client(), fixture);
             node.kill();
             pack(&node, &archive);
             node.start();
             wait_until_serving(&node);
             transcript(&mut node.client(), queries)
-        } else if fixture == Fixture::Backup {
+        } else if fixture.is_restored() {
             let store = Process::new("store");
-            let place = Place { program: Some(program.to_owned()), ..Place::default() };
-            let mut node =
-                Node::at(&place, &["--backup-url", &url_of(&store), "--backup-lag", "1"]);
-            assert!(!node.operate("RAFT.CLUSTER INIT").is_any_error());
-            wait_until_serving(&node);
-            let queries = write_seed(&mut node.client(), fixture);
-            std::thread::sleep(BACKUP_TIME);
-            node.kill();
+            let queries = fill_store(program, fixture, &store);
             pack(&store, &archive);
             let mut server = Server::start_release(program, &[]);
-            restore(&mut Command::new(program), &store, &mut server);
+            restore(&mut Command::new(program), fixture, &store, &mut server);
             transcript(&mut server.client(), queries)
         } else {
             let mut server = Server::start_release(program, fixture.args());
@@ -271,10 +316,14 @@ pub(super) fn record(program: &Path, folder: &Path) {
     }
 }
 
-/// Replaces the data in the directory of a process that does not run.
-pub(super) fn unpack(process: &Process, archive: &Path) {
+fn empty(process: &Process) {
     fs::remove_dir_all(process.dir()).unwrap();
     fs::create_dir(process.dir()).unwrap();
+}
+
+/// Replaces the data in the directory of a process that does not run.
+pub(super) fn unpack(process: &Process, archive: &Path) {
+    empty(process);
     tar(process.dir(), &["--extract", "--no-same-owner"], archive);
 }
 
@@ -290,13 +339,10 @@ fn assert_replies(client: &mut Client, transcript: &str, archive: &Path) {
 
 fn assert_opens(fixture: Fixture) {
     let file = |folder: &Path, ending| folder.join(format!("data/{}.{ending}", fixture.name()));
-    // The first release that wrote it.
-    let first = match fixture {
-        Fixture::EightGroups => 1,
-        Fixture::Backup => 2,
-        _ => 0,
-    };
-    for folder in folders()[first..].iter().chain(&fixture.is_raft().then(folder_of_records)) {
+    for folder in folders()[fixture.first_release()..]
+        .iter()
+        .chain(&fixture.is_raft().then(folder_of_records))
+    {
         let archive = file(folder, "tar.gz");
         let text = fs::read_to_string(file(folder, "txt")).unwrap();
         let (recorded_s, transcript) = text.split_once('\n').unwrap();
@@ -316,12 +362,12 @@ fn assert_opens(fixture: Fixture) {
                 assert_replies(&mut node.client(), transcript, &archive);
                 node.kill();
             }
-        } else if fixture == Fixture::Backup {
+        } else if fixture.is_restored() {
             let store = Process::new("store");
             unpack(&store, &archive);
             let mut server = Server::start_in(Kind::Ours, &[], &environment);
             let mut program = Command::new(Kind::Ours.binary().unwrap());
-            restore(program.envs(environment), &store, &mut server);
+            restore(program.envs(environment), fixture, &store, &mut server);
             assert_replies(&mut server.client(), transcript, &archive);
         } else {
             let mut server = Server::start_in(Kind::Ours, fixture.args(), &environment);
@@ -366,4 +412,14 @@ fn released_directories_of_eight_groups_open() {
 #[test]
 fn released_continuous_backups_are_restored() {
     assert_opens(Fixture::Backup);
+}
+
+#[test]
+fn released_rescued_files_are_restored() {
+    assert_opens(Fixture::Rescued);
+}
+
+#[test]
+fn released_rescued_files_of_eight_groups_are_restored() {
+    assert_opens(Fixture::RescuedGroups);
 }
