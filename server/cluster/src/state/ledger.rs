@@ -253,7 +253,7 @@ wire_struct!(Prepared: attempt, at, locks, proposal, pieces);
 wire_struct!(Decided: token, returns);
 wire_struct!(Saved: slots, limits, ledger);
 
-/// Nothing follows a layout. Version 2 of the protocol spreads all keys, and has no bytes for that.
+/// Nothing follows a layout. One of protocol 2 ends before its prefixes to spread, and spreads all keys.
 impl Wire for Layout {
     fn put(&self, out: &mut Vec<u8>) {
         self.shifts.put(out);
@@ -261,9 +261,7 @@ impl Wire for Layout {
         self.children.put(out);
         self.retired.put(out);
         self.has_source.put(out);
-        if !self.spread.is_empty() {
-            self.spread.put(out);
-        }
+        self.spread.put(out);
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
@@ -278,7 +276,7 @@ impl Wire for Layout {
     }
 }
 
-/// Nothing follows a ledger. Version 1 of the protocol has neither programs nor a layout, and no bytes for them.
+/// Nothing follows a ledger. Old snapshots may end before its programs, or before its layout.
 impl Wire for Ledger {
     fn put(&self, out: &mut Vec<u8>) {
         self.prepared.put(out);
@@ -286,13 +284,8 @@ impl Wire for Ledger {
         (self.epoch, self.last_group).put(out);
         self.locked.put(out);
         (self.are_all_locked, self.reserved_until_ms).put(out);
-        let has_layout = self.layout != Layout::default();
-        if has_layout || self.programs != Programs::default() {
-            self.programs.put(out);
-        }
-        if has_layout {
-            self.layout.put(out);
-        }
+        self.programs.put(out);
+        self.layout.put(out);
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {

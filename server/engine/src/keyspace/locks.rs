@@ -241,29 +241,22 @@ impl Locks {
 }
 
 /// Version of the format of [`Locks::save`]. The format is persisted: a change needs a new version.
-const VERSION: u8 = 1;
-/// Written only if a lease has no copy in some Raft group, which releases before it do not know.
-const WITH_RANGES: u8 = 2;
-/// Written only while a Raft group remembers a lost lease.
-const WITH_LOST: u8 = 3;
+const VERSION: u8 = 3;
+/// Is only read. It lacks the lost leases.
+const WITHOUT_LOST: u8 = 2;
+/// Is only read. It also lacks the ranges, so each lease has a copy in every Raft group.
+const WITHOUT_RANGES: u8 = 1;
 
 impl Locks {
     /// Encodes the counter and the leases for a snapshot: `version u8 | token u64 | count u32 |
-    /// lease*`.
+    /// lease* | count u32 | lost*`. Numbers are little-endian.
     ///
-    /// Lease: `id u64 | ttl_ms i64 | expires_at i64 | count u32 | key*`. Key: `db u16 | length u32
-    /// | bytes`. Numbers are little-endian. From version 2 a lease ends with `count u32 | (first u16 | end u16)*`.
-    /// Version 3 ends with the lost leases: `count u32 | (id u64 | until i64)*`.
+    /// Lease: `id u64 | ttl_ms i64 | expires_at i64 | count u32 | key* | count u32 | (first u16 | end u16)*`.
+    /// Key: `db u16 | length u32 | bytes`. Lost: `id u64 | until i64`.
     #[must_use]
     pub fn save(&self) -> Vec<u8> {
         let leases = self.leases();
-        let has_ranges = leases.by_id.values().any(|lease| lease.ranges != [SlotRange::ALL]);
-        let version = match leases.lost.ids().is_empty() {
-            false => WITH_LOST,
-            true if has_ranges => WITH_RANGES,
-            true => VERSION,
-        };
-        let mut out = vec![version];
+        let mut out = vec![VERSION];
         out.extend_from_slice(&self.token().to_le_bytes());
         out.extend_from_slice(&(leases.by_id.len() as u32).to_le_bytes());
         for (id, lease) in &leases.by_id {
@@ -276,23 +269,14 @@ impl Locks {
                 out.extend_from_slice(&(key.len() as u32).to_le_bytes());
                 out.extend_from_slice(key);
             }
-            if version >= WITH_RANGES {
-                out.extend_from_slice(&(lease.ranges.len() as u32).to_le_bytes());
-                out.extend(
-                    lease
-                        .ranges
-                        .iter()
-                        .flat_map(|of| [of.first, of.end])
-                        .flat_map(u16::to_le_bytes),
-                );
-            }
+            out.extend_from_slice(&(lease.ranges.len() as u32).to_le_bytes());
+            let slots = lease.ranges.iter().flat_map(|range| [range.first, range.end]);
+            out.extend(slots.flat_map(u16::to_le_bytes));
         }
-        if version == WITH_LOST {
-            out.extend((leases.lost.by_end().len() as u32).to_le_bytes());
-            for (until, id) in leases.lost.by_end() {
-                out.extend(id.to_le_bytes());
-                out.extend(until.0.to_le_bytes());
-            }
+        out.extend((leases.lost.by_end().len() as u32).to_le_bytes());
+        for (until, id) in leases.lost.by_end() {
+            out.extend(id.to_le_bytes());
+            out.extend(until.0.to_le_bytes());
         }
         out
     }
@@ -300,7 +284,9 @@ impl Locks {
     /// Loads the result of [`Locks::save`]. Its leases replace the present ones; the counter
     /// becomes the greater of both. Returns `None` and changes nothing if the bytes are invalid.
     pub fn restore(&self, bytes: &[u8]) -> Option<()> {
-        let (version @ &(VERSION..=WITH_LOST), mut rest) = bytes.split_first()? else {
+        let (version @ &(WITHOUT_RANGES | WITHOUT_LOST | VERSION), mut rest) =
+            bytes.split_first()?
+        else {
             return None;
         };
         let token = u64::from_le_bytes(take(&mut rest)?);
@@ -318,7 +304,7 @@ impl Locks {
                 keys.insert((db, key.into()));
             }
             let mut ranges = vec![SlotRange::ALL];
-            if *version >= WITH_RANGES {
+            if *version != WITHOUT_RANGES {
                 let count = u32::from_le_bytes(take(&mut rest)?);
                 let mut slot = || take(&mut rest).map(u16::from_le_bytes);
                 ranges = (0..count)
@@ -327,7 +313,7 @@ impl Locks {
             }
             restored.insert(id, Lease { ttl_ms, expires_at, keys, ranges });
         }
-        if *version == WITH_LOST {
+        if *version == VERSION {
             for _ in 0..u32::from_le_bytes(take(&mut rest)?) {
                 let id = u64::from_le_bytes(take(&mut rest)?);
                 restored.lost.insert(id, UnixMillis(i64::from_le_bytes(take(&mut rest)?)));
@@ -369,7 +355,7 @@ mod tests {
             assert!(other.restore(&bytes[..len]).is_none());
         }
         // This format is frozen, because existing snapshots have it.
-        assert_eq!(bytes[..13], [1, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0]);
+        assert_eq!(bytes[..13], [3, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0]);
     }
 
     #[test]

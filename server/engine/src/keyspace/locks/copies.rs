@@ -198,16 +198,20 @@ mod tests {
     fn the_bytes_of_a_lease_with_ranges_are_frozen() {
         let locks = Locks::default();
         assert!(locks.add_lease(7, 5, UnixMillis(1)));
-        assert_eq!(locks.save()[0], 1);
+        let lease = b"\0\0\0\0\0\0\0\0\x01\0\0\0\x07\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\0\0\0\0";
+        let assert_read = |parts: &[&[u8]]| {
+            let read = Locks::default();
+            assert_eq!(read.restore(&parts.concat()), Some(()));
+            assert_eq!(read.lease(7, UnixMillis(1)), locks.lease(7, UnixMillis(1)));
+        };
+        assert_read(&[b"\x01", lease]);
         locks.clear_ranges(7);
         locks.add_range(7, SlotRange { first: 3, end: 258 });
-        let bytes =
-            b"\x02\0\0\0\0\0\0\0\0\x01\0\0\0\x07\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\
-            \0\0\0\0\x01\0\0\0\x03\0\x02\x01";
-        assert_eq!(locks.save(), bytes);
-        let read = Locks::default();
-        assert_eq!(read.restore(bytes), Some(()));
-        assert_eq!(read.lease(7, UnixMillis(1)), locks.lease(7, UnixMillis(1)));
+        let ranges = b"\x01\0\0\0\x03\0\x02\x01";
+        assert_read(&[b"\x02", lease, ranges]);
+        let current: [&[u8]; 4] = [b"\x03", lease, ranges, b"\0\0\0\0"];
+        assert_read(&current);
+        assert_eq!(locks.save(), current.concat());
     }
 
     fn copy(locks: &Locks, id: u64, now_ms: i64) -> bool {
@@ -230,7 +234,7 @@ mod tests {
         assert!(copy(&locks, 8, 15 + GRACE_MS));
         assert!(!copy(&locks, 7, 15 + GRACE_MS));
         assert!(copy(&locks, 9, 16 + GRACE_MS));
-        assert_eq!(locks.save()[0], 1);
+        assert!(locks.leases().lost.ids().is_empty());
     }
 
     #[test]

@@ -6,15 +6,16 @@
 //! Owner and data have their length in front as u32; that of data is one greater, and 0 means no
 //! data. All numbers are little-endian. The format is persisted: a change needs a new version.
 //!
-//! Version 2 is written only if a hold is unconfirmed. The highest bit of its token says so.
+//! The highest bit of a token says that its hold is unconfirmed.
 
 use super::holder::{UNCONFIRMED, marked};
 use super::{Full, Hold, Holder, Lock, Mode, with_hold};
 use crate::time::UnixMillis;
 use crate::value::Object;
 
-const VERSION: u8 = 1;
-const WITH_UNCONFIRMED: u8 = 2;
+const VERSION: u8 = 2;
+/// Is only read. It has the same layout, and no unconfirmed hold.
+const ALL_CONFIRMED: u8 = 1;
 const EXCLUSIVE: u8 = 0;
 const SHARED: u8 = 1;
 const PERMITS: u8 = 2;
@@ -32,8 +33,7 @@ pub fn encode(lock: Lock<'_>, expires_at: UnixMillis, out: &mut Vec<u8>) {
     };
     // Expired holds are included, because their lock-delays have yet to begin.
     let holders: Vec<Holder<'_>> = lock.holders(expires_at, UnixMillis(i64::MIN)).collect();
-    let is_marked = holders.iter().any(|holder| holder.is_unconfirmed);
-    out.extend_from_slice(&[if is_marked { WITH_UNCONFIRMED } else { VERSION }, mode]);
+    out.extend_from_slice(&[VERSION, mode]);
     out.extend_from_slice(&limit.to_le_bytes());
     out.extend_from_slice(&delay_until.0.to_le_bytes());
     out.extend_from_slice(&(holders.len() as u32).to_le_bytes());
@@ -55,7 +55,7 @@ pub fn encode(lock: Lock<'_>, expires_at: UnixMillis, out: &mut Vec<u8>) {
 #[must_use]
 pub fn decode(bytes: &[u8]) -> Option<(Object, UnixMillis)> {
     let mut rest = bytes;
-    if !matches!(byte(&mut rest)?, VERSION | WITH_UNCONFIRMED) {
+    if !matches!(byte(&mut rest)?, VERSION | ALL_CONFIRMED) {
         return None;
     }
     let mode = byte(&mut rest)?;

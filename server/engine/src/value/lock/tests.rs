@@ -82,7 +82,7 @@ fn the_bytes_of_a_lock_are_frozen() {
     let object = exclusive(b"me", 9, UnixMillis(3));
     encode(lock(&object), UnixMillis(3), &mut bytes);
     let expected: Vec<u8> = [
-        &[1, 0][..],
+        &[2, 0][..],
         &[0; 4],
         &[0; 8],
         &[1, 0, 0, 0],
@@ -95,6 +95,11 @@ fn the_bytes_of_a_lock_are_frozen() {
         &[0; 4],
     ]
     .concat();
+    assert_eq!(bytes, expected);
+
+    let (of_version_1, _) = decode(&[&[1], &expected[1..]].concat()).unwrap();
+    bytes.clear();
+    encode(lock(&of_version_1), UnixMillis(3), &mut bytes);
     assert_eq!(bytes, expected);
 }
 
