@@ -71,19 +71,17 @@ nextest() {
     return $status
 }
 
-# Clusters mix this build with the last release. Two tests need 0.5.0, which lacks redelivery, and whose copies do not stop by themselves.
-releases=(last 23478b3b)
-
+# Clusters mix this build with the last release.
 build_release() {
-    local servers
-    servers=$(scripts/previous-release "${releases[@]}") || return
-    [[ -z $servers ]] || export HOLDFAST_PREVIOUS_SERVER_BIN=${servers%$'\n'*} HOLDFAST_0_5_SERVER_BIN=${servers#*$'\n'}
+    local server
+    server=$(scripts/previous-release) || return
+    [[ -z $server ]] || export HOLDFAST_PREVIOUS_SERVER_BIN=$server
 }
 
 # Later parts report what has failed.
 prepare_release() {
     renice -n 10 "$BASHPID"
-    scripts/previous-release "${releases[@]}"
+    scripts/previous-release
     return 0
 }
 

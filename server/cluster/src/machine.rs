@@ -27,7 +27,7 @@ use std::sync::Arc;
 use holdfast_engine::effects::Effects;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::log::LogStore;
-use holdfast_raft::peers::versions::{EXPIRY_RECORDS_SINCE, OURS};
+use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::runtime::threads::{LongWork, run_copy};
 use holdfast_raft::snapshot::SnapshotFile;
 use holdfast_raft::types::{Entry, LogId, NodeId, SnapshotMeta, StoredMembership};
@@ -305,7 +305,7 @@ impl StateMachine {
             place.last = Some(id);
         });
         self.applied.raise_floor(floor);
-        if header.protocol < EXPIRY_RECORDS_SINCE {
+        if !header.rules().expiries_are_recorded {
             self.unrecorded_until = Some(floor);
         }
         if tenure.is_none() {

@@ -4,6 +4,7 @@
 //! the commands of streams.
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec, Scope};
+use holdfast_engine::context::rules;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{Options, integer, is};
@@ -27,9 +28,6 @@ const LETTERS_MAX: usize = 32;
 
 /// The classes of all changes. The others (`n`, `o`, `c`) report a change a second time.
 const ALL_EVENTS: &[u8] = b"Ak";
-
-/// The version of the protocol between members that has feeds.
-const SINCE_PROTOCOL: u8 = 3;
 
 const INCOMPLETE: CommandError = CommandError::known(
     "ERR a feed needs PREFIX and MAXLEN: FEED.CREATE stream PREFIX prefix MAXLEN count",
@@ -167,7 +165,7 @@ pub const DROP: Command = Command::write("feed.drop", 2, Group::Stream, drop)
     .scope(Scope::All)
     .flags(Flags::ADMIN.with(Flags::NOSCRIPT))
     .for_feeds()
-    .since_protocol(SINCE_PROTOCOL)
+    .since_protocol(rules::FEEDS)
     .doc("holdfast 0.2", "O(1)", "stream", "Deletes a change feed with its entries.")
     .differs("Holdfast's own.");
 
@@ -179,7 +177,7 @@ pub const ROWS: &[Command] = &[
         .flags(Flags::ADMIN.with(Flags::NOSCRIPT).with(Flags::DENYOOM))
         .reads_prefix(place_of_prefix)
         .for_feeds()
-        .since_protocol(SINCE_PROTOCOL)
+        .since_protocol(rules::FEEDS)
         .doc(
             "holdfast 0.2",
             "O(1)",
@@ -192,7 +190,7 @@ pub const ROWS: &[Command] = &[
         .spread(Spread::Everywhere(Merge::Join))
         .scope(Scope::All)
         .flags(Flags::FILTERS_KEYS)
-        .since_protocol(SINCE_PROTOCOL)
+        .since_protocol(rules::FEEDS)
         .doc(
             "holdfast 0.2",
             "O(N) where N is the number of feeds and of their consumer groups.",

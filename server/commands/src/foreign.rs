@@ -1,7 +1,7 @@
 //! Translates the commands that Redis and Valkey send to replicas and append-only files into forms
 //! that clients may send.
 //!
-//! So the journal and the Raft log hold ordinary commands only, which every release can apply.
+//! So the journal and the Raft log hold ordinary commands only.
 
 use std::borrow::Cow;
 

@@ -181,8 +181,8 @@ impl Run<'_> {
             )
             .into());
         }
-        // A transaction that has begun to write runs to its end. What every member runs must end as
-        // it does in earlier releases.
+        // A transaction that has begun to write runs to its end. What every member runs must replay
+        // as it first ran.
         let must_finish = view.wrote() && host.is_origin();
         if flags.is_some_and(ScriptFlags::needs_memory) && !must_finish && host.is_out_of_memory() {
             return Err(CommandError::known(
@@ -328,8 +328,7 @@ impl ScriptCaller<'_, '_> {
             };
         }
         let Some(row) = self.engine.find(args) else { return Ok(Callee::Server) };
-        if row.protocol > self.view.context().protocol {
-            // Members of protocol 1 do not know it, and must end up with the same data.
+        if !row.exists_in(self.view.context().protocol) {
             return Err(UNKNOWN);
         }
         if !row.accepts(args.len()) {
@@ -421,9 +420,8 @@ impl ScriptCaller<'_, '_> {
     }
 
     fn run(&mut self, row: &'static Command, args: Args<'_>) -> Reply {
-        // Members of the first version of the protocol let a script write after such a command.
-        self.unordered |=
-            row.flags.has(Flags::UNORDERED) || tells_use(row) && self.view.context().protocol > 1;
+        self.unordered |= row.flags.has(Flags::UNORDERED)
+            || tells_use(row) && self.view.context().rules().access_times_bar_writes;
         self.published |= row.flags.has(Flags::PUBSUB);
         if self.followed {
             self.view.host().script_calls(self.view.db(), args);

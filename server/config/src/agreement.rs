@@ -6,18 +6,16 @@ use super::directive::{Directive, Kind};
 use super::load::default_of;
 use super::table::{find, rows};
 
-/// Each node sets these for itself, but the cluster would behave differently after a failover.
-const OF_EACH_NODE: [&str; 5] = [
+/// Each node sets these for itself, but the cluster would behave differently after a failover, or behind a load balancer.
+const OF_EACH_NODE: [&str; 7] = [
     "maxmemory",
     "maxmemory-policy",
     "evictable-keys-policy",
     "backup-url",
     "sentinel-master-name",
+    "raft-client-mode",
+    "raft-outage",
 ];
-
-/// Behind a load balancer, these would make a client's experience depend on its node. Members tell them even at
-/// their defaults, because silence means a release that does not compare them.
-pub const ALWAYS_TOLD: [&str; 2] = ["raft-client-mode", "raft-outage"];
 
 impl Directive {
     /// Whether members compare it. `requirepass` is compared as a part of the users, and the floor of tokens
@@ -26,7 +24,6 @@ impl Directive {
     pub fn must_agree(&self) -> bool {
         self.shared && !self.hidden && !["requirepass", "lock-token-floor"].contains(&self.name)
             || OF_EACH_NODE.contains(&self.name)
-            || ALWAYS_TOLD.contains(&self.name)
     }
 
     /// Whether a cluster takes it from the configuration of its founder, and later only from CONFIG SET.

@@ -1,6 +1,6 @@
 //! Durations of Holdfast's own directives: `500ms`, `7d`, `1h30m`, or a bare number in the directive's unit.
 //!
-//! Values are kept and printed as bare numbers, which every release reads.
+//! Values are kept and printed as bare numbers.
 
 use super::value::Reason;
 

@@ -1,10 +1,13 @@
 //! The input of a proposal besides its commands.
 
+pub mod rules;
+
+use self::rules::Rules;
 use crate::time::{DbIndex, UnixMillis};
 
 /// The newest version of the protocol between the members of a cluster. It also numbers what
 /// commands do: members of two releases apply the same log, and must stay alike. So a new command,
-/// and any change of what a command writes, begins with a new version.
+/// and any change of what a command writes, begins with a new version. [`Rules`] has what differs.
 pub const PROTOCOL: u8 = 4;
 
 /// The bits of a record's access value: seconds, as in Redis.
@@ -54,6 +57,13 @@ impl Context {
     #[must_use]
     pub fn in_db(db: DbIndex, now: UnixMillis) -> Self {
         Self { db, ..Self::at(now, 0) }
+    }
+
+    /// The rules of its version.
+    #[inline]
+    #[must_use]
+    pub fn rules(&self) -> Rules {
+        Rules::of(self.protocol)
     }
 
     /// The time of an access as records store it: seconds, 24 bits.

@@ -27,22 +27,21 @@ impl Engine {
     #[must_use]
     pub fn time_for(&self, steps: &[Step<'_>], source: SourceTime, context: Context) -> UnixMillis {
         let now = context.now;
+        let adjusts = context.rules().adjusts_source_time;
         // Commands on streams store when entries were delivered, so they must not run too early.
         // They set no expiry.
         let is_of_stream = |step: &Step<'_>| step.row.group == Group::Stream;
         let mut at = match source {
             // SET would delete its key if its expiry had passed, though a renewal may follow.
             SourceTime::Relative => match steps {
-                [Step { row, args, .. }] if context.protocol >= 2 && row.group == Group::String => {
+                [Step { row, args, .. }] if adjusts && row.group == Group::String => {
                     let options = args.get(3..).unwrap_or_default();
                     instants(absolute_options(options)).map(just_before).fold(now, UnixMillis::min)
                 }
                 _ => now,
             },
             SourceTime::After(_) if steps.iter().all(is_of_stream) => now,
-            SourceTime::After(earliest)
-                if context.protocol >= 2 && steps.iter().any(is_of_stream) =>
-            {
+            SourceTime::After(earliest) if adjusts && steps.iter().any(is_of_stream) => {
                 let others = steps.iter().filter(|step| !is_of_stream(step));
                 others.filter_map(|step| self.latest_for(step, earliest)).fold(now, UnixMillis::min)
             }

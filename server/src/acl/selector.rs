@@ -107,8 +107,7 @@ impl Selector {
                 [b'~', pattern @ ..] => self.add_keys(pattern, Need { read: true, write: true })?,
                 [b'%', rest @ ..] => self.add_keys_with_flags(rest)?,
                 [b'&', pattern @ ..] => self.add_channels(pattern)?,
-                // There is nothing to allow or to ban. The rule is dropped, because members of the
-                // last release would refuse the whole user for it.
+                // There is nothing to allow or to ban, so the rule is dropped.
                 [b'+' | b'-', name @ ..] if reading.catalogue.is_only_elsewhere(name) => {}
                 [b'+', b'@', name @ ..] => self.set_category(name, true, reading)?,
                 [b'-', b'@', name @ ..] => self.set_category(name, false, reading)?,

@@ -77,9 +77,6 @@ fn set(call: &mut Call<'_>) -> Answer {
     {
         return SPREAD_IS_FIXED.into();
     }
-    if let Err(error) = shared::check_known(&raft, &split) {
-        return error.into();
-    }
     let (node, origin) = (Arc::clone(call.node), origin(call));
     proposed(async move {
         let mut items = Items::default();

@@ -331,7 +331,7 @@ pub(super) fn info(node: &Node, raft: &LocalGroup, out: &mut String) {
          raft_quorum:{}\r\nraft_read_lease:{}\r\nraft_caught_up:{}\r\nraft_last_index:{}\r\nraft_commit_index:{}\r\n\
          raft_applied_index:{}\r\nraft_snapshot_index:{}\r\nraft_log_entries:{entries}\r\n\
          raft_log_cached_bytes:{bytes}\r\nraft_held_entry:{}\r\nraft_held_command:{}\r\n\
-         raft_error:{}\r\nraft_protocol:{}\r\nraft_polled_usec:0\r\n\
+         raft_error:{}\r\nraft_protocol:{}\r\n\
          raft_clock_offset_ms:{}\r\nraft_members:{}\r\n",
         status.role,
         status.id,

@@ -46,8 +46,8 @@ fn switch_tracking(call: &mut Call<'_>) -> Result<Answer, CommandError> {
             Location::At(_) => on(&node, session, choice),
             Location::Nowhere => Reply::error(NO_TARGET),
             Location::Unknown(id) => Reply::error(CommandError::new(format!(
-                "ERR node {id}, which may have the client to redirect to, does not answer or runs \
-                 an earlier release: connect that client again"
+                "ERR node {id}, which may have the client to redirect to, does not answer: \
+                 connect that client again"
             ))),
         });
         rest

@@ -19,7 +19,7 @@ use crate::node::Node;
 pub(super) struct Contact {
     pub(super) addr: String,
     pub(super) run_id: String,
-    /// `None` if it is no member, or of a release that tells none.
+    /// `None` if it is no member.
     pub(super) terms: Option<Terms>,
 }
 

@@ -36,7 +36,7 @@ pub const USERS: &str = "restored.acl";
 pub const SETTINGS: &str = "restored.conf";
 /// Exists from before this node founds a cluster until the log has them.
 const FOUNDER: &str = "restored.founder";
-/// Names a colocated prefix. For a release that knows none, the line is a comment.
+/// Names a colocated prefix. It is no directive, so the line is written as a comment.
 const COLOCATED: &str = "#colocated";
 const SPREAD: &str = "raft-spread-keys";
 

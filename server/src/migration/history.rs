@@ -76,7 +76,7 @@ pub(super) fn record_around(
     outcome
 }
 
-/// Returns `None` for Redis, for a release without the record, and if the login may not read it.
+/// Returns `None` for Redis, and if the login may not read it.
 fn read(server: &mut Remote) -> Result<Option<String>, MigrationError> {
     server.setting(SETTING)
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use holdfast_config::Config;
-use holdfast_config::agreement::{ALWAYS_TOLD, directive, safest};
+use holdfast_config::agreement::{directive, safest};
 use holdfast_config::directive::Directive;
 use holdfast_config::table::rows;
 use holdfast_raft::types::NodeId;
@@ -22,7 +22,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(3);
 /// After this silence only a member's shared settings count, because no command can correct its others.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// A member's values that are not the defaults or are [`ALWAYS_TOLD`], by name. Secrets are digests.
+/// A member's values that are not the defaults, by name. Secrets are digests.
 pub type Values = BTreeMap<String, Vec<u8>>;
 
 /// The keys that the settings of all members allow to be evicted.
@@ -98,8 +98,7 @@ impl State {
         let is_shared = row.is_some_and(|row| row.shared);
         let mut values = Vec::new();
         for (id, (told, at)) in &self.members {
-            let is_known = told.contains_key(name) || !ALWAYS_TOLD.contains(&name);
-            if is_known && (is_shared || at.elapsed() < SILENCE_MAX) {
+            if is_shared || at.elapsed() < SILENCE_MAX {
                 let value = told.get(name).map(Vec::as_slice);
                 let plain = || value.unwrap_or_default().to_vec();
                 values.push((*id, row.map_or_else(plain, |row| row.comparable(value))));

@@ -173,16 +173,12 @@ fn every_guarantee_names_tests_that_run() {
 }
 
 #[test]
-fn only_the_upgrade_page_names_releases_by_hash() {
+fn no_page_names_a_release_by_its_hash() {
     let commits = page("tests/releases/commits.txt");
     let hashes = commits.lines().filter(|line| !line.starts_with('#'));
     for hash in hashes.filter_map(|line| line.get(..8)) {
-        let pages = PAGES
-            .iter()
-            .chain([&GROUPS_PAGE, &MIGRATION_PAGE])
-            .filter(|name| **name != "docs/upgrade.md");
-        for name in pages {
-            assert!(!page(name).contains(hash), "{name} names {hash}: move that to upgrade.md");
+        for name in PAGES.iter().chain([&GROUPS_PAGE, &MIGRATION_PAGE]) {
+            assert!(!page(name).contains(hash), "{name} names {hash}: move that to the changelog");
         }
     }
 }

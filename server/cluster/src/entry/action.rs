@@ -74,11 +74,11 @@ pub(crate) enum Action {
     /// Return the arguments with which a blocking read waits. Only as a read.
     Arguments,
     /// Lengthen locks and leases by as much as this entry advances the time. Also for a cluster of one
-    /// group, and only since version 2 of the protocol.
+    /// group.
     StepClock,
     /// A part of a program across groups.
     Program { step: Move },
-    /// Set these limits of the engine, and raise the token counter. Since version 2 of the protocol.
+    /// Set these limits of the engine, and raise the token counter.
     Adjust { limits: Vec<(String, i64)>, token: u64 },
     /// Only as the job of a program.
     Relocate { goal: Goal },
@@ -91,10 +91,8 @@ pub(crate) enum Action {
     /// Let keys expire again, because the cluster replicates no server any more.
     LeaveSource,
     /// Spread only the keys with these prefixes, or all if there are none. It does nothing after the first split.
-    /// Since version 3 of the protocol.
     Spread { prefixes: Vec<Bytes> },
     /// Take the colocated prefixes of a backup. It does nothing after the first split, or if there are some.
-    /// Since version 3 of the protocol.
     Colocated { prefixes: Vec<Bytes> },
 }
 

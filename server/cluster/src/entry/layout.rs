@@ -1,4 +1,4 @@
-//! Changes of which group has which keys, as the logs have them. Since version 2 of the protocol.
+//! Changes of which group has which keys, as the logs have them.
 
 use bytes::Bytes;
 use holdfast_engine::CommandError;

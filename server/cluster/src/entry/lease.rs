@@ -1,4 +1,4 @@
-//! What one of several groups does for a lease. Since version 2 of the protocol.
+//! What one of several groups does for a lease.
 
 use holdfast_engine::keyspace::locks::Terms;
 use holdfast_engine::slots::SlotRange;

@@ -1,4 +1,4 @@
-//! Programs across groups and their steps, as the logs have them. Since version 2 of the protocol.
+//! Programs across groups and their steps, as the logs have them.
 
 use bytes::Bytes;
 use holdfast_engine::Reply;

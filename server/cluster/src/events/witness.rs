@@ -17,7 +17,7 @@ use super::queue::{Backlog, Outbox};
 use crate::entry::codec::{Wire, wire_struct};
 use crate::groups::table::Groups;
 use crate::peers::Peers;
-use crate::protocol::rpc::{EncodedReply, RpcError, numbered_requests};
+use crate::protocol::rpc::{EncodedReply, numbered_requests};
 
 numbered_requests! {
     /// For any node: tell `node` that it has missed messages, the last one `ms` ago.
@@ -64,14 +64,8 @@ pub(super) async fn ask_for_gaps(groups: &Groups) -> Vec<Gap> {
 /// Tells the other nodes of this one's backlog for `node`. Returns whether a majority knows of it.
 pub(super) async fn announce(groups: &Groups, node: NodeId, backlog: Backlog) -> bool {
     let peers = groups.peers();
-    let tell = |id| async move {
-        let answer = match peers.call(id, &WatchBacklog { node, backlog }).await {
-            // A release that cannot watch it must assume the worst.
-            Err(RpcError::Failed(_)) => peers.call(id, &ReportMissed { node, ms: 0 }).await,
-            answer => answer,
-        };
-        answer.ok().map(|()| id)
-    };
+    let tell =
+        |id| async move { peers.call(id, &WatchBacklog { node, backlog }).await.ok().map(|()| id) };
     let others = groups.nodes().into_keys().filter(|id| ![node, groups.id()].contains(id));
     let told = join_all(others.map(|id| unless_down(peers, id, tell(id)))).await;
     is_majority(groups, |id| told.contains(&Some(Some(id))))

@@ -39,7 +39,7 @@ pub struct GroupView {
     pub(crate) shifts: u32,
 }
 
-/// Set in the encoded id if the number of shifts follows, which version 1 of the protocol lacks.
+/// Set in the encoded id if the number of shifts follows. It is left out while it is 0.
 const SHIFTED: GroupId = 1 << 31;
 
 impl Wire for GroupView {

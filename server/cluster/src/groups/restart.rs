@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::local::LocalGroup;
 use crate::entry::outcome::Refusal;
 use crate::protocol::requests::GetReadIndex;
-use crate::protocol::rpc::{EncodedReply, RpcError, numbered_requests};
+use crate::protocol::rpc::{EncodedReply, numbered_requests};
 use crate::request::client::IfLost;
 use crate::request::retry::RETRY;
 use crate::state::shared::Users;
@@ -24,7 +24,7 @@ const PROBES_TIMEOUT: Duration = Duration::from_secs(1);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 numbered_requests! {
-    /// For the leader: the users that the log has changed. A member of 0.3.0 answers with an error reply.
+    /// For the leader: the users that the log has changed.
     31 => GetUsers {} -> Users;
 }
 
@@ -75,7 +75,7 @@ impl Restart {
         })
     }
 
-    /// Returns false if only the log can tell, because this node leads, or its leader is of an earlier release.
+    /// Returns false if only the log can tell, because this node leads.
     async fn ask_for_users(&self) -> bool {
         let home = &self.home;
         loop {
@@ -84,7 +84,6 @@ impl Restart {
                     home.applied().users.replace(&users, home.env());
                     return true;
                 }
-                Err(RpcError::Failed(_)) => return false,
                 Err(_) if home.leads() => return false,
                 Err(_) => sleep(RETRY).await,
             }

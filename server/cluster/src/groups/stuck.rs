@@ -97,7 +97,7 @@ async fn review_link(peers: &Peers, id: NodeId, condition: Condition) {
 }
 
 /// Sends a long request on a connection of its own, where it holds up nothing else. It is a pre-vote, because that
-/// changes nothing, and every release ignores the bytes that follow it.
+/// changes nothing, and its receiver ignores the bytes that follow it.
 async fn try_link(peers: &Peers, id: NodeId) -> io::Result<()> {
     let addr = peers.address_of(id)?;
     let mut connection = peers.trunks().connect(&addr, &peers.hello(Purpose::Control, id)).await?;

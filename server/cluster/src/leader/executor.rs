@@ -259,10 +259,7 @@ impl Executor {
         let outcomes =
             running.proposals.propose(run_copy(batch.len_bytes, || batch.encode()), barrier);
         drop(permit);
-        let outcomes = outcomes.await?;
-        // A new setting may need a newer version, and must act as soon as it is acknowledged.
-        self.replica.look_at_versions();
-        Ok(Some(rejections.merge(outcomes)))
+        Ok(Some(rejections.merge(outcomes.await?)))
     }
 
     /// Lets a batch whose shards are busy wait as a task, while many threads are stalled.

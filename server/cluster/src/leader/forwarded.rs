@@ -69,18 +69,12 @@ fn pop_ready(
     queue.pop_front().map(|Answer { id, delegate, .. }| Answer { id, result, delegate })
 }
 
-/// The batches of one ticket that wait for their turns.
-struct Queued {
-    count: usize,
-    since: Instant,
-}
-
 struct State {
     arrived: VecDeque<Arrival>,
     /// The connections of which a batch runs, with the batches that have met it.
     running: HashMap<u64, VecDeque<Arrival>>,
-    /// The tickets of the batches that have arrived and not run.
-    queued: HashMap<u64, Queued>,
+    /// How many batches of each ticket have arrived and not run.
+    queued: HashMap<u64, usize>,
     sequences: Sequences,
     /// Whether a task is about to look at `arrived`.
     has_standby: bool,
@@ -170,17 +164,14 @@ impl Forwarded {
 
     pub(crate) fn push(self: &Arc<Self>, arrival: Arrival) {
         let mut state = self.state.lock();
-        let first = || Queued { count: 0, since: Instant::now() };
-        state.queued.entry(arrival.place.ticket.number).or_insert_with(first).count += 1;
+        *state.queued.entry(arrival.place.ticket.number).or_default() += 1;
         state.arrived.push_back(arrival);
         self.stand_by(&mut state);
     }
 
     /// Whether a batch with this ticket is late only because this node is busy, so that its member must not give it up.
-    /// It does not say so at once, because a member of 0.7.0 suspects the batches that were running when their leader died.
-    pub(crate) fn is_queued_for_long(&self, ticket: u64) -> bool {
-        let long = self.leader.replica().peers().wait_timeout() / 2;
-        self.state.lock().queued.get(&ticket).is_some_and(|queued| queued.since.elapsed() > long)
+    pub(crate) fn is_queued(&self, ticket: u64) -> bool {
+        self.state.lock().queued.contains_key(&ticket)
     }
 
     fn stand_by(self: &Arc<Self>, state: &mut State) {
@@ -194,8 +185,8 @@ impl Forwarded {
         state.has_standby &= last.is_some();
         let arrival = state.next(last)?;
         if let Entry::Occupied(mut queued) = state.queued.entry(arrival.place.ticket.number) {
-            queued.get_mut().count -= 1;
-            if queued.get().count == 0 {
+            *queued.get_mut() -= 1;
+            if *queued.get() == 0 {
                 queued.remove();
             }
         }

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use holdfast_engine::keyspace::DeliveryId;
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::peers::versions::REDELIVERY_SINCE;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -42,8 +41,6 @@ pub enum RedeliveryState {
     On,
     /// The keys are divided among groups.
     SeveralGroups,
-    /// A member runs a release without it, or has not told its release yet.
-    OlderMembers,
 }
 
 impl RedeliveryState {
@@ -54,17 +51,6 @@ impl RedeliveryState {
             Self::Off => "off",
             Self::On => "on",
             Self::SeveralGroups => "inactive-several-groups",
-            Self::OlderMembers => "inactive-older-members",
-        }
-    }
-
-    fn obstacle(self) -> Option<&'static str> {
-        match self {
-            Self::Off | Self::On => None,
-            Self::SeveralGroups => Some("with several Raft groups"),
-            Self::OlderMembers => {
-                Some("until every member runs 0.7.0 or later, and the leader has the setting")
-            }
         }
     }
 }
@@ -108,8 +94,6 @@ impl Redelivery {
             RedeliveryState::Off
         } else if self.replica.is_partial() {
             RedeliveryState::SeveralGroups
-        } else if self.replica.applied().protocol() < REDELIVERY_SINCE {
-            RedeliveryState::OlderMembers
         } else {
             RedeliveryState::On
         }
@@ -156,12 +140,12 @@ impl Redelivery {
             self.tick();
             self.return_due().await;
 
-            // A node that has just started or joined does not know the others yet.
-            let obstacle = self.state().obstacle();
-            inactive_ticks = obstacle.map_or(0, |_| inactive_ticks.saturating_add(1));
-            if let (Some(obstacle), GRACE_TICKS) = (obstacle, inactive_ticks) {
+            // A node that has just started may still be replaying a time of several groups.
+            let is_inactive = self.state() == RedeliveryState::SeveralGroups;
+            inactive_ticks = if is_inactive { inactive_ticks.saturating_add(1) } else { 0 };
+            if inactive_ticks == GRACE_TICKS {
                 tracing::warn!(
-                    "WARNING 'redeliver-keys' has no effect {obstacle}: a failover can lose popped jobs"
+                    "WARNING 'redeliver-keys' has no effect with several Raft groups: a failover can lose popped jobs"
                 );
             }
         }

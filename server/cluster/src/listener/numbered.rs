@@ -111,7 +111,7 @@ mod tests {
     };
     use crate::protocol::rpc::{Completion, Rpc, RpcReply};
 
-    /// Members of earlier releases send and expect exactly these.
+    /// Members of the previous release send and expect exactly these.
     #[test]
     fn numbers_and_replies_are_frozen() {
         let numbers = [
@@ -163,12 +163,10 @@ mod tests {
             respond::<GetSnapshotPart>(Some(SnapshotPart { next: 1, len: 2, bytes: b"ab".into() })),
             Response::Reply(part)
         );
-        let earlier =
-            ReplicaHealth::from_response(Response::Counts(vec![1, 2, 3, 4])).expect("a health");
-        assert_eq!((earlier.id, earlier.held_at, earlier.applied, earlier.sync_us), (1, 2, 3, 4));
-        assert_eq!(
-            ReplicaHealth { fingerprint: 5, is_repairing: true, ..earlier }.into_response(),
-            Response::Counts(vec![1, 2, 3, 4, 5, 1])
-        );
+        let numbers = || Response::Counts(vec![1, 2, 3, 4, 5, 1]);
+        let health = ReplicaHealth::from_response(numbers()).expect("a health");
+        assert_eq!((health.id, health.held_at, health.applied, health.sync_us), (1, 2, 3, 4));
+        assert_eq!((health.fingerprint, health.is_repairing), (5, true));
+        assert_eq!(health.into_response(), numbers());
     }
 }

@@ -180,7 +180,7 @@ async fn read(
             Request::Groups(ref bytes) if request.is_submit_blocking() => {
                 forwarded.push(blocking_arrival(id, member.node, bytes)?)
             }
-            Request::Runs(ticket) if forwarded.is_queued_for_long(ticket) => {
+            Request::Runs(ticket) if forwarded.is_queued(ticket) => {
                 let state = BatchState { is_running: true };
                 let _ = answers.send((id, respond::<GetBatchState>(state)));
             }

@@ -5,7 +5,6 @@ use std::io;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Context;
 use holdfast_engine::time::DbIndex;
-use holdfast_raft::peers::versions::RECORDS_SINCE;
 use holdfast_raft::types::GroupId;
 
 use super::multi::across::Work;
@@ -37,7 +36,7 @@ impl Run<'_> {
     /// Whether one of these settings cannot change, because other groups would not follow.
     /// `pairs` alternates names and values.
     pub(super) fn fixes_any(&self, pairs: Args<'_>) -> bool {
-        self.header.protocol < RECORDS_SINCE
+        !self.header.rules().groups_share_settings
             && self.node.engine().keyspace().is_partial()
             && pairs.iter().step_by(2).any(|name| decides_entries(name))
     }

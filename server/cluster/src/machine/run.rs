@@ -17,7 +17,6 @@ use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Step;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::peers::versions::{RECORDS_SINCE, REDELIVERY_SINCE};
 use holdfast_raft::types::NodeId;
 use parking_lot::Mutex;
 
@@ -193,7 +192,7 @@ impl<'a> Run<'a> {
     }
 
     pub(crate) fn can_run(&self, row: &Command, args: Args<'_>) -> bool {
-        row.accepts(args.len()) && row.protocol <= self.header.protocol
+        row.accepts(args.len()) && row.exists_in(self.header.protocol)
     }
 
     /// Bounces an action that was planned before a split or a merge.
@@ -262,7 +261,7 @@ impl<'a> Run<'a> {
     /// Lets `work` run these steps. `None` if a script among them strays: then nothing is logged.
     fn confined<T>(&mut self, steps: &[Step<'_>], work: impl FnOnce(&mut Self) -> T) -> Option<T> {
         let engine = self.node.engine();
-        if !engine.keyspace().is_partial() || self.header.protocol < RECORDS_SINCE {
+        if !engine.keyspace().is_partial() || !self.header.rules().commands_reach_other_groups {
             return Some(work(self));
         }
         if self.log.is_some() && steps.iter().any(|of| engine.has_strayed(of.row, of.args)) {
@@ -330,8 +329,7 @@ impl<'a> Run<'a> {
         context: Context,
     ) -> Option<Outcome> {
         let engine = self.node.engine();
-        if self.header.protocol >= REDELIVERY_SINCE
-            && let Some(row) = row.filter(|row| is_pop(row.name))
+        if let Some(row) = row.filter(|row| is_pop(row.name))
             && let Some(job_keys) = self.node.settings.redeliver_keys()
             && !engine.keyspace().is_partial()
             && context.db.0 < engine.keyspace().databases()

@@ -177,7 +177,7 @@ async fn run_at(peers: &Peers, id: NodeId, addr: &str) -> Option<u64> {
 }
 
 /// For the leader: refuses to move a member away from an address at which it still answers, unless the same process
-/// is at the new one. A copy that runs release 0.5.0 or earlier does not look by itself.
+/// is at the new one. A copy asks for that if its original was silent while the copy looked for it.
 pub(super) async fn check_move(
     peers: &Peers,
     id: NodeId,

@@ -14,7 +14,7 @@ use std::path::Path;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::identity::Identity;
-use holdfast_raft::peers::versions::FIRST;
+use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::types::{Batch, Entry, LeaderId, LogId, Member, Membership, NodeId, Vote};
 use openraft::EntryPayload;
 
@@ -104,7 +104,7 @@ pub(crate) fn entries(
 ) -> io::Result<Vec<Entry>> {
     items.raise_tokens(TOKEN_GAP);
     // A stamp of 0 leaves the log's time as it is.
-    let header = Header { protocol: FIRST, ..Header::at(UnixMillis(0)) };
+    let header = Header { protocol: OURS.oldest, ..Header::at(UnixMillis(0)) };
     let gap = Batch(batch::encode(header, std::iter::once(&items)));
 
     let membership = Membership::new(vec![voters], members)

@@ -1,6 +1,6 @@
 //! Finds out which process answers at an address in the name of a member.
 //!
-//! A visit is a probe whose sender has the id of its receiver. Every release answers it with the random number of its
+//! A visit is a probe whose sender has the id of its receiver. A member answers it with the random number of its
 //! process, and it changes nothing that is known of any other member.
 
 use std::io;
@@ -39,9 +39,7 @@ impl Visit {
         let options = peers.options();
         let (socket, version) =
             open_socket(addr, first_hop, &options.secret, &options.encryption).await?;
-        // Release 0.5.0 keeps these vitals as its own, and must not conclude that it lags.
-        let mut vitals =
-            Vitals { mark: peers.doubt().mark(0), next_index: u64::MAX, ..Vitals::default() };
+        let mut vitals = Vitals { mark: peers.doubt().mark(0), ..Vitals::default() };
         if hello.to == peers.id()
             && let Ok(mut own_addr) = socket.local_addr()
         {

@@ -96,7 +96,7 @@ pub(crate) fn needs_program(job: &Job<'_>, map: &Map) -> bool {
 /// know the owners of all slots that the job needs.
 ///
 /// # Errors
-/// `CROSSSLOT …` if the job needs a program, which version 1 of the protocol lacks.
+/// `CROSSSLOT …` if the job needs a program.
 pub(crate) fn parts<'a>(
     job: &Job<'a>,
     map: &'a Map,

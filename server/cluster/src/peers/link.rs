@@ -163,8 +163,6 @@ pub(crate) struct Link {
     shared: Arc<Shared>,
     /// How often [`Self::watch`] has ended.
     alarms: AtomicU64,
-    /// Set once the member has shown that it does not know `SubmitBlocking`.
-    pub(crate) is_of_older_release: AtomicBool,
 }
 
 impl Link {

@@ -1,4 +1,4 @@
-//! A follower's question for its waiting reads, since protocol 3.
+//! A follower's question for its waiting reads.
 
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::{LeaderId, LogId, NodeId};

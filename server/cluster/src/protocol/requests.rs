@@ -61,7 +61,7 @@ numbered_requests! {
     /// For the leader: run these reads, if the group owns exactly `slots`.
     1 => Query { slots: SlotRange, items: Bytes } -> Executed;
     /// As `SubmitNext`, for a sequence that begins with one blocking command of this user. If that must wait, the request
-    /// goes on as its `Delegate`, with the same ticket. A member that does not know this answers with an error reply.
+    /// goes on as its `Delegate`, with the same ticket.
     28 => SubmitBlocking { batch: SequencedBatch, user: Bytes, items: Bytes } -> Executed;
     /// For the leader: evict up to this many keys, because the sender is full.
     13 => Evict { keys: u32 } -> Evicted;
@@ -193,8 +193,7 @@ impl RpcReply for ReplicaHealth {
     }
 
     fn from_response(response: Response) -> Result<Self, RpcError> {
-        // A member that is still replaying an old log may leave out the last two.
-        let numbers = [Vec::<u64>::from_response(response)?, vec![0, 0]].concat();
+        let numbers = Vec::<u64>::from_response(response)?;
         let &[id, held_at, applied, sync_us, fingerprint, repairs] =
             numbers.first_chunk().ok_or(RpcError::Malformed)?;
         Ok(Self { id, held_at, applied, sync_us, fingerprint, is_repairing: repairs == 1 })

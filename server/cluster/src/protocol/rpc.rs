@@ -39,7 +39,7 @@ pub enum RpcError {
     NoReply,
     /// The member cannot serve it now.
     Refused(Refusal),
-    /// The member has answered with this error. So does a release that lacks the request.
+    /// The member has answered with this error.
     Failed(CommandError),
     /// The answer has another type.
     Malformed,

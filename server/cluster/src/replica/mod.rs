@@ -26,7 +26,6 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::contacts::Contacts;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::pulses::Pulses;
-use holdfast_raft::peers::versions::REDELIVERY_SINCE;
 use holdfast_raft::peers::vitals::Reading;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
@@ -376,9 +375,7 @@ impl Replica {
         };
         // Any node may forward to a group, and only group 0 has them all.
         let of_all_nodes = if self.group == 0 { u8::MAX } else { self.peers.protocol() };
-        let redelivers = self.env().settings.redeliver_keys().is_some() && !self.is_partial();
-        let needed = if redelivers { REDELIVERY_SINCE } else { REDELIVERY_SINCE - 1 };
-        let by_all = by_all.map(|version| version.min(of_all_nodes).min(needed));
+        let by_all = by_all.map(|version| version.min(of_all_nodes));
         if let Some(version) = by_all.filter(|version| *version > self.applied().protocol()) {
             tracing::info!(
                 "all members speak version {version} of their protocol: entries have it now"

@@ -210,8 +210,7 @@ impl SequenceSender {
             answered: self.answered,
         };
         // Queueing a blocking command with its first request saves a round trip.
-        let may_queue =
-            self.position == 0 && items.count() == 1 && !link.is_of_older_release.load(Relaxed);
+        let may_queue = self.position == 0 && items.count() == 1;
         let line = match (self.batches, waiter) {
             (Batches::OfConnection(id), Some(user)) if may_queue => {
                 let [user, items] = [user, items.bytes()].map(Bytes::copy_from_slice);
@@ -279,11 +278,6 @@ impl SequenceSender {
         self.watchdog = None;
         let reply = answer.ok_or(RpcError::NoReply).and_then(Executed::from_response);
         tracing::debug!(target: REQUEST_TARGET, error = reply.as_ref().err().map(tracing::field::debug), ticket = remote.issued.ticket().number, "returned");
-        // An older release does not know the request that queues at once, so the command is sent again plainly.
-        if line.is_parked() && matches!(reply, Err(RpcError::Failed(_))) {
-            remote.link.is_of_older_release.store(true, Relaxed);
-            return Poll::Ready(Err(Refusal::NotSent));
-        }
         Poll::Ready(reply.map_err(RpcError::refusal_of_write))
     }
 

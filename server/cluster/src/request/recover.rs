@@ -184,7 +184,7 @@ impl IssuedTicket {
                 let wanted = last.total.saturating_sub(first) as usize;
                 outcomes.drain(..outcomes.len().checked_sub(wanted).ok_or(Refusal::Unknown)?);
             }
-            // A leader of 0.3.0 has rejected some commands, and only its reply said which.
+            // Without positions, only the full count of answers shows which command has which.
             (Some(last), None) if last.total as usize != count => return Err(Refusal::Unknown),
             _ => {}
         }

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64};
 
+use holdfast_engine::context::rules::Rules;
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::peers::versions::{OURS, RECORDS_SINCE};
+use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::types::{LeaderId, LogId, StoredMembership};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
@@ -290,7 +291,7 @@ impl Applied {
         }
         self.now_ms.store(position.now_ms, Release);
         self.raise_protocol(position.protocol);
-        if position.protocol < RECORDS_SINCE && position.sequence > 0 {
+        if !Rules::of(position.protocol).leader_runs_commands && position.sequence > 0 {
             self.has_older_data.store(true, Relaxed);
         }
         let next = position.last.map_or(0, |last| last.index + 1);

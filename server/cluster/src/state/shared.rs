@@ -139,7 +139,7 @@ impl Shared {
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        // Earlier releases have logged the password itself, beside the user that has its hash.
+        // Old logs have the password itself, beside the user that has its hash.
         let settings = self.settings.iter().filter(|(name, _)| *name != b"requirepass");
         wire::put_u32(out, settings.clone().count() as u32);
         for (name, value) in settings {
@@ -172,7 +172,7 @@ impl Shared {
             let rules = rules.collect::<Result<_, _>>()?;
             shared.users.insert(name, rules);
         }
-        // An earlier release did not write this part.
+        // Old snapshots end here.
         if !from.is_empty() {
             for _ in 0..from.count(8, "entries")? {
                 shared.left_out.insert(from.u64("entry")?);

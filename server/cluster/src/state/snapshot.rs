@@ -15,9 +15,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use holdfast_alloc::buffers::Buffer;
+use holdfast_engine::context::rules;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::peers::versions::{FIRST, OURS};
+use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::snapshot::{SnapshotFile, bad, verify};
 use holdfast_raft::types::{LeaderId, LogId, Membership, SnapshotMeta, Types};
@@ -124,10 +125,8 @@ fn put_position(out: &mut Vec<u8>, position: &Position) {
     wire::put_u64(out, position.next_member);
     wire::put_u64(out, position.now_ms as u64);
     out.push(position.protocol);
-    if position.records > 0 || position.lag_ms > 0 {
-        wire::put_u64(out, position.records);
-        position.lag_ms.put(out);
-    }
+    wire::put_u64(out, position.records);
+    position.lag_ms.put(out);
 }
 
 fn position(bytes: &[u8]) -> Result<Position, Malformed> {
@@ -139,7 +138,7 @@ fn position(bytes: &[u8]) -> Result<Position, Malformed> {
         next_member: from.u64("member")?,
         now_ms: from.u64("time")? as i64,
         // Snapshots of development versions end here.
-        protocol: if from.is_empty() { FIRST } else { from.u8("version")? },
+        protocol: if from.is_empty() { rules::FIRST } else { from.u8("version")? },
         records: if from.is_empty() { 0 } else { from.u64("records")? },
         lag_ms: if from.is_empty() { 0 } else { u16::read(&mut from)? },
     })
@@ -194,7 +193,7 @@ fn read_tables(
     let mut from = Reader::new(&bytes);
     let before = (version == 1).then_some(UnixMillis(position.now_ms));
     let once = Once::read(&mut from, before).map_err(|error| bad(path, error.0))?;
-    // The previous release did not write this part.
+    // The oldest snapshots end here.
     let shared = match from.is_empty() {
         true => Shared::default(),
         false => Shared::read(&mut from).map_err(|error| bad(path, error.0))?,

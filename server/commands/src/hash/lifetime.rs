@@ -224,7 +224,8 @@ fn parse_options<'a>(
         |of: &str| CommandError::new(format!("ERR Only one of {of} arguments can be specified"));
     let (mut condition, mut lifetime, mut fields) = (Condition::Always, Lifetime::Unsaid, None);
     let mut of_key = Condition::Always;
-    let has_key_conditions = form == Form::Hsetex && view.context().protocol >= 2;
+    let has_key_conditions =
+        form == Form::Hsetex && view.context().rules().hsetex_has_key_conditions;
     let mut rest = &args[2..];
     while let [word, after @ ..] = rest {
         let expiry = ExpiryForm::of_option(word);

@@ -90,7 +90,7 @@ fn restore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
         ms => Some(now.checked_add_ms(ms).ok_or(BAD_TTL)?),
     };
     spare_lock(view, key)?;
-    // Where every member runs the command, those of earlier releases must give the same reply.
+    // Where every member runs the command, it must replay as it first ran.
     let is_origin = view.host().is_origin();
     let downgraded =
         if is_origin { payload::downgrade(args[3]).map_err(unreadable)? } else { None };

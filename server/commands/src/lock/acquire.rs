@@ -221,7 +221,7 @@ fn acquire(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     let wish = Wish::parse(args, view.now())?;
     let term = wish.term(view)?;
     // Invariant: a refusal changes nothing. It must have no record, because a replay knows no queue and
-    // would grant the lock. Where every member runs the command, it does what earlier releases do.
+    // would grant the lock. Where every member runs the command, it must replay as it first ran.
     if lock::count() > 0 && view.host().is_replica() {
         purge(view, wish.key, effects);
     }

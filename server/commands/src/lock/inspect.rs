@@ -85,8 +85,8 @@ fn describe(view: &View<'_>, key: &[u8], lock: Lock<'_>, ends_at: UnixMillis) ->
 
 /// Whether a list may show a key to the caller.
 pub(super) fn is_visible(view: &View<'_>, db: DbIndex, key: &[u8]) -> bool {
-    // Members that speak protocol 1 show all keys, and a script can store what it has seen.
-    let shows_all = view.host().is_replica() && view.context().protocol < 2;
+    // A script in an old entry may have stored what it has seen.
+    let shows_all = view.host().is_replica() && !view.context().rules().lock_lists_follow_acl;
     shows_all || view.host().may_read_key(db, key)
 }
 

@@ -127,10 +127,10 @@ fn confirm(view: &mut View<'_>, key: &[u8], owner: &[u8], effects: &mut Effects)
 
 /// HSWEEP of a lock: removes its expired holders, and replies with their number.
 pub(crate) fn sweep(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> CommandResult {
-    /// How soon to try again while the members of a cluster cannot all do that.
+    /// How long the lock is not due again after an old entry has left it as it is.
     const RETRY_MS: i64 = 10_000;
     let now = view.now();
-    if view.context().protocol < 3 {
+    if !view.context().rules().sweep_purges_locks {
         if view.peek(key).is_some_and(|record| record.has_due_part(now)) {
             view.defer_due(key, UnixMillis(now.0.saturating_add(RETRY_MS)));
         }

@@ -315,9 +315,9 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     let chosen = if due_ms.is_some() { new_id.chosen()? } else { None };
     let now = view.now();
     let now_ms = u64::try_from(now.0).unwrap_or(0);
-    let protocol = view.context().protocol;
-    let sent = options.mark.map(|mark| (mark.producer, mark.message_id(fields, protocol)));
-    let first_id = options.mark.and_then(|mark| mark.first_message_id(fields, protocol));
+    let rules = view.context().rules();
+    let sent = options.mark.map(|mark| (mark.producer, mark.message_id(fields, rules)));
+    let first_id = options.mark.and_then(|mark| mark.first_message_id(fields, rules));
     // Returns the id, and what was trimmed; `None` if the message is not new.
     let add = |stream: &mut Stream| -> Result<(StreamId, Option<Trimmed>), CommandError> {
         if let Some((producer, message)) = &sent

@@ -125,8 +125,7 @@ fn create(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         return Err(bad_subcommand(args));
     }
     if let Some((to, _)) = options.dead_letters {
-        // Members of the first version of the protocol cannot send them to another slot.
-        if view.context().protocol < 2 {
+        if !view.context().rules().dead_letters_cross_slots {
             check_slot(view, (key, to))?;
         }
         check_dead_letters(view, key, to)?;

@@ -151,9 +151,11 @@ fn groups_with_nobody(stream: &Stream) -> Vec<Box<[u8]>> {
 pub(crate) fn sweep(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> CommandResult {
     /// About the most messages to forget, which takes a millisecond.
     const FORGOTTEN_AT_ONCE: usize = 5_000;
-    /// How soon to try again while the members of a cluster cannot all forget producers.
+    /// How long the stream is not due again after an old entry has left its producers as they are.
     const RETRY_MS: i64 = 10_000;
-    let (before, now, forgets) = (effects.changes, view.now(), view.context().protocol >= 2);
+    let before = effects.changes;
+    let now = view.now();
+    let forgets = view.context().rules().sweep_forgets_producers;
     edit_stream(view, key, effects, |stream| {
         let producers = stream.producers.as_mut().filter(|_| forgets);
         let forgotten = producers.map_or(0, |producers| producers.sweep(now, FORGOTTEN_AT_ONCE));

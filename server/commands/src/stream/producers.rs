@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
+use holdfast_engine::context::rules::{FIRST, Rules};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{Options, integer, is};
@@ -59,20 +60,24 @@ impl<'a> Mark<'a> {
         Err(CommandError::known(error))
     }
 
-    /// The id of a message with these fields and values, by a version of the protocol between
-    /// members. With IDMPAUTO, their order does not matter.
-    pub(super) fn message_id(&self, fields: &[&[u8]], protocol: u8) -> Cow<'a, [u8]> {
+    /// The id of a message with these fields and values. With IDMPAUTO, their order does not matter.
+    pub(super) fn message_id(&self, fields: &[&[u8]], rules: Rules) -> Cow<'a, [u8]> {
         if let Some(message) = self.message {
             return Cow::Borrowed(message);
         }
         let (pairs, _) = fields.as_chunks::<2>();
-        let hash = if protocol >= 2 { content_hash(pairs) } else { first_content_hash(pairs) };
+        let hash = if rules.idmpauto_has_redis_ids {
+            content_hash(pairs)
+        } else {
+            first_content_hash(pairs)
+        };
         Cow::Owned(hash.to_le_bytes().to_vec())
     }
 
     /// The id under which version 1 of the protocol has stored this message, if that is another.
-    pub(super) fn first_message_id(&self, fields: &[&[u8]], protocol: u8) -> Option<Cow<'a, [u8]>> {
-        (self.message.is_none() && protocol >= 2).then(|| self.message_id(fields, 1))
+    pub(super) fn first_message_id(&self, fields: &[&[u8]], rules: Rules) -> Option<Cow<'a, [u8]>> {
+        let differs = self.message.is_none() && rules.idmpauto_has_redis_ids;
+        differs.then(|| self.message_id(fields, Rules::of(FIRST)))
     }
 }
 

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::context::PROTOCOL;
+use holdfast_engine::context::rules::Rules;
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::is;
@@ -53,7 +54,8 @@ pub(crate) fn translate(args: Args<'_>) -> Option<Translation<'_>> {
         }
         let [name, key, producer] =
             [ROWS[0].name.as_bytes(), args[1], mark.producer].map(Cow::from);
-        commands.push(vec![name, key, producer, mark.message_id(fields, PROTOCOL), Cow::from(*id)]);
+        let message = mark.message_id(fields, Rules::of(PROTOCOL));
+        commands.push(vec![name, key, producer, message, Cow::from(*id)]);
     }
     Some(Translation(commands))
 }
@@ -79,14 +81,14 @@ fn xidmprecord(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Co
     // Checks the lengths.
     Mark::read(b"IDMP", &args[2..], true)?;
     let (producer, message, id, now) = (args[2], args[3], strict_id(args[4], 0)?, view.now());
-    let protocol = view.context().protocol;
+    let rules = view.context().rules();
     let recorded = edit_stream(view, args[1], effects, |stream| {
         if id > stream.entries.last_id {
             return Err(CommandError::known("ERR No such message in stream"));
         }
         let producers = stream.producers.get_or_insert_default();
         // Being told the same again is no duplicate.
-        let is_known = protocol >= 2 && producers.knows(producer, message, id);
+        let is_known = rules.xidmprecord_is_idempotent && producers.knows(producer, message, id);
         if !is_known && producers.find(producer, message, now).is_none() {
             producers.remember(producer, message, id, now);
         }

@@ -85,7 +85,7 @@ fn xsetid(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     if !rest.is_empty() {
         return Err(CommandError::SYNTAX);
     }
-    let protocol = view.context().protocol;
+    let rules = view.context().rules();
     let set = edit_stream(view, key, effects, |stream| {
         let entries = &mut stream.entries;
         if id < entries.max_deleted_id {
@@ -106,7 +106,7 @@ fn xsetid(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         }
         let goes_back = id < entries.last_id;
         entries.last_id = id;
-        if goes_back && protocol >= 2 {
+        if goes_back && rules.xsetid_forgets_trimmed {
             entries.forget_after_last_id();
         }
         entries.added = added.unwrap_or(entries.added);

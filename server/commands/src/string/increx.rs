@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
+use holdfast_engine::context::rules::Rules;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::Command;
@@ -228,7 +229,7 @@ fn count_float(
     request: &Request<'_>,
     by: LongDouble,
     before: Option<&Record>,
-    protocol: u8,
+    rules: Rules,
 ) -> Result<Counted<LongDouble>, CommandError> {
     let errors = ["ERR LBOUND is not a valid float", "ERR UBOUND is not a valid float"];
     let step = Step::new(by, request, LongDouble::parse, errors)?;
@@ -241,8 +242,8 @@ fn count_float(
         return Err(CommandError::known("ERR value cannot be Infinity"));
     }
     let mut counted = step.take(before)?;
-    // The sum was rounded. Scripts may store the reply, so earlier versions keep theirs.
-    if protocol >= 2 {
+    // A script in an old entry may have stored the reply.
+    if rules.increx_reports_rounded_increment {
         counted.applied = counted.value.minus(before).unwrap_or(counted.applied);
     }
     Ok(counted)
@@ -271,7 +272,7 @@ fn increx(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     let is_past = expires_at.is_some_and(|at| at <= view.now());
     let (stores, event, reply) = match request.increment.unwrap_or(Increment::Integer(1)) {
         Increment::Float(by) => {
-            let counted = count_float(&request, by, before, view.context().protocol)?;
+            let counted = count_float(&request, by, before, view.context().rules())?;
             let value = counted.value.to_text();
             if counted.stores && !is_past {
                 view.set_string(key, StringValue::Text(value.as_bytes()), expires_at, effects);

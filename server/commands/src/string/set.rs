@@ -154,7 +154,7 @@ fn assign_until(
     expires_at: UnixMillis,
     effects: &mut Effects,
 ) -> Result<(), CommandError> {
-    if expires_at <= view.now() && view.context().protocol >= 2 {
+    if expires_at <= view.now() && view.context().rules().past_expiry_deletes {
         spare_lock(view, key)?;
         if view.remove(key, effects) {
             effects.changed(1);

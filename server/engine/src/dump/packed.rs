@@ -18,7 +18,6 @@ pub enum Expiry {
     /// As it is. Dates stay exact, and a duration is off by the difference of the two clocks.
     Exact,
     /// The bytes begin with the time of its group, and the key keeps its remaining time to live.
-    /// Version 1 of the protocol has only this.
     Remaining,
 }
 

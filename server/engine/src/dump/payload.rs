@@ -140,8 +140,8 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// Rewrites the payload of a later Redis or Valkey so that [`unframe`] accepts it, here and on members
-/// of earlier releases. `None` if it needs no change, or its checksum is wrong.
+/// Rewrites the payload of a later Redis or Valkey so that [`unframe`] accepts it, here and in a
+/// replay. `None` if it needs no change, or its checksum is wrong.
 ///
 /// # Errors
 /// If its type is not supported, or it is a damaged template hash.

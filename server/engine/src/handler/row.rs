@@ -8,6 +8,7 @@ use super::options::ExpiryForm;
 use crate::command::Flags;
 use crate::command::{Args, Group};
 use crate::command::{KeySpec, Scope, legacy_triple};
+use crate::context::rules;
 use crate::effects::Effects;
 use crate::error::CommandError;
 use crate::keyspace::{Plan, View};
@@ -203,7 +204,7 @@ impl Command {
             counts_durations: |_| false,
             lease: None,
             since: "1.0.0",
-            protocol: 1,
+            protocol: rules::FIRST,
             complexity: "O(1)",
             summary: "",
             syntax: "",
@@ -428,6 +429,13 @@ impl Command {
     pub const fn since_protocol(mut self, version: u8) -> Self {
         self.protocol = version;
         self
+    }
+
+    /// Whether an entry of this version of the protocol can run it.
+    #[inline]
+    #[must_use]
+    pub fn exists_in(&self, protocol: u8) -> bool {
+        self.protocol <= protocol
     }
 
     /// Documents a difference from Redis.

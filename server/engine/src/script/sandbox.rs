@@ -19,8 +19,7 @@ const PRELUDE: &str = include_str!("prelude.lua");
 /// What decides the names that scripts see.
 #[derive(Clone, Copy)]
 pub(crate) struct Names {
-    /// The version of the protocol between members by which scripts run.
-    pub(crate) protocol: u8,
+    pub(crate) has_server: bool,
     pub(crate) has_clock: bool,
 }
 
@@ -50,7 +49,7 @@ pub(crate) fn build(shared: &Rc<Shared>, names: Names) -> mlua::Result<(Lua, Bri
     let new_cjson = lua.create_function(move |lua, ()| Ok((true, cjson::table(lua, &this)?)))?;
 
     // Valkey's name for `redis`.
-    let aliases = if names.protocol >= 2 { vec!["server"] } else { Vec::new() };
+    let aliases = if names.has_server { vec!["server"] } else { Vec::new() };
     let prelude: Function = lua.load(PRELUDE).set_name("=prelude").into_function()?;
     let (visible, library_env, load, call): (Table, Table, Function, Function) =
         prelude.call((raw, globals, standard, ours, new_cjson, aliases))?;

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use super::vm::UNLIMITED;
 use super::{Limits as VmLimits, Sha, Vm};
 use crate::context::PROTOCOL;
+use crate::context::rules::Rules;
 use crate::error::CommandError;
 use crate::host::Host;
 use crate::limits::Limits;
@@ -48,19 +49,17 @@ fn with<T>(
     (protocol, counts_allocations): (u8, bool),
     work: impl FnOnce(&Vm) -> T,
 ) -> T {
-    /// Scripts run alike in all versions from this one on, and share an interpreter.
-    const UNCHANGED_SINCE: u8 = 3;
-    let protocol = if protocol >= UNCHANGED_SINCE { PROTOCOL } else { protocol };
+    let rules = Rules::of(protocol);
     let limit = limits.lua_memory_limit();
     let memory_bytes_max = usize::try_from(limit).ok().filter(|limit| *limit > 0);
-    let runs_alone = protocol == PROTOCOL && !counts_allocations;
+    let runs_alone = rules.scripts_may_have_clock && !counts_allocations;
     let limits = VmLimits {
         // A clock would make the members differ that all run a script.
         has_clock: runs_alone && limits.compat_version() >= 8,
         memory_bytes_max: memory_bytes_max.unwrap_or(UNLIMITED),
         counts_allocations,
         instructions_per_interrupt: INSTRUCTIONS_PER_INTERRUPT,
-        protocol,
+        has_server: rules.scripts_have_server,
         ..VmLimits::default()
     };
     let vm = if runs_alone { &VM } else { &MEMBERS_VM };

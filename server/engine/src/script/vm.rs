@@ -9,7 +9,6 @@ use mlua::Lua;
 
 use super::library::{self, Metadata};
 use super::{Caller, Sha, Shebang, sandbox};
-use crate::context::PROTOCOL;
 use crate::keyspace::{Function, Library};
 use crate::script::bridge::lua::{Bridge, ChunkKind, ChunkRef, Entry, Failure};
 use crate::script::bridge::shared::Shared;
@@ -35,8 +34,8 @@ pub struct Limits {
     pub instructions_per_interrupt: u32,
     /// Most compiled scripts to keep. Beyond that, all are dropped and compiled again when needed.
     pub compiled_scripts_max: usize,
-    /// The version of the protocol between members, which decides the names that scripts see.
-    pub protocol: u8,
+    /// Whether scripts see `server`, which is Valkey's name for `redis`.
+    pub has_server: bool,
     /// Whether scripts see `os.clock`.
     pub has_clock: bool,
 }
@@ -50,7 +49,7 @@ impl Default for Limits {
             counts_allocations: false,
             instructions_per_interrupt: 10_000,
             compiled_scripts_max: 10_000,
-            protocol: PROTOCOL,
+            has_server: true,
             has_clock: false,
         }
     }
@@ -86,7 +85,7 @@ impl Vm {
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         let shared = Rc::new(Shared::default());
-        let names = sandbox::Names { protocol: limits.protocol, has_clock: limits.has_clock };
+        let names = sandbox::Names { has_server: limits.has_server, has_clock: limits.has_clock };
         let (lua, bridge) = match sandbox::build(&shared, names) {
             Ok(built) => built,
             // All inputs are constants of this module, so only a lack of memory can cause this.

@@ -23,24 +23,9 @@ pub struct Versions {
     pub newest: u8,
 }
 
-/// The versions that this release speaks with other members.
-pub const OURS: Versions = Versions { oldest: 3, newest: 4 };
-
-/// The first version. Stored entries and snapshots of all versions are read.
-pub const FIRST: u8 = 1;
-
-/// From this version on, entries tell the lag of the clock.
-pub const LAG_SINCE: u8 = 2;
-
-/// From this version on, the leader runs commands, and entries hold records.
-pub const RECORDS_SINCE: u8 = 2;
-
-/// From this version on, expired keys are removed only by records.
-pub const EXPIRY_RECORDS_SINCE: u8 = 3;
-
-/// From this version on, records keep popped jobs. Entries get it only once `redeliver-keys` is set, because no member
-/// can go back to an earlier release afterwards.
-pub const REDELIVERY_SINCE: u8 = 4;
+/// The versions that this release speaks with other members: its own, and the newest one of the release before it.
+/// Stored entries and snapshots of all versions are read, and so are the entries of a leader of that release.
+pub const OURS: Versions = Versions { oldest: 4, newest: 4 };
 
 impl fmt::Display for Versions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -48,7 +48,7 @@ pub struct Vitals {
 
 impl Vitals {
     /// Among [`Vitals::unreached`], this says that the sender leads, and that its entries do not reach the receiver, or
-    /// no majority. It is the id of no node, so earlier releases ignore it.
+    /// no majority. It is the id of no node.
     pub const STUCK_ENTRIES: NodeId = 0;
 
     /// Whether the sender says so.

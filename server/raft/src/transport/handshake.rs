@@ -28,8 +28,6 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 pub const NO_GROUP: &str = "there is no such Raft group here";
 
 const MAGIC: &[u8; 4] = b"HFR\x02";
-/// The first release, whose handshake has no versions, so that it cannot be told why it is refused.
-const FIRST_MAGIC: &[u8; 4] = b"HFR\x01";
 const HELLO_LEN: usize = 4 + 1 + 8 + 4 + 8 + 8 + 2 + NONCE_LEN;
 const NONCE_LEN: usize = 32;
 /// The server's versions, oldest and newest, and its nonce.
@@ -54,7 +52,7 @@ pub enum Purpose {
     Trunk,
     /// The groups that the other member leads, again and again.
     Pulse,
-    /// The byte by which the accepting member tells that it aborts. Since version 2.
+    /// The byte by which the accepting member tells that it aborts.
     Abort,
 }
 
@@ -273,7 +271,7 @@ pub async fn connect(
 ///
 /// # Errors
 /// `InvalidData` if the peer sends something else; `UnexpectedEof` if it disconnects without
-/// sending anything, as health checks do; `PermissionDenied` if it runs the first release.
+/// sending anything, as health checks do.
 async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<[u8; HELLO_LEN]> {
     let mut bytes = [0; HELLO_LEN];
     let mut len = 0;
@@ -283,13 +281,6 @@ async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<[u8; HE
             0 => return Err(Malformed("hello").into()),
             more => more,
         };
-        if bytes.starts_with(FIRST_MAGIC) {
-            return Err(refused(
-                "it runs release 8a8cce52, which cannot be in one cluster with later ones: stop all \
-                 members, then upgrade them, as docs/upgrade.md describes"
-                    .to_owned(),
-            ));
-        }
         if !bytes.starts_with(&MAGIC[..len.min(MAGIC.len())]) {
             return Err(Malformed("hello").into());
         }

@@ -56,10 +56,10 @@ pub const REQUEST: u8 = 18;
 pub const ANSWER: u8 = 19;
 /// What the channels of a trunk have written.
 pub const PIECES: u8 = 20;
-/// The groups that the sender leads, each with its term, and since version 2 with its clock. Since
-/// version 3 the time of its sending may follow, which asks for [`PROMISED`]. Otherwise it gets no answer.
+/// The groups that the sender leads, each with its term and its clock.
+/// The time of its sending may follow, which asks for [`PROMISED`]. Otherwise it gets no answer.
 pub const PULSE: u8 = 21;
-/// How the sender is. This kind and the following ones exist since version 2.
+/// How the sender is.
 pub const PROBE: u8 = 22;
 /// Answers [`PROBE`] with how the receiver is.
 pub const PROBED: u8 = 23;
@@ -75,7 +75,7 @@ pub const REVOKE: u8 = 27;
 /// Answers [`REVOKE`] with an index. What has the ticket is in an entry before it, or in none.
 pub const REVOKED: u8 = 28;
 /// Answers a [`PULSE`] with the term of group 0 and the time that it had. The sender now helps no candidate for a
-/// while. Since version 3.
+/// while.
 pub const PROMISED: u8 = 29;
 
 /// The body of an answer of this kind. An error has the text of [`FAILED`].
@@ -201,7 +201,7 @@ pub fn voted<C: Types>(bytes: &[u8]) -> Result<VoteResponse<C>, Malformed> {
     Ok(pre_voted(bytes)?.0)
 }
 
-/// Since version 2 the voter's clock follows the answer to a pre-vote.
+/// Decodes the answer to a pre-vote, which the voter's clock follows.
 pub fn pre_voted<C: Types>(bytes: &[u8]) -> Result<(VoteResponse<C>, Option<Reading>), Malformed> {
     let mut from = Reader::new(bytes);
     let vote = wire::vote(&mut from)?;

@@ -3,7 +3,6 @@
 use futures_util::future::join_all;
 use holdfast_cluster::protocol::requests::RunCommand;
 use holdfast_cluster::protocol::rpc::RpcError;
-use holdfast_config::agreement::ALWAYS_TOLD;
 use holdfast_config::directive::Directive;
 use holdfast_config::table::is_sensitive;
 use holdfast_engine::Reply;
@@ -24,9 +23,6 @@ fn own_values(node: &Node, cluster: u64) -> Values {
     for (name, value) in node.config.changed(Directive::must_agree) {
         let value = if is_sensitive(name.as_bytes()) { digest(&value) } else { value };
         values.insert(name.to_owned(), value);
-    }
-    for name in ALWAYS_TOLD {
-        values.extend(node.config.get(name).map(|value| (name.to_owned(), value)));
     }
     values
 }

@@ -43,27 +43,6 @@ pub fn stays_here(raft: &LocalGroup, split: &commands::Split) -> bool {
     }
 }
 
-/// Checks that all members know these settings. One that does not would skip the whole change.
-///
-/// # Errors
-/// Names the member to upgrade.
-pub fn check_known(raft: &LocalGroup, split: &commands::Split) -> Result<(), CommandError> {
-    if let Some(name) = split
-        .shared
-        .iter()
-        .step_by(2)
-        .find(|name| [PREFERRED_ZONE, REDELIVER_KEYS].contains(&&name[..]))
-        && let Some(member) = raft.monitor.status().member_of_other_release()
-    {
-        return Err(CommandError::new(format!(
-            "ERR node {} runs another release: finish the upgrade before you set '{}'",
-            member.id,
-            name.escape_ascii()
-        )));
-    }
-    Ok(())
-}
-
 /// Checks that these arguments of CONFIG SET give `redeliver-keys` no patterns where it cannot act.
 ///
 /// # Errors
@@ -145,7 +124,7 @@ pub fn change_settings(node: &Node, pairs: &[&[u8]]) -> Result<(), CommandError>
         // The proposing node has checked that they may be changed.
         commands::set(&node.config, &others, Origin::Local)?;
     }
-    // Earlier releases have logged it, before its user. In a replay, a later change of that user may be in force.
+    // Old logs have it, before its user. In a replay, a later change of that user may be in force.
     match password_in(pairs) {
         Some(password) if node.persist.loading.is_active() => show_password(node, password),
         Some(password) => node.config.note_requirepass(password),

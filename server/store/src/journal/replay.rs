@@ -5,6 +5,7 @@ use std::io::{self, BufReader};
 use std::path::PathBuf;
 
 use holdfast_engine::command::Group;
+use holdfast_engine::context::rules;
 use holdfast_engine::context::{Context, PROTOCOL};
 use holdfast_engine::dump::journal::{Act, Facts, Reader};
 use holdfast_engine::effects::{Effects, EventClass};
@@ -371,7 +372,7 @@ impl<'e> Player<'e> {
             // Version 1 of SET stores a key whose expiry has passed. Clients cannot see that key, but
             // in a replica's journal a renewal may follow, with an earlier time.
             const { assert!(PROTOCOL == 4, "do commands on strings still store the same otherwise?") };
-            let protocol = if row.group == Group::String { 1 } else { PROTOCOL };
+            let protocol = if row.group == Group::String { rules::FIRST } else { PROTOCOL };
             let context = Context { db, seed, touch, protocol, ..Context::at(now, self.sequence) };
             self.engine.keyspace().locks().replay_token(token);
             let has_failed = match self.engine.keyspace().has_feeds() {

@@ -65,7 +65,6 @@ fn every_pop_has_its_usual_reply_and_is_confirmed_however_its_client_goes_on() {
     let plain = Server::start(Kind::Ours, &[]);
     let mut cluster = Cluster::new(2, &[]);
     let client = &mut cluster.client();
-    assert_eq!(client.info("raft", "raft_protocol"), "3", "a member can still go back");
     assert!(client.line("CONFIG SET redeliver-keys queue:*").is_ok());
     assert_eq!(client.info("stats", "redelivery"), "on");
     for node in &cluster.nodes {

@@ -13,9 +13,6 @@ fn with_cluster(place: &Place, args: &[&str], check: impl FnOnce(&Node, &Node, &
     if place.is_possible() {
         let mut cluster = Cluster::at(&vec![place.clone(); 3], args);
         let leader = cluster.leader();
-        wait_until("entries have the newest version", || {
-            cluster.nodes.iter().all(|node| node.number("raft_protocol") > 1)
-        });
         check(&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3], &cluster);
         cluster.assert_alike();
     }

@@ -8,8 +8,6 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::program::{run, succeeded};
 use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 
-use super::upgrade::release_0_5;
-
 /// A node that does not run yet, with other ports and a copy of the member's directory.
 fn copy_of(member: &Node) -> Node {
     let copy = Node::unstarted(&Place::default(), &Vec::new());
@@ -90,27 +88,4 @@ fn a_node_that_joins_the_cluster_of_a_copy_does_not_end_up_in_the_original() {
     assert!(reply.text().contains("belongs to another cluster"), "{reply:?}");
     assert_eq!(member.client().info("raft", "raft_members"), "1");
     assert_has(member, "production");
-}
-
-#[test]
-fn a_copy_takes_no_seat_if_only_one_side_is_upgraded() {
-    let Some(previous) = release_0_5() else { return };
-    let old = Place { program: Some(previous.clone()), ..Place::default() };
-    let mut cluster = Cluster::at(&vec![old; 3], &[]);
-    let mut copies: Vec<_> = cluster.nodes.iter().map(copy_of).collect();
-    copies[..2].iter_mut().for_each(assert_refuses_to_run);
-
-    for node in &mut cluster.nodes {
-        node.kill();
-        node.use_program(None);
-        node.start();
-    }
-    cluster.nodes.iter().for_each(|node| set(node, "production"));
-    copies[2].use_program(Some(previous));
-    copies[2].spawn();
-    wait_until("the leader refuses the move", || {
-        cluster.nodes.iter().any(|node| node.log().contains("node 3 still answers at"))
-    });
-    copies[2].kill();
-    assert_all_are_in_place(&mut cluster);
 }

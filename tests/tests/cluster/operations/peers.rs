@@ -292,3 +292,27 @@ async fn a_node_whose_clock_is_far_off_does_not_join() {
     assert_eq!(node.number("raft_members"), 2);
     before.is_unchanged(&mut cluster);
 }
+
+/// A copy of a member's disk asks for this if its original was silent while the copy looked for it.
+#[tokio::test]
+async fn a_member_that_still_answers_is_not_moved() {
+    let mut cluster = Cluster::new(3, &[]);
+    let before = Before::new(&mut cluster);
+    let node = &cluster.nodes[before.leader];
+    let elsewhere = Node::new(&[]);
+    let hello = Hello { from: node.id() as u64, to: 0, ..hello(node, Purpose::Join) };
+    let mut connection = open(&raft_addr(node), &hello).await;
+    let asked = connection.ask(msg::MOVED, |out| {
+        out.extend(hello.from.to_le_bytes());
+        for addr in [raft_addr(&elsewhere), elsewhere.addr().to_string()] {
+            out.extend((addr.len() as u32).to_le_bytes());
+            out.extend(addr.as_bytes());
+        }
+        out.extend(0_u64.to_le_bytes());
+    });
+    let (kind, text) = asked.await.unwrap();
+    let text = String::from_utf8_lossy(&text).into_owned();
+    assert_eq!(kind, msg::FAILED, "{text}");
+    assert!(text.contains(&format!("still answers at {}", raft_addr(node))), "{text}");
+    before.is_unchanged(&mut cluster);
+}

@@ -109,7 +109,6 @@ fn a_founder_keeps_no_limit_of_the_journal_that_it_has_replayed() {
 #[test]
 fn what_a_script_writes_by_the_leaders_own_policy_is_equal_everywhere() {
     let mut cluster = Cluster::new(2, &[]);
-    wait_until("entries have the new version", || cluster.nodes[0].number("raft_protocol") > 1);
     ok(&cluster.nodes[1], "CONFIG SET maxmemory-policy allkeys-lfu");
     ok(&cluster.nodes[0], "SET k v");
     let script = "local idle = redis.pcall('object', 'idletime', KEYS[1]) \

@@ -3,11 +3,10 @@
 //! `scripts/previous-release` builds its server.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
-use std::io::Write;
-use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use holdfast_raft::peers::versions::OURS;
 use holdfast_tests::appends::Appends;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
@@ -17,30 +16,17 @@ use holdfast_tests::skip;
 use holdfast_tests::wait::{wait_until, wait_until_blocked, wait_until_within};
 use holdfast_tests::wire::Reply;
 
-/// What a member logs about one of the first release.
-const FIRST_RELEASE: &str = "it runs release 8a8cce52";
-
 fn places(program: PathBuf) -> Vec<Place> {
     vec![Place { program: Some(program), ..Place::default() }; 3]
 }
 
-fn release_in(variable: &str) -> Option<PathBuf> {
-    let program = std::env::var_os(variable).map(PathBuf::from);
+pub(crate) fn previous_release() -> Option<PathBuf> {
+    let program = std::env::var_os("HOLDFAST_PREVIOUS_SERVER_BIN").map(PathBuf::from);
     if program.is_none() {
         // No tool is missing: a shallow clone lacks the commit to build it from.
-        skip::unsupported(&format!("a cluster of two releases: {variable} is not set"));
+        skip::unsupported("a cluster of two releases: HOLDFAST_PREVIOUS_SERVER_BIN is not set");
     }
     program
-}
-
-pub(crate) fn previous_release() -> Option<PathBuf> {
-    release_in("HOLDFAST_PREVIOUS_SERVER_BIN")
-}
-
-/// The last release in which a copy of a member's disk does not look for its original. It also
-/// lacks `redeliver-keys`.
-pub(crate) fn release_0_5() -> Option<PathBuf> {
-    release_in("HOLDFAST_0_5_SERVER_BIN")
 }
 
 /// Clients of one node that wait for a job, for a lock, and for the feed `f`, alone and in a consumer group.
@@ -143,13 +129,6 @@ fn members_are_upgraded_one_by_one_under_writes() {
         let others = cluster.nodes.iter().enumerate().filter(|(nth, _)| *nth != upgraded);
         let mut waiters: Vec<_> = others.map(|(_, node)| Waiters::block(node)).collect();
         upgrade(&mut cluster.nodes[upgraded]);
-        if upgraded == 0 {
-            let node = &cluster.nodes[0];
-            let is_told = || node.info("raft_member3").is_some_and(|it| it.contains("version=0"));
-            wait_until("the old release is known", is_told);
-            let refusal = node.client().line("CONFIG SET raft-preferred-zone a");
-            assert!(format!("{refusal:?}").contains("finish the upgrade"), "{refusal:?}");
-        }
         // The new release leads the old one, and then follows it.
         for leader in [upgraded, cluster.nodes.len() - 1] {
             if waiters.is_empty() {
@@ -220,26 +199,84 @@ fn pop_everywhere(cluster: &mut Cluster) {
 }
 
 #[test]
-fn redelivery_begins_once_the_last_member_is_upgraded() {
-    let Some(older) = release_0_5() else { return };
-    let mut cluster = Cluster::at(&places(older), &[]);
-    let upgrade_with_setting = |node: &mut Node| {
-        node.set_args(&["--redeliver-keys", "jobs"]);
-        upgrade(node);
-    };
-    cluster.nodes[..2].iter_mut().for_each(upgrade_with_setting);
-    for leader in [2, 0] {
-        make_leader(&mut cluster, leader);
-        pop_everywhere(&mut cluster);
-    }
-    cluster.nodes[0].wait_logged("'redeliver-keys' has no effect until every member runs 0.7.0");
+fn redelivery_can_begin_during_an_upgrade() {
+    let Some(previous) = previous_release() else { return };
+    let mut cluster = Cluster::at(&places(previous), &[]);
+    upgrade(&mut cluster.nodes[0]);
+    make_leader(&mut cluster, 2);
+    assert!(cluster.nodes[0].operate("CONFIG SET redeliver-keys jobs").is_ok());
     let client = &mut cluster.client();
-    assert_eq!(client.info("stats", "redelivery"), "inactive-older-members");
-    assert!(client.line("CONFIG SET redeliver-keys more").text().contains("finish the upgrade"));
-
-    upgrade_with_setting(&mut cluster.nodes[2]);
     wait_until("the setting acts", || client.info("stats", "redelivery") == "on");
-    pop_everywhere(&mut cluster);
+    assert_eq!(client.line("LPUSH jobs kept").int(), 1);
+    let worker = cluster.nodes[0].stuck_client(&["RPOP jobs"]);
+    wait_until("the job is kept", || client.info("stats", "unconfirmed_jobs") == "1");
+    drop(worker);
+    wait_until("the job returns", || client.info("stats", "returned_jobs") == "1");
+    assert_eq!(client.line("RPOP jobs 9").texts(), ["kept"]);
+    cluster.assert_alike();
+}
+
+/// Members of one release get the snapshots of a founder of the other, follow it, and then lead it.
+fn join_follow_and_lead(founder: &Place, joiner: &Place, groups: usize) {
+    /// More entries than a leader keeps behind a snapshot.
+    const ENTRIES: u64 = 4_000;
+    let args = ["--raft-snapshot-log-size", "65536"];
+    let mut cluster = Cluster::with_groups(std::slice::from_ref(founder), groups, &args);
+    let first = &cluster.nodes[0];
+    let lease = first.operate("LEASE.GRANT 1000000").int();
+    let token =
+        first.operate(&format!("LOCK.ACQUIRE lock owner LEASE {lease}")).elements()[0].int();
+    let mut client = first.client();
+    (0..ENTRIES).for_each(|_| assert!(client.cmd(&["SET", "padding", &"x".repeat(500)]).is_ok()));
+    for _ in 0..2 {
+        let node = Node::at(joiner, &args);
+        assert!(!cluster.join(&node).is_any_error());
+        node.wait_logged("receiving a snapshot");
+        cluster.nodes.push(node);
+    }
+
+    let mut value = 0;
+    let mut assert_serves = |cluster: &mut Cluster| {
+        write_everywhere(cluster, &mut value);
+        for node in &cluster.nodes {
+            assert!(node.operate("MSET a 1 c 1").is_ok());
+            assert!(node.operate("SET brief v PX 1").is_ok());
+            wait_until("the key expires", || node.operate("DBSIZE").int() == 5);
+            assert!(!node.operate(&format!("LEASE.RENEW {lease}")).is_any_error());
+            assert!(node.operate(&format!("LOCK.CHECK lock {token}")).is_ok());
+        }
+        cluster.assert_groups_alike();
+        let versions = cluster.nodes.iter().map(|node| node.number("raft_protocol"));
+        println!("versions of new entries: {:?}", versions.collect::<Vec<_>>());
+    };
+    assert_serves(&mut cluster);
+    make_leader(&mut cluster, 1);
+    if groups > 1 {
+        cluster.rebalance();
+    }
+    assert_serves(&mut cluster);
+    for node in &cluster.nodes {
+        assert!(node.number("raft_protocol") >= u64::from(OURS.oldest));
+    }
+    assert_eq!(cluster.nodes[2].operate(&format!("LEASE.REVOKE {lease}")).int(), 1);
+    assert_eq!(cluster.nodes[0].operate("EXISTS lock").int(), 0);
+}
+
+fn mix_in_both_roles(groups: usize) {
+    let Some(previous) = previous_release() else { return };
+    let previous = Place { program: Some(previous), ..Place::default() };
+    join_follow_and_lead(&previous, &Place::default(), groups);
+    join_follow_and_lead(&Place::default(), &previous, groups);
+}
+
+#[test]
+fn each_release_follows_and_leads_the_other() {
+    mix_in_both_roles(1);
+}
+
+#[test]
+fn each_release_follows_and_leads_the_other_in_eight_groups() {
+    mix_in_both_roles(8);
 }
 
 #[test]
@@ -299,18 +336,7 @@ fn a_transaction_that_an_earlier_release_has_prepared_ends_whole() {
     assert!(values == ["1", "1"] || values == ["2", "2"], "{values:?}");
 }
 
-#[test]
-fn a_member_of_the_first_release_is_named_in_the_log() {
-    let cluster = Cluster::new(1, &[]);
-    let node = &cluster.nodes[0];
-    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, node.raft_port)).unwrap();
-    // Its hello: the magic, then purpose, cluster, group, two ids and a nonce.
-    stream.write_all(&[&b"HFR\x01"[..], &[0; 1 + 8 + 4 + 8 + 8 + 32]].concat()).unwrap();
-    node.wait_logged(FIRST_RELEASE);
-    assert!(node.log().contains("docs/upgrade.md"), "{}", node.log());
-}
-
-/// The procedure of `docs/upgrade.md`, after a rolling upgrade that was begun by mistake.
+/// The steps of `docs/upgrade.md` for older releases, after a rolling upgrade that was begun by mistake.
 #[test]
 #[ignore = "needs HOLDFAST_OLDER_SERVER_BIN=$(scripts/previous-release COMMIT)"]
 fn a_cluster_of_an_older_release_is_upgraded_all_at_once() {

@@ -4,7 +4,6 @@
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::transcript::notation::render_line;
-use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
 const ALICE: &str = "ACL SETUSER alice on >pw resetkeys ~app:* resetchannels +@all -flushall";
@@ -88,10 +87,7 @@ fn a_user_is_judged_where_its_client_is() {
 fn lists_of_locks_have_only_the_users_own_keys() {
     let mut cluster = Cluster::new(2, &[]);
     let mut client = cluster.client();
-    wait_until("entries have a protocol that filters", || {
-        assert!(client.line(ALICE).is_ok());
-        client.info("raft", "raft_protocol") != "1"
-    });
+    assert!(client.line(ALICE).is_ok());
     let lease = client.line("LEASE.GRANT 600000").int();
     for key in ["app:mine", "secret:theirs"] {
         assert!(!client.line(&format!("LOCK.ACQUIRE {key} me LEASE {lease}")).is_any_error());

@@ -6,7 +6,6 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
-use holdfast_raft::peers::versions::LAG_SINCE;
 
 use super::decode::Decoder;
 use super::layout::{
@@ -305,7 +304,7 @@ pub(crate) fn encode_with<'a>(
     out.extend_from_slice(&header.stamp.0.to_le_bytes());
     out.extend_from_slice(&header.seed.to_le_bytes());
     out.extend_from_slice(&header.instruction_limit.to_le_bytes());
-    if let Some(lag_ms) = header.lag_ms.filter(|_| header.protocol >= LAG_SINCE) {
+    if let Some(lag_ms) = header.lag_ms {
         out.push(LAG);
         out.extend_from_slice(&lag_ms.to_le_bytes());
     }

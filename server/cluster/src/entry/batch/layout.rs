@@ -1,5 +1,6 @@
 //! The header of an entry, and the kinds and flags of its proposals.
 
+use holdfast_engine::context::rules::Rules;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 
 pub(super) const HEADER_LEN: usize = 1 + 8 + 8 + 8;
@@ -27,7 +28,7 @@ pub struct Header {
     pub protocol: u8,
     /// The leader's clock when it proposed the entry.
     pub stamp: UnixMillis,
-    /// How far that clock was behind wall time, if the leader knew. Version 1 does not keep it.
+    /// How far that clock was behind wall time, if the leader knew.
     pub lag_ms: Option<u16>,
     /// Seed of the random numbers that commands draw.
     pub seed: u64,
@@ -41,6 +42,11 @@ impl Header {
     pub(crate) fn at(stamp: UnixMillis) -> Self {
         let protocol = holdfast_engine::context::PROTOCOL;
         Self { protocol, stamp, lag_ms: None, seed: 0, instruction_limit: 0 }
+    }
+
+    /// The rules by which the entry is applied.
+    pub(crate) fn rules(&self) -> Rules {
+        Rules::of(self.protocol)
     }
 }
 

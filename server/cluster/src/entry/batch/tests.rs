@@ -95,11 +95,9 @@ fn the_format_is_frozen() {
 }
 
 #[test]
-fn the_lag_follows_the_header_except_in_version_1() {
-    let header = Header { lag_ms: Some(0x0102), ..HEADER };
+fn the_lag_follows_the_header() {
+    let header = Header { protocol: 2, lag_ms: Some(0x0102), ..HEADER };
     let without = encode(HEADER, [].into_iter());
-    assert_eq!(encode(header, [].into_iter()), without);
-    let header = Header { protocol: 2, ..header };
     let bytes = encode(header, [].into_iter());
     assert_eq!(bytes[without.len()..], [12, 2, 1]);
     let (read, mut decoder) = Decoder::new(&bytes).expect("a header");

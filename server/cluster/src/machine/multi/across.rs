@@ -17,7 +17,6 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::{Step, Watch};
 use holdfast_engine::value::stream::group::has_dead_letters;
-use holdfast_raft::peers::versions::RECORDS_SINCE;
 use holdfast_raft::wire::Malformed;
 
 use super::lease::{check_leased_keys, step_lease};
@@ -82,10 +81,11 @@ impl Run<'_> {
 
     /// Whether a command needs more of other groups than its keys tell.
     fn reaches_out(&self, db: DbIndex, args: Args<'_>) -> bool {
-        self.row_of(args).filter(|_| self.header.protocol >= RECORDS_SINCE).is_some_and(|row| {
-            self.node.engine().keyspace().lacks_lease(row, args, self.now)
-                || !self.far_dead_letters(&Step { row, args, db }, self.now).is_empty()
-        })
+        self.header.rules().commands_reach_other_groups
+            && self.row_of(args).is_some_and(|row| {
+                self.node.engine().keyspace().lacks_lease(row, args, self.now)
+                    || !self.far_dead_letters(&Step { row, args, db }, self.now).is_empty()
+            })
     }
 
     /// The streams in other slots to which a command may send dead letters.

@@ -16,7 +16,6 @@ use holdfast_engine::context::Context;
 use holdfast_engine::effects::Notice;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
-use holdfast_raft::peers::versions::RECORDS_SINCE;
 use holdfast_raft::runtime::threads::run_long;
 use holdfast_raft::types::{GroupId, Membership, StoredMembership};
 
@@ -60,7 +59,7 @@ pub(super) fn may_split(
     let members = applied.position().membership;
     let members = members.membership();
     // Those of group 0 are learners for good, and stay out of the new group.
-    let may_learn = slots.contains(0) && run.header.protocol >= RECORDS_SINCE;
+    let may_learn = slots.contains(0) && run.header.rules().splits_beside_learners;
     if members.get_joint_config().len() > 1
         || !may_learn && members.non_write_voter_ids().next().is_some()
     {
@@ -83,7 +82,7 @@ pub(super) fn split(
         tracing::warn!("the split drops {what}");
     }
     run_long(|| cut(run, state, new, context))?;
-    if run.header.protocol >= RECORDS_SINCE {
+    if run.header.rules().splits_note_children {
         state.applied.ledger().layout.children.insert(new.1);
     }
     let access = &state.applied.access;

@@ -54,11 +54,8 @@ pub(super) fn watchdog(
                 match ask(&link, &GetBatchState(ticket), next).await {
                     Ok(state) if state.is_running => {
                         deadline = Instant::now() + limit;
-                        match ask(&link, &WorksLong { ticket }, next).await {
-                            Ok(answer) => works_long.store(answer, Relaxed),
-                            // An older release cannot tell work from a wait.
-                            Err(RpcError::Failed(_)) => works_long.store(true, Relaxed),
-                            Err(_) => {}
+                        if let Ok(answer) = ask(&link, &WorksLong { ticket }, next).await {
+                            works_long.store(answer, Relaxed);
                         }
                     }
                     Ok(_) => works_long.store(false, Relaxed),

@@ -86,13 +86,13 @@ impl<'k> View<'k> {
     }
 
     /// Lets the journal, the log and replicas get another argument than the client has sent: one with which
-    /// earlier releases do what the current call does. Only for [`Host::is_origin`](crate::host::Host::is_origin).
+    /// a replay does what the current call does. Only for [`Host::is_origin`](crate::host::Host::is_origin).
     pub fn replace_argument(&mut self, index: usize, argument: Vec<u8>) {
         self.replaced = Some(Box::new((index, argument)));
     }
 
-    /// Whether the call may follow `compat-version 8` where earlier releases do not. It may not if every
-    /// member runs it.
+    /// Whether the call may follow `compat-version 8` where that changes its effect. It may not if every
+    /// member runs it, because stored proposals must replay as they first ran.
     #[must_use]
     pub fn follows_redis_8(&self) -> bool {
         self.limits().compat_version() >= 8 && self.host.is_origin()

@@ -101,8 +101,7 @@ impl Feed {
 
 /// Whether [`shrink`] would remove anything.
 ///
-/// Invariant: a block that MAXLEN has begun to trim is finished by it. A member of the previous release remembers a
-/// place in that block, and keeps it when it repeats a shrink as XTRIM.
+/// Invariant: a block that MAXLEN has begun to trim is finished by it.
 pub(crate) fn can_shrink(entries: &Entries, len_max: usize) -> bool {
     let mut blocks = entries.blocks();
     entries.len_bytes() > len_max

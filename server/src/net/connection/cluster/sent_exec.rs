@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::route::admit;
 use crate::route::exec::{self, Transaction};
 
-/// One repetition suffices with each leader, unless that is of a release which watches no keys for other members.
+/// One repetition suffices with each leader, so this many are needed only while leaders keep changing.
 const REPETITIONS_MAX: u8 = 8;
 
 /// The transaction of an EXEC that has no reply yet.
