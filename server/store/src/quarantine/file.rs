@@ -13,9 +13,9 @@ use crate::files;
 
 /// Name of the file in the data directory.
 const NAME: &str = "holdfast-locks";
-const VERSION: &str = "holdfast-locks 1";
-/// Written only while a lock is named, because earlier releases cannot read it.
-const WITH_NAMES: &str = "holdfast-locks 2";
+const VERSION: &str = "holdfast-locks 2";
+/// Is only read. It has the same layout, and names no lock.
+const WITHOUT_NAMES: &str = "holdfast-locks 1";
 
 /// Upper bounds on the remaining times of locks in ms, by the digests of their keys. Keys with the
 /// same digest, such as those of one name in several databases, share the longest.
@@ -54,10 +54,8 @@ impl State {
             Stop::Unclean => "unclean",
             Stop::Journaled => "journaled",
         };
-        let has_names = !self.held.is_empty() || !self.forgotten.is_empty();
-        let version = if has_names { WITH_NAMES } else { VERSION };
         let mut body = format!(
-            "{version}\nend {end}\nlifetime-ms {}\ntokens {}\n",
+            "{VERSION}\nend {end}\nlifetime-ms {}\ntokens {}\n",
             self.lifetime_ms, self.tokens
         );
         for (list, names) in [("held", &self.held), ("forgotten", &self.forgotten)] {
@@ -73,7 +71,7 @@ impl State {
             return None;
         }
         let mut lines = body.lines();
-        lines.next().filter(|version| [VERSION, WITH_NAMES].contains(version))?;
+        lines.next().filter(|version| [VERSION, WITHOUT_NAMES].contains(version))?;
         let mut value = |name: &str| lines.next()?.strip_prefix(name)?.strip_prefix(' ');
         let stop = match value("end")? {
             "clean" => Stop::Clean,
@@ -161,14 +159,17 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_frozen_and_a_flipped_byte_is_seen() {
+    fn version_1_is_read() {
+        let text = "holdfast-locks 1\nend unclean\nlifetime-ms 30720\ntokens 1048577\n\
+                    checksum 8e40ea919757d8d1\n";
+        assert_eq!(State::parse(text), Some(without_names(Stop::Unclean, 30_720, 1_048_577)));
+    }
+
+    #[test]
+    fn a_flipped_byte_is_seen() {
         let state = without_names(Stop::Unclean, 30_720, 1_048_577);
         let text = state.text();
-        assert_eq!(
-            text,
-            "holdfast-locks 1\nend unclean\nlifetime-ms 30720\ntokens 1048577\n\
-             checksum 8e40ea919757d8d1\n"
-        );
+        assert!(text.starts_with("holdfast-locks 2\n"), "{text}");
         assert_eq!(State::parse(&text).as_ref(), Some(&state));
         for at in 0..text.len() {
             let mut bytes = text.clone().into_bytes();
