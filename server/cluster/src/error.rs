@@ -11,30 +11,22 @@ use crate::entry::config::TypeConfig;
 use crate::entry::outcome::Refusal;
 
 /// Why a node's Raft cannot start.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// An I/O error.
-    Io(io::Error),
+    #[error(transparent)]
+    Io(#[from] io::Error),
     /// The log cannot be opened.
-    Log(LogError),
+    #[error(transparent)]
+    Log(#[from] LogError),
     /// Files are damaged or missing, as this text says.
+    #[error("{0}")]
     Damaged(String),
     /// Any other reason, as a text for the operator.
+    #[error("{0}")]
     Refused(String),
 }
-
-impl std::fmt::Display for StartError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Io(error) => write!(f, "{error}"),
-            Self::Log(error) => write!(f, "{error}"),
-            Self::Damaged(text) | Self::Refused(text) => f.write_str(text),
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
 
 impl StartError {
     /// The error for files that could not be loaded. A failure of the system says nothing against the files, so it must
@@ -58,81 +50,63 @@ impl StartError {
     }
 }
 
-impl From<io::Error> for StartError {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
-}
-
-impl From<LogError> for StartError {
-    fn from(error: LogError) -> Self {
-        Self::Log(error)
-    }
-}
-
 /// Why an operation on the cluster has failed. It displays as the error that the operator gets.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum OperationError {
     /// This node has neither founded nor joined a cluster.
+    #[error("ERR this node belongs to no cluster")]
     NoCluster,
     /// It has done so before.
+    #[error("ERR this node belongs to a cluster already")]
     AlreadyMember,
     /// Only the leader can do this.
+    #[error("ERR this node does not lead the cluster")]
     NotLeader,
     /// This node was deposed meanwhile.
+    #[error("ERR this node does not lead the cluster any longer")]
     Deposed,
     /// The leader cannot commit at the moment.
+    #[error("ERR the leader reaches no majority")]
     NoMajority,
     /// Raft has stopped on this node.
+    #[error("ERR Raft has stopped on this node")]
     Stopped,
     /// The members change one at a time.
+    #[error("ERR another change of members is under way: try again in a moment")]
     ChangeUnderWay,
     /// The cluster has no such node.
+    #[error("ERR there is no node {0}")]
     NoSuchNode(NodeId),
     /// A node that is needed is down.
+    #[error("ERR node {0} does not answer: bring it back, or remove it if it is gone for good")]
     NodeDown(NodeId),
     /// A hand-over has cost an election in vain.
+    #[error("ERR node {0} has not taken over in time")]
     NotTakenOver(NodeId),
     /// A group would have fewer voters than it must.
+    #[error("ERR group {0} would be left with too few replicas")]
     TooFewReplicas(GroupId),
     /// This node must restart before it can join.
+    #[error(
+        "ERR this node has taken over the cluster's hash seed: restart it and let it join again"
+    )]
     NewSeed,
     /// A request to a node got no answer.
+    #[error("ERR node {0} does not answer")]
     NoReply(NodeId),
     /// The error of a command or of another node, with its own code.
+    #[error("{0}")]
     Command(CommandError),
     /// Another node could not do it because of an election, so a later attempt may succeed.
+    #[error("ERR {0}")]
     Election(String),
     /// It was not done, for a reason that no caller acts on.
+    #[error("ERR {0}")]
     Rejected(String),
     /// It was done in part, or may still be done.
+    #[error("UNKNOWN {0}")]
     Incomplete(String),
 }
-
-impl std::fmt::Display for OperationError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::NoCluster => f.write_str("ERR this node belongs to no cluster"),
-            Self::AlreadyMember => f.write_str("ERR this node belongs to a cluster already"),
-            Self::NotLeader => f.write_str("ERR this node does not lead the cluster"),
-            Self::Deposed => f.write_str("ERR this node does not lead the cluster any longer"),
-            Self::NoMajority => f.write_str("ERR the leader reaches no majority"),
-            Self::Stopped => f.write_str("ERR Raft has stopped on this node"),
-            Self::ChangeUnderWay => f.write_str("ERR another change of members is under way: try again in a moment"),
-            Self::NoSuchNode(id) => write!(f, "ERR there is no node {id}"),
-            Self::NodeDown(id) => write!(f, "ERR node {id} does not answer: bring it back, or remove it if it is gone for good"),
-            Self::NotTakenOver(id) => write!(f, "ERR node {id} has not taken over in time"),
-            Self::TooFewReplicas(group) => write!(f, "ERR group {group} would be left with too few replicas"),
-            Self::NewSeed => f.write_str("ERR this node has taken over the cluster's hash seed: restart it and let it join again"),
-            Self::NoReply(id) => write!(f, "ERR node {id} does not answer"),
-            Self::Command(error) => write!(f, "{error}"),
-            Self::Election(text) | Self::Rejected(text) => write!(f, "ERR {text}"),
-            Self::Incomplete(text) => write!(f, "UNKNOWN {text}"),
-        }
-    }
-}
-
-impl std::error::Error for OperationError {}
 
 impl OperationError {
     /// Decodes why the leader at `addr` has not let this node join. Members send only a text, so those of these causes are
@@ -215,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn an_election_is_recognised_in_the_texts_of_released_members() {
+    fn an_election_is_recognised_in_the_texts_of_other_members() {
         let is_election = |text| {
             matches!(
                 OperationError::of_join("a:1", &io::Error::other(text)),

@@ -13,16 +13,9 @@ use crate::types::{
 };
 
 /// Bytes that cannot be decoded. The text names the expected value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("malformed {0}")]
 pub struct Malformed(pub &'static str);
-
-impl std::fmt::Display for Malformed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "malformed {}", self.0)
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 impl From<Malformed> for std::io::Error {
     fn from(error: Malformed) -> Self {
