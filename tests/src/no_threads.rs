@@ -16,9 +16,9 @@ pub fn environment(dir: &Path) -> Result<Environment, String> {
     preload::environment(dir, "no_threads", include_str!("no_threads.c"), file)
 }
 
-/// From now on the process cannot start a thread.
-pub fn impose(dir: &Path) {
-    preload::replace_file(&dir.join(FILE), "");
+/// From now on the process cannot start a thread while it has `most` of them.
+pub fn impose(dir: &Path, most: usize) {
+    preload::replace_file(&dir.join(FILE), &most.to_string());
 }
 
 /// Ends that limit.

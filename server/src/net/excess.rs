@@ -112,7 +112,7 @@ async fn purge_workers(workers: &Workers) {
 async fn purge_spare_threads(workers: &Workers) {
     /// If all of them are busy and no further one may start, the other periodic work must go on.
     const TIMEOUT: Duration = Duration::from_millis(250);
-    for handle in workers.handles() {
+    for handle in workers.handles_with_reserves() {
         let purge = || handle.spawn_blocking(holdfast_alloc::purge_if_asked);
         while let Ok(Ok(true)) = tokio::time::timeout(TIMEOUT, purge()).await {
             // Otherwise the same thread would take the next task, before it has gone to sleep.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use holdfast_config::Settings;
 use holdfast_engine::keyspace::stalls;
-use holdfast_raft::runtime::threads::ThreadReserve;
+use holdfast_raft::runtime::reserves::Reserves;
 use holdfast_raft::runtime::turns::{Clients, Turns};
 use holdfast_raft::runtime::{liveness, threads, workers};
 use holdfast_store::journal::Relay;
@@ -54,17 +54,23 @@ pub struct Workers {
     turns: Vec<Arc<Turns>>,
     /// How many serve clients, from the first on.
     used: Arc<AtomicUsize>,
+    reserves: Arc<Reserves>,
     processors: usize,
 }
 
 /// The runtimes behind [`Workers`]. They end with this value.
 #[derive(Debug)]
 pub struct Runtimes {
-    /// Dropped first, because the end of a runtime waits for its threads.
-    reserves: Vec<ThreadReserve>,
     all: Vec<Runtime>,
     turns: Vec<Arc<Turns>>,
     used: Arc<AtomicUsize>,
+    reserves: Arc<Reserves>,
+}
+
+impl Drop for Runtimes {
+    fn drop(&mut self) {
+        self.reserves.end();
+    }
 }
 
 fn runtime(settings: &Settings) -> io::Result<Runtime> {
@@ -89,16 +95,19 @@ impl Runtimes {
         let all: Vec<_> = (0..settings.worker_threads().max(1))
             .map(|_| runtime(settings))
             .collect::<io::Result<_>>()?;
-        let reserves = all.iter().map(|runtime| ThreadReserve::start(runtime.handle())).collect();
+        if settings.raft() {
+            liveness::start(all[0].handle().clone())?;
+            paths::start()?;
+        }
+        let handles = all.iter().map(|runtime| runtime.handle().clone()).collect();
+        let reserves = Arc::new(Reserves::start(handles));
         let has_urgent_work = settings.raft() || settings.admin_port() != 0;
         let taking_turns = all.iter().filter(|_| has_urgent_work);
         let turns: Vec<_> = taking_turns.map(|runtime| Turns::start(runtime.handle())).collect();
         if settings.raft() {
-            liveness::start(all[0].handle().clone())?;
-            paths::start()?;
-            workers::set(turns.clone(), Arc::clone(&used));
+            workers::set(turns.clone(), Arc::clone(&used), Arc::clone(&reserves));
         }
-        Ok(Self { reserves, all, turns, used })
+        Ok(Self { all, turns, used, reserves })
     }
 
     /// Runs the server on the first one. `work` gets the threads for its clients.
@@ -108,15 +117,16 @@ impl Runtimes {
             handles,
             turns: self.turns.clone(),
             used: Arc::clone(&self.used),
+            reserves: Arc::clone(&self.reserves),
             processors: holdfast_os::processors(),
         };
         self.all[0].block_on(work(Arc::new(workers)))
     }
 
     /// Ends all threads. Waits at most `patience` for each.
-    pub fn end(self, patience: Duration) {
-        drop(self.reserves);
-        self.all.into_iter().for_each(|runtime| runtime.shutdown_timeout(patience));
+    pub fn end(mut self, patience: Duration) {
+        self.reserves.end();
+        self.all.drain(..).for_each(|runtime| runtime.shutdown_timeout(patience));
     }
 }
 
@@ -125,7 +135,7 @@ impl Workers {
     #[must_use]
     pub fn alone(handle: Handle) -> Self {
         let used = Arc::new(AtomicUsize::new(1));
-        Self { handles: vec![handle], turns: Vec::new(), used, processors: 1 }
+        Self { handles: vec![handle], turns: Vec::new(), used, reserves: Arc::default(), processors: 1 }
     }
 
     /// The worker for a new client.
@@ -145,6 +155,11 @@ impl Workers {
     /// The runtimes, for statistics.
     pub(super) fn handles(&self) -> &[Handle] {
         &self.handles
+    }
+
+    /// The runtimes that have had work. The others have no threads for blocking work, and must start none.
+    pub(super) fn handles_with_reserves(&self) -> Vec<Handle> {
+        self.reserves.provided()
     }
 
     /// For how long all threads together have worked. Never decreases.
@@ -167,7 +182,8 @@ impl Workers {
         let least = node.settings.worker_threads_min().min(count);
         // One processor is left to the kernel's network stack and to clients on this machine.
         let most = self.processors.saturating_sub(1).clamp(least, count);
-        let used = balance.follow(node.clock.monotonic_us(), self.busy_us(), least..=most);
+        let wanted = balance.follow(node.clock.monotonic_us(), self.busy_us(), least..=most);
+        let used = (1..wanted).find(|worker| !self.reserves.provide(*worker)).unwrap_or(wanted);
         node.spare_workers.store(count - used, Relaxed);
         if self.used.swap(used, Relaxed) != used {
             move_clients(node, used);

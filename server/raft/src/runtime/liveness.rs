@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use futures_util::future::BoxFuture;
 use tokio::runtime::{Builder, Handle};
 
-use super::threads::ThreadReserve;
+use super::reserves::ThreadReserve;
 
 static RUNTIME: OnceLock<Handle> = OnceLock::new();
 

@@ -2,6 +2,7 @@
 
 pub mod liveness;
 pub mod notices;
+pub mod reserves;
 pub mod tasks;
 pub mod threads;
 pub mod turns;

@@ -1,8 +1,6 @@
 //! Work that takes long on a thread that other clients' tasks share. The server uses this, too; it is
 //! here because this is the lowest package that runs tasks.
 
-use std::convert::Infallible;
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -35,36 +33,6 @@ fn is_worker() -> bool {
 pub fn hold_thread(duration: Duration) {
     if is_worker() {
         tokio::task::block_in_place(|| std::thread::sleep(duration));
-    }
-}
-
-/// Keeps a runtime working while the system lets no further thread start, until this is dropped.
-///
-/// tokio queues blocking work that gets no new thread only if it has another such thread. Otherwise it
-/// panics, which ends the caller's task for good. So one thread never ends. It also sends an empty job now and
-/// then, which keeps a second one ready for real work, or starts one as soon as that is possible again.
-#[derive(Debug)]
-pub struct ThreadReserve {
-    _until_dropped: mpsc::Sender<Infallible>,
-}
-
-impl ThreadReserve {
-    /// tokio ends a thread that has had no work for twice as long.
-    const JOB_EVERY: Duration = Duration::from_secs(5);
-
-    /// Takes its threads from `runtime`.
-    #[must_use]
-    pub fn start(runtime: &Handle) -> Self {
-        let (sender, dropped) = mpsc::channel();
-        runtime.spawn_blocking(move || {
-            loop {
-                tokio::task::spawn_blocking(|| {});
-                if dropped.recv_timeout(Self::JOB_EVERY) != Err(RecvTimeoutError::Timeout) {
-                    return;
-                }
-            }
-        });
-        Self { _until_dropped: sender }
     }
 }
 

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 
+use super::reserves::Reserves;
 use super::tasks;
 use super::turns::{Clients, Turns};
 use crate::types::GroupId;
@@ -18,25 +19,30 @@ use crate::types::GroupId;
 struct Workers {
     all: Vec<Arc<Turns>>,
     used: Arc<AtomicUsize>,
+    reserves: Arc<Reserves>,
     turn: AtomicUsize,
 }
 
 static WORKERS: OnceLock<Workers> = OnceLock::new();
 
 /// Names the workers of this process. The first `used` of them serve clients.
-pub fn set(all: Vec<Arc<Turns>>, used: Arc<AtomicUsize>) {
-    let _ = WORKERS.set(Workers { all, used, turn: AtomicUsize::new(0) });
+pub fn set(all: Vec<Arc<Turns>>, used: Arc<AtomicUsize>, reserves: Arc<Reserves>) {
+    let _ = WORKERS.set(Workers { all, used, reserves, turn: AtomicUsize::new(0) });
 }
 
 /// Starts a task that runs forwarded commands, on the next of the workers that serve clients.
 pub fn spawn_with_clients(task: BoxFuture<'static, ()>) {
-    let Some(Workers { all, used, turn }) = WORKERS.get() else { return tasks::spawn(task) };
+    let Some(Workers { all, used, turn, .. }) = WORKERS.get() else { return tasks::spawn(task) };
     all[turn.fetch_add(1, Relaxed) % used.load(Relaxed)].spawn(Clients::Forwarded, task);
 }
 
-/// Runs `work`. The tasks, timers and sockets that it makes belong to the worker of this group.
+/// Runs `work`. The tasks, timers and sockets that it makes belong to the worker of this group, or to the first if threads
+/// are scarce.
 pub async fn of_group<T>(group: GroupId, work: impl Future<Output = T>) -> T {
-    let worker = WORKERS.get().map(|Workers { all, .. }| &all[group as usize % all.len()]);
+    let worker = WORKERS.get().map(|Workers { all, reserves, .. }| {
+        let own = group as usize % all.len();
+        &all[if reserves.provide(own) { own } else { 0 }]
+    });
     let mut work = pin!(work);
     poll_fn(|context| {
         let _entered = worker.map(|turns| turns.worker().enter());
