@@ -11,6 +11,7 @@ use holdfast_engine::popped::is_pop;
 
 use crate::node::Node;
 use crate::route::table;
+use crate::session::client::Unblock;
 use crate::session::{Client, Kill};
 
 /// How often the open connections are counted.
@@ -47,15 +48,15 @@ pub async fn close_clients(node: &Node) {
 /// Serves all commands but pops, until the workers have begun their last jobs. A worker drops its job if a command fails
 /// before that: Celery records it on another connection, and huey asks whether it is revoked.
 ///
-/// A further pop waits for the end of its connection. Closing that at once would make Celery put back the tasks that it is
-/// running. This ends only the connections that are blocked in a pop.
+/// A pop that is blocked or comes later waits for the end of its connection. Closing that at once would make Celery put back
+/// the tasks that it is running. The client would also come back to this node, which is still ready, and lose its one retry.
 async fn let_workers_begin(node: &Node, deliveries: &Deliveries) {
     let began = Instant::now();
     // A leader that stops has just paused writes for its Sentinel clients, and so holds those commands back.
     let paused = node.pause.remaining().filter(|left| *left < JOBS_TIMEOUT).unwrap_or_default();
     let mut until = began + paused + FOLLOW_UP_TIME;
     while began.elapsed() < JOBS_TIMEOUT && !node.scripts.any_busy() {
-        if end_blocked_pops(node) || deliveries.any_pending() {
+        if withdraw_blocked_pops(node) || deliveries.any_pending() {
             until = until.max(Instant::now() + FOLLOW_UP_TIME);
         } else if Instant::now() >= until {
             return;
@@ -64,15 +65,13 @@ async fn let_workers_begin(node: &Node, deliveries: &Deliveries) {
     }
 }
 
-/// Returns whether any pop is still unanswered.
-fn end_blocked_pops(node: &Node) -> bool {
+/// Takes the blocked pops out of the leader's queues. Returns whether any pop may still get a job.
+fn withdraw_blocked_pops(node: &Node) -> bool {
     let mut has_pops = false;
     node.clients.each(|client| {
         if is_popping(client) && client.shown.in_flight.load(Relaxed) {
             has_pops = true;
-            if client.shown.blocked.load(Relaxed) && client.killed() == Kill::No {
-                client.kill(Kill::AfterReply);
-            }
+            client.unblock(Unblock::Timeout);
         }
     });
     has_pops

@@ -5,6 +5,7 @@ mod hosts_file;
 mod leaving;
 mod name_server;
 mod process;
+mod restarts;
 mod stuck;
 
 use std::io::{Read, Write};

@@ -382,12 +382,7 @@ impl Lane for ReplicatedExecutor {
             Wait::LoginReview(kind) => {
                 Box::pin(wait_for_login_review(connection, kind, command)).await
             }
-            Wait::End => {
-                while !connection.is_ending() {
-                    connection.wait_until(None).await?;
-                }
-                Ok(())
-            }
+            Wait::End => connection.wait_for_end().await,
             Wait::Cluster(Prerequisite::Unpause) => connection.wait(Waiting::Pause, command).await,
             Wait::Cluster(Prerequisite::Versions) => connection.watch(cluster, command).await,
             Wait::Cluster(Prerequisite::Barrier) => connection.after_barrier(raft, command).await,

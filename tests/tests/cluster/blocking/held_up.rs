@@ -6,6 +6,7 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use holdfast_tests::client::Received;
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::process::Process;
 use holdfast_tests::wait::{TIME_LIMIT, wait_until, wait_until_blocked};
@@ -117,6 +118,31 @@ fn a_further_pop_at_a_stopping_node_closes_nothing_while_others_are_served() {
         }
         assert!(is_sent && !is_closed);
         assert_eq!(other.line("PING").text(), "PONG");
+        assert_eq!(node.wait_exit(TIME_LIMIT), Some(0));
+        true
+    });
+}
+
+#[test]
+fn a_blocked_pop_at_a_stopping_node_keeps_its_connection_and_gets_no_job() {
+    wait_until("the worker is held up for no longer than intended", || {
+        let mut cluster = Cluster::new(1, SETTING);
+        let node = &mut cluster.nodes[0];
+        let (_worker, sent_at) = stopped_worker(node, RECORDING_WORKER);
+        let [mut popping, mut other] = [(); 2].map(|()| node.client());
+        popping.send(&["BRPOP", "more-tasks", "0"]).unwrap();
+        wait_until_blocked(&mut other, 1);
+        node.signal("TERM");
+        node.wait_logged("Received SIGTERM");
+        sleep(HELD_UP / 2);
+        let is_sent = other.send(&["RPUSH", "more-tasks", "task"]).is_ok();
+        let heard = popping.receive(HELD_UP / 4);
+        if sent_at.elapsed() > HELD_UP_MAX {
+            return false;
+        }
+        assert!(is_sent && matches!(heard, Received::Nothing), "the pop has ended");
+        assert_eq!(other.read().int(), 1);
+        assert!(matches!(popping.receive(TIME_LIMIT), Received::Closed));
         assert_eq!(node.wait_exit(TIME_LIMIT), Some(0));
         true
     });

@@ -7,6 +7,7 @@ use std::time::Duration;
 use holdfast_blocking::BlockingCommand;
 use holdfast_cluster::{BlockedCommand, Cluster, KeyWait, Queued, Refusal, WaitResult};
 use holdfast_engine::Reply;
+use holdfast_engine::popped::is_pop;
 use tokio::time::Instant;
 
 use super::client_watch::ClientWatch;
@@ -76,6 +77,9 @@ impl Connection {
             (Verdict::GoOn, Some(reply)) => reply,
             // It has not run, and its time may not be up.
             (Verdict::GoOn, None) if self.is_ending() => return Ok(()),
+            (Verdict::GoOn, None) if is_pop(entry.row.name) && self.node.is_stopping() => {
+                return self.wait_for_end().await;
+            }
             (Verdict::GoOn, None) => Reply::NilArray,
             (Verdict::Refuse, _) => {
                 delivery = None;
@@ -95,6 +99,20 @@ impl Connection {
                 .each_named_key(&args, |key| node.tracking.invalidate_one(&node.clients, id, key));
         }
         self.session.client.hold_pushes(false);
+        Ok(())
+    }
+
+    /// Leaves a pop unanswered until this node, which is stopping, closes the connection: see `lifecycle::drain`.
+    pub(super) async fn wait_for_end(&mut self) -> Result<(), End> {
+        self.session.client.shown.in_flight.store(false, Relaxed);
+        self.session.client.hold_pushes(false);
+        while !self.is_ending() {
+            // Otherwise `timeout` would take the client for an idle one.
+            self.session.client.begin_block();
+            let waited = self.wait_until(None).await;
+            self.session.client.end_block();
+            waited?;
+        }
         Ok(())
     }
 
