@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# For scripts/lint, scripts/api and tests/chart/run: installs their tools once into the user's cache
+# For scripts/lint, scripts/check and tests/chart/run: installs their tools once into the user's cache
 # directory, for all clones.
 source scripts/checks/results.bash
 
