@@ -1,4 +1,4 @@
-"""All suites, by name, and the suites that replace those of earlier releases."""
+"""All suites, by name."""
 
 from .comparisons import builds, default_run, etcd, feed, fixed_rate, locks, loopback, migration, mixed, server, zones
 from .costs import fragmentation, groups, month, restarts, sizing, soak, stalls
@@ -9,12 +9,3 @@ from .overload import suite as overload
 SUITES = {module.SUITE.name: module.SUITE for module in (
     zones, mixed, loopback, fixed_rate, overload, jobs, round_trips, instructions, server, etcd, feed, groups, locks, migration,
     stalls, default_run, restarts, fragmentation, sizing, month, soak, builds)}
-
-# For each former suite, the suite and the rows that come nearest to it.
-SUCCESSORS = {
-    "apps": ("loopback", "*"),
-    "first-look": ("server", "*_P1"),
-    "latency": ("server", "SET_P1,GET_P1,AOF_always_SET_P1"),
-    "newer": ("server", "*_P16"),
-    "operations": ("stalls", "*"),
-}

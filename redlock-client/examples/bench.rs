@@ -3,7 +3,7 @@
 //! Each task acquires and releases its own lock in a loop. Prints locks per second, then p50 and
 //! p99 of an acquisition in microseconds. THREADS=1 runs all tasks on one thread. CLUSTER=1 takes
 //! the URLs for members of one Raft cluster.
-//! `scripts/bench-locks` compares the figures with those of other programs.
+//! `scripts/bench locks` compares the figures with those of other programs.
 #![allow(clippy::print_stdout, reason = "what it is for")]
 
 use std::time::{Duration, Instant};

@@ -1,6 +1,5 @@
 """Runs the applications through rounds of disturbances. scripts/applications starts it and has the usage."""
 import argparse
-import os
 import shutil
 import signal
 import sys
@@ -22,7 +21,7 @@ TIMEOUT_S = 90
 PAUSE_S = 1
 
 
-def parse(names, disturbances, words, undisturbed_only=()):
+def parse(names, disturbances, words, undisturbed_only):
     def subset_of(known):
         def subset(text):
             if not set(text.split(",")) <= set(known):
@@ -38,7 +37,6 @@ def parse(names, disturbances, words, undisturbed_only=()):
     deployment = parser.add_mutually_exclusive_group()
     deployment.add_argument("--single", action="store_true")
     deployment.add_argument("--follower", action="store_true")
-    deployment.add_argument("--outages", action="store_true")
     options = parser.parse_intermixed_args(words)
     if not shutil.which(options.binary):
         parser.error(f"{options.binary} is not a program")
@@ -114,19 +112,10 @@ def run(chosen, peers, options, directory, cleanup):
     return failed + (cluster.exits() if cluster else []) + [one.name for one in applications if one.faults()]
 
 
-def run_torture(options):
-    """Does not return. The torture's faults include all kinds of outage, whichever were chosen."""
-    os.environ["HOLDFAST_SERVER_BIN"] = os.path.abspath(shutil.which(options.binary))
-    torture = processes.ROOT / "scripts/torture"
-    os.execl(torture, torture, f"--minutes={options.seconds / 60}", f"--libraries={','.join(options.only)}")
-
-
 def main(peers, words):
     sys.stdout.reconfigure(line_buffering=True)
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    if "--outages" in words:
-        run_torture(parse(["bullmq", "celery", "rq"], ("restart", "power", "majority"), words))
     known = recipes(peers)
     options = parse(list(known), DISTURBANCES, words, [name for name in known if known[name].needs_exact_watch])
     skipped = [name for name in options.only if not (peers / known[name].needs / "installed").exists()]

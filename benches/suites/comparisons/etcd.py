@@ -84,8 +84,7 @@ def measure(operation: str, clients: int, bench: Bench) -> None:
 
 def row(operation: str, what: str, clients: int) -> Row:
     name = f"{operation}_{clients}"
-    return Row(name, f"{what} per second, {clients} client{'s' * (clients > 1)}", partial(measure, operation, clients),
-               NEEDS, aliases=[f"{name}_p99", f"{name}_cpu"] if operation != "lock" and clients > 1 else [])
+    return Row(name, f"{what} per second, {clients} client{'s' * (clients > 1)}", partial(measure, operation, clients), NEEDS)
 
 
 def measure_zookeeper(clients: int, bench: Bench) -> None:

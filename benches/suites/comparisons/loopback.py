@@ -31,15 +31,14 @@ def measure(make_load: Callable[[], Load], bench: Bench) -> None:
                      *(middle(sample.processor_us for sample in samples[side]) for side in sides))
 
 
-def row(name: str, title: str, make_load: Callable[[], Load], *aliases: str) -> Row:
-    """The aliases are the names that the row had in the suites `zones` and `apps`."""
-    return Row(name, title, partial(measure, make_load), aliases=[f"LOOPBACK_{name}", *aliases])
+def row(name: str, title: str, make_load: Callable[[], Load]) -> Row:
+    return Row(name, title, partial(measure, make_load))
 
 
 SUITE = Suite("loopback", "SET and GET on three nodes without delays, beside Redis with two replicas", [
     row("SET_1", "SET, one client", partial(Set, 16, 100_000, clients=1)),
-    row("SET_50", "SET", partial(Set, 16, 100_000), "SET_P1"),
+    row("SET_50", "SET", partial(Set, 16, 100_000)),
     row("SET_P16", "SET, pipeline 16", partial(Set, 16, 100_000, pipeline=16)),
-    row("GET_50", "GET", partial(Get, 16, 10_000), "GET"),
+    row("GET_50", "GET", partial(Get, 16, 10_000)),
     row("SET_16K", "SET, 16 kB", partial(Set, 16 << 10, 1_000)),
 ], rounds=SHORT_ROUNDS, seconds=SHORT_TURN_S, has_peer=True, needs_disk=True)

@@ -216,6 +216,5 @@ def measure_save(bench: Bench) -> None:
 
 SUITE = Suite("server", "one server beside Redis: commands, the journal, TLS, memory and BGSAVE", [
     *speed_rows(), *MEMORY_ROWS,
-    Row("BGSAVE_1M", "BGSAVE of 1M keys under full write load", measure_save,
-        aliases=["BGSAVE_1M_added_ms", "BGSAVE_1M_memory_grows_%"], stretch=10),
+    Row("BGSAVE_1M", "BGSAVE of 1M keys under full write load", measure_save, stretch=10),
 ], rounds=SHORT_ROUNDS, seconds=SHORT_TURN_S, has_peer=True)

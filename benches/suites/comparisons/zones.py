@@ -70,21 +70,21 @@ def shared(work: str, tasks: int = TASKS) -> Client:
     return partial(libraries.node, "shared.js", work, str(tasks))
 
 
-def writes(name: str, title: str, client: Client, *aliases: str, stretch: int = 1) -> Row:
-    return Row(name, title, partial(measure, client, list(PEERS)), [client], aliases, stretch)
+def writes(name: str, title: str, client: Client, stretch: int = 1) -> Row:
+    return Row(name, title, partial(measure, client, list(PEERS)), [client], stretch=stretch)
 
 
-def reads(name: str, title: str, client: Client, *aliases: str) -> Row:
+def reads(name: str, title: str, client: Client) -> Row:
     """WAITAOF follows only writes, so both set-ups of Redis are the same here."""
-    return Row(name, title, partial(measure, client, ["Redis"]), [client], aliases)
+    return Row(name, title, partial(measure, client, ["Redis"]), [client])
 
 
 SUITE = Suite("zones", "the recommended cluster in three zones, beside Redis with and without WAITAOF; needs root", [
     writes("RATE_LIMITER", "rate limiter", shared("rateLimiter")),
     writes("SET_PUBLISH", "SET, PUBLISH", shared("setAndPublish")),
-    writes("LOCK", "lock", shared("lock"), "LOCK_SCRIPT"),
+    writes("LOCK", "lock", shared("lock")),
     writes("LOCK_1", "lock, one task", shared("lock", tasks=1)),
-    writes("BULLMQ_C50", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), "BULLMQ", stretch=JOB_STRETCH),
+    writes("BULLMQ_C50", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), stretch=JOB_STRETCH),
     reads("GET", "GET", shared("get")),
-    reads("GET_1", "GET, one task", shared("get", tasks=1), "GET_LEASE"),
+    reads("GET_1", "GET, one task", shared("get", tasks=1)),
 ], rounds=ROUNDS, seconds=SHORT_TURN_S, has_peer=True, needs_disk=True)

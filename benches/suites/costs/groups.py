@@ -175,8 +175,7 @@ def measure_leases(bench: Bench) -> None:
                      f"{number(granted)}/s", f"{number(count / PERIOD_S)}/s", middle(leases.rates[-bench.options.rounds:], "/s"))
 
 
-MOVE = Row("LMOVE", "LMOVE from a long list, beside a short one", measure_move, aliases=["move"])
-OPERATIONS = [
+SUITE = Suite("groups", "several Raft groups beside one: writes, jobs, leases, splits, memory and failover", [
     Row("writes", "SET of random keys by 64 clients",
         partial(measure_commands, "SET", 8, [Case(SET, depth, KEYS, clients=64) for depth in (1, 16)])),
     Row("transaction", "an MSET over two groups, beside a SET", measure_transaction),
@@ -184,9 +183,7 @@ OPERATIONS = [
     Row("idle", "processor time of nodes without clients", measure_idle),
     Row("memory", "memory per node: six nodes with eight groups, beside three with one", measure_memory),
     Row("failover", "pauses when one node of six is killed", measure_failover),
-    MOVE,
-]
-APPLICATIONS = [
+    Row("LMOVE", "LMOVE from a long list, beside a short one", measure_move),
     Row("SET", "SET of random keys on three groups", partial(measure_commands, "SET", 3, [Case(SET, keys=KEYS)])),
     Row("MSET", "MSET of ten random keys",
         partial(measure_commands, "MSET of ten keys", 8, [Case("MSET" + f" {KEY} {VALUE}" * 10, keys=KEYS)])),
@@ -195,8 +192,4 @@ APPLICATIONS = [
     jobs("SPREAD_BULLMQ", "BullMQ", bullmq, SPREAD),
     jobs("SPREAD_CELERY", "Celery", celery, SPREAD),
     Row("LEASES", "SET beside many leases that are renewed", measure_leases),
-    MOVE,
-]
-
-SUITE = Suite("groups", "several Raft groups beside one: writes, jobs, leases, splits, memory and failover",
-              [*OPERATIONS, *(row for row in APPLICATIONS if row is not MOVE)])
+])
