@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 from harness.deployments import REPLICATION, Deployment, Node
-from harness.processes import ROOT, Failure, output, wait_until
+from harness.processes import Failure, output, wait_until
 
 from .. import peers
 from ..commands import SET, Case, strings
@@ -165,7 +165,8 @@ def move(bench: Bench, deployment: Deployment) -> None:
                 link.cut.set()
             wait_until("the replica resumes", partial(has_resumed, resumed), SYNC_TIMEOUT_S)
         achieved = (stat("total_commands_processed") - before) / (time.monotonic() - began)
-        said = output([str(ROOT / "scripts/migrate"), f"127.0.0.1:{link.port}", target.address, "--cut-over"], timeout_s=SYNC_TIMEOUT_S)
+        migrate = [bench.options.ours, "--migrate", f"127.0.0.1:{link.port}", target.address, "--cut-over"]
+        said = output(migrate, timeout_s=SYNC_TIMEOUT_S)
     if digests(source, keys) != digests(target, keys):
         raise Failure("the keys differ")
     bench.report(("all keys are equal", "commands at the source", "link up after", "full syncs", "partial syncs", "cut-over"),

@@ -135,7 +135,13 @@ impl Workers {
     #[must_use]
     pub fn alone(handle: Handle) -> Self {
         let used = Arc::new(AtomicUsize::new(1));
-        Self { handles: vec![handle], turns: Vec::new(), used, reserves: Arc::default(), processors: 1 }
+        Self {
+            handles: vec![handle],
+            turns: Vec::new(),
+            used,
+            reserves: Arc::default(),
+            processors: 1,
+        }
     }
 
     /// The worker for a new client.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use holdfast_tests::certificates::Authority;
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::mock_source::{SNAPSHOT, greet, send_as_source, with_snapshot};
+use holdfast_tests::program;
 use holdfast_tests::samples::{assert_alike, catch_up, write_all};
 use holdfast_tests::server::{Kind, Server, available};
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
@@ -342,10 +343,10 @@ fn half_a_transaction_is_never_applied() {
     wait_until("the transaction is applied", || ours.line("GET k").text() == "whole");
 }
 
-/// Runs `scripts/migrate` while clients write to the source. Nothing that it acknowledged is
+/// Runs `--migrate` while clients write to the source. Nothing that it acknowledged is
 /// missing.
 #[test]
-fn the_script_moves_a_server_while_clients_write() {
+fn a_migration_moves_a_server_while_clients_write() {
     let Some(source) = redis(&[]) else { return };
     let target = Server::start(Kind::Ours, &[]);
     let (mut theirs, mut ours) = (source.client(), target.client());
@@ -370,9 +371,8 @@ fn the_script_moves_a_server_while_clients_write() {
             }
             written
         });
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/migrate");
-        let servers = [source.addr().to_string(), target.addr().to_string()];
-        let moved = Command::new(script).args(servers).arg("--cut-over").output().unwrap();
+        let (from, to) = (source.addr().to_string(), target.addr().to_string());
+        let moved = program::run(&["--migrate", &from, &to, "--cut-over"]);
         ends.store(true, Ordering::Relaxed);
         let told = String::from_utf8_lossy(&moved.stdout);
         assert!(moved.status.success() && told.contains("accepts writes"), "{moved:?}");

@@ -380,17 +380,15 @@ fn the_admin_port_can_demand_tls_on_several_addresses() {
 }
 
 #[test]
-fn the_migration_script_reaches_a_target_with_tls_only() {
-    if !has_redis_cli_with_tls() {
-        return;
-    }
+fn a_migration_reaches_a_target_with_tls_only() {
     let authority = Authority::new();
     let (target, port) = authority.server(&authority.issue("server", 2040), &[]);
     let mut client = target.client();
     assert!(client.line("CONFIG SET port 0").is_ok());
     let source = Server::start(Kind::Ours, &[]);
     assert!(source.client().line("SET k v").is_ok());
-    let moved = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/migrate"))
+    let moved = Command::new(Kind::Ours.binary().unwrap())
+        .arg("--migrate")
         .args([source.addr().to_string(), format!("127.0.0.1:{port}")])
         .env("TARGET_OPTIONS", "--tls --cacert ca.pem --cert cert.pem --key key.pem")
         .current_dir(target.dir())

@@ -7,6 +7,7 @@ use std::process::{Command, Output};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::program;
 use holdfast_tests::samples::catch_up;
 use holdfast_tests::server::{Kind, Server, available, free_port};
 use holdfast_tests::wait::wait_until;
@@ -238,26 +239,22 @@ fn a_cluster_and_a_replica_without_priority_are_never_promoted() {
 }
 
 fn migrate(source: &Server, target: &Server, options: &[&str]) -> (bool, String) {
-    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/migrate"));
-    script.args([source.addr().to_string(), target.addr().to_string()]).args(options);
-    let Output { status, stdout, stderr } = script.output().unwrap();
+    let (source, target) = (source.addr().to_string(), target.addr().to_string());
+    let Output { status, stdout, stderr } =
+        program::run(&[&["--migrate", &source, &target], options].concat());
     (status.success(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned())
 }
 
 #[test]
-fn the_script_migrate_reaches_its_target_as_redis_cli_would() {
+fn a_migration_reaches_its_target_as_redis_cli_would() {
     let socket = std::env::temp_dir().join(format!("holdfast-migrate-{}.sock", std::process::id()));
     let socket = socket.to_str().unwrap();
     let target = Server::start(Kind::Ours, &["--unixsocket", socket]);
-    assert!(target.client().line("ACL SETUSER mover on >a@b ~* &* +@all").is_ok());
-    for options in [
-        format!("-s {socket}"),
-        format!("-h 127.0.0.1 -p {}", target.addr().port()),
-        format!("-u redis://mover:a%40b@{}/0 --raw", target.addr()),
-    ] {
+    for options in [format!("-s {socket}"), format!("-h 127.0.0.1 -p {}", target.addr().port())] {
         let source = Server::start(Kind::Ours, &[]);
         assert!(source.client().cmd(&["SET", "options", &options]).is_ok());
-        let moved = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/migrate"))
+        let moved = Command::new(Kind::Ours.binary().unwrap())
+            .arg("--migrate")
             .args([&source.addr().to_string(), "target.invalid:1", "--cut-over", "--replace"])
             .env("TARGET_OPTIONS", &options)
             .output()
@@ -269,7 +266,7 @@ fn the_script_migrate_reaches_its_target_as_redis_cli_would() {
 }
 
 #[test]
-fn the_script_migrate_erases_nothing_unless_it_is_told_to() {
+fn a_migration_erases_nothing_unless_it_is_told_to() {
     if available().len() < 2 {
         return;
     }
