@@ -1,32 +1,25 @@
-//! The configuration files that Debian installs with Redis and Valkey start this server unmodified.
+//! Configuration files of Redis and Valkey start this server unmodified.
 #![allow(clippy::unwrap_used)]
 
-use std::path::Path;
+use std::io::ErrorKind;
 use std::process::Command;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::process::Process;
-use holdfast_tests::server::{Kind, Server, free_port};
+use holdfast_tests::server::{Kind, Server, free_port, other_releases};
 use holdfast_tests::skip;
 use holdfast_tests::wait::wait_until;
 
 #[test]
 fn the_file_of_debians_redis_starts_the_server() {
-    assert_starts_with("/etc/redis/redis.conf");
-}
-
-/// Debian has this package from its release 13 on.
-#[test]
-fn the_file_of_debians_valkey_starts_the_server() {
-    assert_starts_with("/etc/valkey/valkey.conf");
-}
-
-fn assert_starts_with(file: &str) {
-    if let Err(error) = std::fs::read(file) {
-        return skip::unsupported(&format!(
-            "this system's packages provide no readable {file}: {error}"
-        ));
-    }
+    let file = "/etc/redis/redis.conf";
+    let text = match std::fs::read_to_string(file) {
+        Ok(text) => text,
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            return skip::missing_tool("Debian's package redis-server is not installed");
+        }
+        Err(error) => return skip::unsupported(&format!("{file} cannot be read: {error}")),
+    };
     let mut server = Process::new(file);
     let (port, dir) = (free_port(), server.dir().to_owned());
     // The places in the file belong to the other server, which may run.
@@ -44,7 +37,6 @@ fn assert_starts_with(file: &str) {
     assert_eq!(client.line("PING").text(), "PONG");
     assert_eq!(client.info("server", "config_file"), file);
     // What the file says is in force.
-    let text = std::fs::read_to_string(Path::new(file)).unwrap();
     let databases = text.lines().find_map(|line| line.strip_prefix("databases ")).unwrap();
     assert_eq!(client.line("CONFIG GET databases").texts()[1], databases.trim());
     assert!(client.line("SET k v").is_ok());
@@ -65,6 +57,20 @@ fn check(conf: &[u8], files: &[(&str, &[u8])]) -> (bool, String) {
     let mut server = Command::new(Kind::Ours.binary().unwrap());
     let ran = server.arg("--check").arg(place.dir().join("redis.conf")).output().unwrap();
     (ran.status.success(), String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned())
+}
+
+#[test]
+fn a_file_with_every_setting_of_redis_or_valkey_is_valid() {
+    for program in other_releases() {
+        let theirs = Server::start_release(&program, &[]);
+        let settings = theirs.client().line("CONFIG GET *").texts();
+        assert!(settings.len() > 200, "{settings:?}");
+        // Redis 7 refuses this one too.
+        let kept = settings.chunks(2).filter(|pair| pair[0] != "gopher-enabled");
+        let lines: Vec<_> = kept.map(|pair| format!("{} {:?}", pair[0], pair[1])).collect();
+        let (is_valid, said) = check(lines.join("\n").as_bytes(), &[]);
+        assert!(is_valid, "{}: {said}", program.display());
+    }
 }
 
 #[test]
