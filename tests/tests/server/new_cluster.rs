@@ -172,31 +172,22 @@ fn the_file_for_haproxy_has_every_machine_and_keeps_edits() {
     run(&desk, "--new-cluster a b c fd00::1 db.example --out whole").unwrap();
     assert_eq!(text("grown"), edit(text("whole")));
     assert_eq!(text("whole").matches(" [fd00::1]:6379 ").count(), 4);
-
-    // The directory of an earlier release has no such file.
-    fs::remove_file(file("grown")).unwrap();
-    for dir in ["grown", "whole"] {
-        run(&desk, &format!("--add-machine f --out {dir}")).unwrap();
-    }
-    assert_eq!(text("grown"), text("whole"));
 }
 
 #[test]
-fn a_file_for_haproxy_that_is_not_safe_to_reload_is_mended_once() {
+fn the_operator_is_told_what_to_do_with_the_proxies() {
     let desk = Process::new("a desk");
     run(&desk, "--new-cluster a b c --out .").unwrap();
-    let file = desk.dir().join("haproxy.cfg");
-    let text = || fs::read_to_string(&file).unwrap();
-    // The file of 0.5.0 has no global section.
-    fs::write(&file, &text()[text().find("resolvers dns\n").unwrap()..]).unwrap();
-    assert!(run(&desk, "--add-machine d --out .").unwrap().contains("restart HAProxy"));
-    assert!(text().starts_with("global\n    hard-stop-after 5s\n\nresolvers dns\n"));
-
-    fs::write(&file, text().replace("after 5s", "after 9s")).unwrap();
-    let printed = run(&desk, "--add-machine e --out .").unwrap();
+    let printed = run(&desk, "--add-machine d --out .").unwrap();
     assert!(printed.contains("reload HAProxy") && printed.contains("reconnect once"));
     assert!(printed.contains("workers first"));
-    assert!(text().starts_with("global\n    hard-stop-after 9s\n\nresolvers dns\n"));
+
+    fs::remove_file(desk.dir().join("haproxy.cfg")).unwrap();
+    let printed = run(&desk, "--add-machine e --out .").unwrap();
+    assert!(
+        printed.contains("proxies yourself, because ./haproxy.cfg cannot be read"),
+        "{printed}"
+    );
 }
 
 #[test]

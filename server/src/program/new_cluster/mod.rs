@@ -19,7 +19,7 @@ use kept::{
     BACKUP_KEY, CA_CERT, CA_KEY, CLIENT_NAMES, CONFIGURATION, configurations, read, shell_word,
 };
 use output::Output;
-use proxy::{Activation, PROXY};
+use proxy::PROXY;
 use template::{CLIENT_PORT, Secrets, Template, address};
 
 /// What a machine's folder is made of.
@@ -148,18 +148,10 @@ fn add(folders: &Folders) -> Result<String, String> {
     kit.issuer.warn_if_expiring(out)?;
     kit.write(folders, Output::default())?;
     let added: Vec<_> = machines.iter().map(address).collect();
-    let stop_workers = "Stop that machine's queue workers first: its clients reconnect once, and a job on its way can be lost";
-    let proxy_step = match proxy::update(out, &kit.peers, &added) {
-        Ok(Activation::Reload) => format!(
+    let proxy_step = match proxy::update(out, &added) {
+        Ok(()) => format!(
             "Copy {}/{PROXY}, which now has them, to your proxies, and reload HAProxy.\n   \
-             {stop_workers}",
-            shell_word(out)
-        ),
-        Ok(Activation::Restart) => format!(
-            "Copy {}/{PROXY}, which now has them, to your proxies, and restart HAProxy.\n   \
-             {stop_workers}.\n   \
-             The file has also gained hard-stop-after, which makes later reloads safe.\n   \
-             docs/upgrade.md says what else is new for HAProxy",
+             Stop that machine's queue workers first: its clients reconnect once, and a job on its way can be lost",
             shell_word(out)
         ),
         Err(why) => format!("Add them to your proxies yourself, because {why}"),

@@ -1,8 +1,6 @@
 //! HAProxy's file for a cluster. A machine's lines are copies of another machine's, so the operator's edits stay.
 
-use std::fs::Permissions;
 use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use holdfast_config::special::reason_of;
@@ -14,15 +12,6 @@ pub(super) const PROXY: &str = "haproxy.cfg";
 const PACKAGED: &str = include_str!("../../../packaging/haproxy/haproxy.cfg");
 /// The name of a machine's second entry ends with this.
 const AT_START: &str = "-at-start";
-/// A file without this directive, as 0.5.0 has written it, is not safe to reload.
-const HARD_STOP: &str = "hard-stop-after";
-
-/// How a running HAProxy must take up the updated file.
-pub(super) enum Activation {
-    Reload,
-    /// The running process may lack [`HARD_STOP`], and would then outlive a reload.
-    Restart,
-}
 
 /// The packaged file, with these entries of `raft-peers` in place of its examples.
 pub(super) fn for_peers(peers: &[String]) -> String {
@@ -34,36 +23,17 @@ pub(super) fn for_peers(peers: &[String]) -> String {
     PACKAGED.lines().map(replace).collect()
 }
 
-/// Puts the `added` ones among `peers` into the file in `out`. An earlier release has written none.
-pub(super) fn update(out: &Path, peers: &[String], added: &[String]) -> Result<Activation, String> {
+/// Puts these entries of `raft-peers` into the file in `out`.
+pub(super) fn update(out: &Path, added: &[String]) -> Result<(), String> {
     let path = out.join(PROXY);
-    let old = path.exists().then(|| read(&path)).transpose()?;
-    let text = match &old {
-        Some(old) => extended(&with_hard_stop(old), added)
-            .ok_or_else(|| format!("{} has no server lines to copy", path.display()))?,
-        None => for_peers(peers),
+    let text = extended(&read(&path)?, added)
+        .ok_or_else(|| format!("{} has no server lines to copy", path.display()))?;
+    let write = || {
+        let mode = path.metadata()?.permissions();
+        files::replace(&path, |file| file.write_all(text.as_bytes()))?;
+        std::fs::set_permissions(&path, mode)
     };
-    let mode = path.metadata().map_or(Permissions::from_mode(0o644), |old| old.permissions());
-    files::replace(&path, |file| file.write_all(text.as_bytes()))
-        .and_then(|()| std::fs::set_permissions(&path, mode))
-        .map_err(|error| format!("{} cannot be written: {}", path.display(), reason_of(&error)))?;
-    Ok(match old.as_deref().and_then(hard_stop_line) {
-        Some(_) => Activation::Reload,
-        None => Activation::Restart,
-    })
-}
-
-fn hard_stop_line(text: &str) -> Option<&str> {
-    text.lines().find(|line| line.split_whitespace().next() == Some(HARD_STOP))
-}
-
-/// HAProxy merges several `global` sections, so the operator's own can stay as it is.
-fn with_hard_stop(text: &str) -> String {
-    if hard_stop_line(text).is_some() {
-        return text.to_owned();
-    }
-    let line = hard_stop_line(PACKAGED).expect("Invariant: the packaged file is safe to reload");
-    format!("global\n{line}\n\n{text}")
+    write().map_err(|error| format!("{} cannot be written: {}", path.display(), reason_of(&error)))
 }
 
 fn extended(text: &str, added: &[String]) -> Option<String> {
