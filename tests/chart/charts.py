@@ -1,4 +1,4 @@
-"""Prepares and renders the Helm chart for its checks: as it is, as it was released, and inside a parent chart."""
+"""Prepares and renders the Helm chart for its checks: as it is, as it was last released, and inside a parent chart."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ import yaml
 from pods import Resource, run
 
 CHART = Path("server/packaging/helm/holdfast")
-# The chart of 0.5.0, the last whose pods lack the label holdfast/cluster.
-RELEASE = "23478b3b3cef0f51cdb2350d375a85345a6df947"
 LAST_RELEASE = Path("tests/releases/commits.txt").read_text().split()[-1]
 
 
@@ -35,11 +33,21 @@ def render(values: Resource, *options: str, chart: Path = CHART) -> list[Resourc
     return [resource for resource in yaml.safe_load_all(text) if resource]
 
 
-def released_chart(scratch: Path, release: str = RELEASE) -> Path:
+def released_chart(scratch: Path) -> Path:
     place = Path(tempfile.mkdtemp(dir=scratch))
-    run("git", "archive", "--prefix=holdfast/", f"--output={place}/chart.tar", f"{release}:{CHART}")
+    run("git", "archive", "--prefix=holdfast/", f"--output={place}/chart.tar", f"{LAST_RELEASE}:{CHART}")
     shutil.unpack_archive(place / "chart.tar", place)
     return place / "holdfast"
+
+
+def own_certificate(scratch: Path) -> dict[str, str]:
+    """The keys of a user's Secret for TLS. The certificate lists none of the chart's names."""
+    place = Path(tempfile.mkdtemp(dir=scratch))
+    create = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc"]
+    run(*create, "-subj", "/CN=authority", "-keyout", f"{place}/ca.key", "-out", f"{place}/ca.crt")
+    run(*create, "-subj", "/CN=member", "-keyout", f"{place}/tls.key", "-out", f"{place}/tls.crt",
+        "-CA", f"{place}/ca.crt", "-CAkey", f"{place}/ca.key", "-addext", "basicConstraints=CA:FALSE")
+    return {name: (place / name).read_text() for name in ["ca.crt", "tls.crt", "tls.key"]}
 
 
 def parent_chart(scratch: Path, charts: dict[str, Path]) -> Path:

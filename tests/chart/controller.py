@@ -23,8 +23,6 @@ from pods import Resource, run
 
 CHART = "server/packaging/helm/holdfast"
 MANIFESTS = "server/packaging/kubernetes"
-# A release whose pods mount the ConfigMap.
-RELEASE = "be07d569bce6ae381bf12c84467c53261bed9911"
 # Above the controller's longest pause between two tries.
 TIMEOUT_S = 1100
 # Long enough for the controller to delete a pod, if it were going to, and for a new policy to take effect.
@@ -183,26 +181,13 @@ def unattended() -> None:
     uninstall()
 
 
-def released() -> None:
-    """An update leaves the file that the pods of a released chart mount as it is."""
-    with tempfile.NamedTemporaryFile(suffix=".tgz") as archive:
-        run("git", "archive", "--prefix=holdfast/", f"--output={archive.name}", f"{RELEASE}:{CHART}")
-        run("helm", "install", "holdfast", archive.name)
-    read = ["kubectl", "get", "configmap/holdfast", "--output=jsonpath={.data}"]
-    before = run(*read)
-    upgrade("--set=config.evictable-keys-policy=allkeys-lru", "--set=rolloutGuard=false")
-    assert run(*read) == before, "the old pods' file has changed"
-    assert "evictable-keys-policy" in run("kubectl", "get", "statefulset/holdfast", "--output=yaml")
-    uninstall()
-
-
 def manifest() -> None:
     run("kubectl", "apply", "--filename", MANIFESTS)
     roll(lambda: run("kubectl", "rollout", "restart", "statefulset/holdfast"))
 
 
 def main() -> None:
-    scenarios = {it.__name__: it for it in [chart, unattended, unguarded, released, manifest]}
+    scenarios = {it.__name__: it for it in [chart, unattended, unguarded, manifest]}
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         try:
             start_control_plane(stack, Path(directory))

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import yaml
-from charts import CHART, LAST_RELEASE, RELEASE, Refused, parent_chart, released_chart, render
+from charts import CHART, LAST_RELEASE, Refused, parent_chart, released_chart, render
 from pods import Resource
 
 AUTH: Resource = {"auth": {"existingSecret": "mine"}}
@@ -108,6 +108,11 @@ class Parents(unittest.TestCase):
         self.once = parent_chart(self.scratch, {"queue": CHART})
         self.twice = parent_chart(self.scratch, {"queue": CHART, "cache": CHART})
 
+    def released(self) -> Path:
+        if subprocess.run(["git", "cat-file", "-e", LAST_RELEASE], check=False).returncode:
+            self.skipTest("this checkout lacks the released commit")
+        return released_chart(self.scratch)
+
     def test_each_copy_selects_only_its_own_pods(self) -> None:
         common = AUTH | {"metrics": {"podMonitor": True}, "networkPolicy": {"enabled": True}}
         for override in "nameOverride", "fullnameOverride":
@@ -132,17 +137,19 @@ class Parents(unittest.TestCase):
         def lasting(resources: list[Resource]) -> Resource:
             fields = ["selector", "serviceName", "podManagementPolicy", "volumeClaimTemplates"]
             return {f"{it['kind']}/{it['metadata']['name']}": [it.get("spec", {}).get(field) for field in fields]
-                    for it in resources if not it["metadata"]["name"].endswith("-sticky")}
+                    for it in resources if it["kind"] != "ConfigMap"}
 
-        if subprocess.run(["git", "cat-file", "-e", RELEASE], check=False).returncode:
-            self.skipTest("this checkout lacks the released commit")
-        for release in RELEASE, LAST_RELEASE:
-            released = released_chart(self.scratch, release)
-            aliased = parent_chart(self.scratch, {"queue": released})
-            for values in AUTH, AUTH | {"fullnameOverride": "jobs"}:
-                self.assertEqual(lasting(render(values, chart=released)), lasting(render(values)))
-                nested = {"queue": values}
-                self.assertEqual(lasting(render(nested, chart=aliased)), lasting(render(nested, chart=self.once)))
+        released = self.released()
+        aliased = parent_chart(self.scratch, {"queue": released})
+        for values in AUTH, AUTH | {"fullnameOverride": "jobs"}:
+            self.assertEqual(lasting(render(values, chart=released)), lasting(render(values)))
+            nested = {"queue": values}
+            self.assertEqual(lasting(render(nested, chart=aliased)), lasting(render(nested, chart=self.once)))
+
+    def test_no_pod_mounts_a_file_that_an_update_changes_or_deletes(self) -> None:
+        for chart in CHART, self.released():
+            volumes = pod_spec(first(render(AUTH, chart=chart), "StatefulSet"))["volumes"]
+            self.assertEqual([it for it in volumes if "configMap" in it], [])
 
     def test_the_global_registry_and_pull_secrets_apply(self) -> None:
         shared = {"imageRegistry": "mirror.example", "imagePullSecrets": ["a", {"name": "b"}]}

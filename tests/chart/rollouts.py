@@ -22,13 +22,11 @@ from pathlib import Path
 from signal import SIGKILL, SIGTERM
 
 import yaml
-from charts import released_chart, render
+from charts import LAST_RELEASE, own_certificate, render
 from pods import Pod, Resource, Site, run
 
 PACKAGING = Path("server/packaging")
 MANIFEST = PACKAGING / "kubernetes/holdfast.yaml"
-# The release whose manifest has HOLDFAST_JOIN.
-RELEASE = "9840ad2b66df2bab7ae602f345d36bc357dc2911"
 TIMEOUT_S = 60
 # Long enough for nodes to found a cluster, if they were going to.
 FOUNDING_S = 3
@@ -44,10 +42,9 @@ def install(site: Site, name: str, values: Resource) -> None:
 
 
 def create_secrets(site: Site) -> None:
-    """Without an API server the chart generates none. The released chart does, and lends its certificate."""
+    """Without an API server the chart generates none."""
     site.create_secret("complete", {key: f"the {key}" for key in ["password", "raft-secret", "admin-token", "metrics-token"]})
-    resources = render({"tls": {"enabled": True}}, chart=released_chart(site.dir))
-    site.resources["Secret", TLS["existingSecret"]] = next(it for it in resources if it.get("type") == "kubernetes.io/tls")
+    site.create_secret(TLS["existingSecret"], own_certificate(site.dir))
 
 
 def start(site: Site, name: str, *numbers: int) -> list[Pod]:
@@ -238,12 +235,12 @@ def password(site: Site) -> None:
 
 
 def adopted(site: Site) -> None:
-    """The released chart has generated the Secret. A rendering with auth.password takes raft-secret out of it."""
-    site.apply(render({"fullnameOverride": "argo"}, chart=released_chart(site.dir)))
+    """The Secret had a raft-secret, as one that Helm has generated does. A rendering with auth.password has none."""
+    install(site, "argo", {})
     pod = start(site, "argo", 0, 1, 2)[0]
     settle(site, "founded", "")
     ask(pod, "SET key kept")
-    for value in site.secret("argo")["password"], "another":
+    for value in site.secret("complete")["password"], "another":
         install(site, "argo", {"auth": {"password": value}})
         roll(site)
 
@@ -303,15 +300,11 @@ def wait_for_backup(pod: Pod) -> None:
 def manifest(site: Site) -> None:
     """The released manifest with this image, then today's on its volumes and on new ones. No zones."""
     site.create_secret("holdfast", {key: f"the {key}" for key in ["password", "raft-secret", "admin-token"]})
-    apply(site, run("git", "show", f"{RELEASE}:{MANIFEST}"))
+    apply(site, run("git", "show", f"{LAST_RELEASE}:{MANIFEST}"))
     pods = [Pod(site, "holdfast", number, "") for number in range(3)]
-    expect_no_cluster(pods)
-    ask(pods[0], "RAFT.CLUSTER INIT")
+    settle(site, "founded", "")
     ask(pods[0], "SET key kept")
-    settle(site, "joined by HOLDFAST_JOIN")
     pods[0].execute("holdfast-member", "answers")
-    # Without the autopilot, that takes a command.
-    ask(pods[0], f"RAFT.NODE REMOVE {status(pods[1])['raft']['id']}")
     lose_volume(pods[1])
     apply(site, MANIFEST.read_text())
     roll(site)

@@ -1,4 +1,4 @@
-"""Installs the Helm chart, and upgrades to it from 0.5.0 and the last release, where Helm can look up what is installed.
+"""Installs the Helm chart, and upgrades to it from the last release, where Helm can look up what is installed.
 
 `tests/chart/run --upgrades` starts it, with the control plane of controller.py. No server runs. Each scenario
 has a namespace of its own. Arguments: scenarios.
@@ -15,7 +15,7 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from charts import CHART, LAST_RELEASE, helm, parent_chart, released_chart
+from charts import CHART, helm, own_certificate, parent_chart, released_chart
 from controller import start_control_plane, wait
 from pods import Resource, run
 
@@ -55,7 +55,7 @@ def upgrade(old: Path, new: Path, values: Resource, names: list[str], *options: 
     wait("the pods exist", lambda: len(listed("pods")) == 3 * len(names))
     before = lasting()
     revisions = ",".join(pod["metadata"]["labels"]["controller-revision-hash"] for pod in listed("pods").values())
-    replaced = f"--selector=holdfast/cluster,controller-revision-hash notin ({revisions})"
+    replaced = f"--selector=controller-revision-hash notin ({revisions})"
     deploy(new, values, *options)
     wait("a pod is replaced", lambda: len(listed("pods", replaced)) == len(names))
     assert lasting() == before, "secrets or volumes have changed"
@@ -65,7 +65,15 @@ def upgrade(old: Path, new: Path, values: Resource, names: list[str], *options: 
 
 def plain(scratch: Path) -> None:
     upgrade(released_chart(scratch), CHART, {"tls": {"enabled": True}}, ["shop-holdfast"])
-    assert UNLISTED in run("helm", "get", "notes", "shop"), "the kept certificate is too old for the sticky Service"
+    assert not listed("configmaps", "--selector=app.kubernetes.io/instance=shop")
+
+
+def unlisted(scratch: Path) -> None:
+    """The notes warn of a certificate that lacks the name of the sticky Service."""
+    keys = [f"--from-literal={name}={text}" for name, text in own_certificate(scratch).items()]
+    run("kubectl", "create", "namespace", "unlisted")
+    run("kubectl", "create", "secret", "generic", "mine", *keys)
+    assert UNLISTED in deploy(CHART, {"tls": {"enabled": True, "existingSecret": "mine"}})
 
 
 def reused(scratch: Path) -> None:
@@ -76,19 +84,10 @@ def reused(scratch: Path) -> None:
 def memory(scratch: Path) -> None:
     """The notes warn of the upgrade that lowers maxmemory, and of no other."""
     values: Resource = {"resources": {"requests": {"memory": "128Mi"}, "limits": {"memory": "128Mi"}}}
-    deploy(released_chart(scratch), values)
+    deploy(released_chart(scratch), {})
     for notes in deploy(CHART, values, "--dry-run=server"), deploy(CHART, values):
         assert re.search("WARNING: .* lowers maxmemory to 64mb.* config.maxmemory=1536mb", notes), notes
     assert "WARNING" not in deploy(CHART, values)
-
-
-def last(scratch: Path) -> None:
-    upgrade(released_chart(scratch, LAST_RELEASE), CHART, {"tls": {"enabled": True}}, ["shop-holdfast"])
-
-
-def inherited(scratch: Path) -> None:
-    """The values of the last release are reused, so they lack the defaults that came after it."""
-    upgrade(released_chart(scratch, LAST_RELEASE), CHART, {}, ["shop-holdfast"], "--reuse-values")
 
 
 def alias(scratch: Path) -> None:
@@ -101,11 +100,7 @@ def twice(scratch: Path) -> None:
     old, new = (parent_chart(scratch, dict.fromkeys(names, chart)) for chart in [released_chart(scratch), CHART])
     values = {name: {"fullnameOverride": name, "auth": {"existingSecret": "mine"}} for name in names}
     upgrade(old, new, values, names)
-    assert "Upgrade once more" in listed("statefulsets")["queue"]["metadata"]["annotations"]["holdfast/warning"]
-    for name in names:
-        run("kubectl", "label", "pods", *pods_of(name), f"holdfast/cluster={name}")
-    deploy(new, values)
-    wait("the Services are apart", lambda: all(reached(it) == reached(f"{it}-members") == pods_of(it) for it in names))
+    assert all(reached(it) == reached(f"{it}-members") <= pods_of(it) for it in names), "the Services are not apart"
 
 
 def rotation(_: Path) -> None:
@@ -172,7 +167,7 @@ def production(_: Path) -> None:
 
 
 def main() -> None:
-    scenarios = {it.__name__: it for it in [plain, reused, memory, last, inherited, alias, twice, rotation, metrics, trial, production]}
+    scenarios = {it.__name__: it for it in [plain, unlisted, reused, memory, alias, twice, rotation, metrics, trial, production]}
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         start_control_plane(stack, Path(directory))
         for name in sys.argv[1:] or scenarios:

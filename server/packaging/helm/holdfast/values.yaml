@@ -93,7 +93,7 @@ spread:
   # Equally many pods in each zone. With `required`, machines without a zone get no pods.
   zones: preferred
 
-# The zone that should lead, usually the application's. It needs Holdfast 0.5 and Kubernetes 1.35.
+# The zone that should lead, usually the application's. It needs Kubernetes 1.35.
 preferredZone: ""
 
 # The Service FULLNAME. Of these, FULLNAME-sticky, which is for Celery's workers, takes only trafficDistribution.

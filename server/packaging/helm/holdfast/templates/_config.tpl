@@ -20,17 +20,13 @@ raft-expect 1
 {{- end }}
 raft-port 16379
 raft-client-mode standalone
-{{- if or .forOldestImage (regexMatch "^v?0[.][12]([.]|$)" (toString .Values.image.tag)) }}
-admin-bind 0.0.0.0
-{{- else }}
 raft-outage disconnect
 admin-bind * -::*
-{{- end }}
 admin-port 9121
 activedefrag yes
 active-defrag-cycle-max 90
-{{- if and .Values.preferredZone (not .forOldestImage) (not (regexMatch "^v?0[.][1-4]([.]|$)" (toString .Values.image.tag))) }}
-raft-preferred-zone {{ quote .Values.preferredZone }}
+{{- with .Values.preferredZone }}
+raft-preferred-zone {{ quote . }}
 {{- end }}
 {{- if .Values.tls.enabled }}
 port 0

@@ -29,22 +29,11 @@ yes
 {{- end -}}
 {{- end }}
 
-{{/* Empty unless pods of a chart before 0.6.0 still run. A Service that demanded their missing label would drop them. */}}
-{{- define "holdfast.hasUnlabelledPods" -}}
-{{- range until (int .Values.replicas) -}}
-{{- with lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" (include "holdfast.name" $) .) -}}
-{{ if not (hasKey .metadata.labels "holdfast/cluster") }}yes{{ end }}
-{{- end -}}
-{{- end -}}
-{{- end }}
-
 {{/* Selects the pods of this copy only. The StatefulSet does not need that, because it knows its pods by name. */}}
 {{- define "holdfast.ownPods" -}}
 {{ include "holdfast.selector" . }}
 {{- if include "holdfast.sharesSelector" . }}
-{{- if not (include "holdfast.hasUnlabelledPods" .) }}
 holdfast/cluster: {{ include "holdfast.name" . | quote }}
-{{- end }}
 {{- end }}
 {{- end }}
 

@@ -45,12 +45,10 @@ process needs a third more than maxmemory, and at least 64 MiB more.
 {{ divf (mulf (trimSuffix $unit .) (get $units $unit)) 0x1p20 | floor | int64 }}
 {{- end }}
 
-{{/* The maxmemory of the installed release, if Helm can look that up. Charts before 0.4.0 have it in the ConfigMap. */}}
+{{/* The maxmemory of the installed release, if Helm can look that up. */}}
 {{- define "holdfast.installedMaxmemory" -}}
-{{- $name := include "holdfast.name" . -}}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
-{{- $older := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "data" "holdfast.conf" "" -}}
-{{- $config := dig "spec" "template" "metadata" "annotations" "holdfast/config" $older . -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "holdfast.name" .) -}}
+{{- $config := dig "spec" "template" "metadata" "annotations" "holdfast/config" "" . -}}
 {{ lower $config | regexFind "(?m)^maxmemory .*" | regexFind "[0-9]+[a-z]*" | default "0" }}
 {{- end -}}
 {{- end }}
@@ -78,8 +76,5 @@ process needs a third more than maxmemory, and at least 64 MiB more.
 {{- if not (hasPrefix . (include "holdfast.repository" $)) }}
 - global.imageRegistry has no effect, because image.repository names a registry of its own.
 {{- end }}
-{{- end }}
-{{- if and (include "holdfast.sharesSelector" .) (include "holdfast.hasUnlabelledPods" .) }}
-- The Services still reach the pods of another copy of this chart. Upgrade once more when all pods are replaced.
 {{- end }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- include "holdfast.validate" . -}}
 {{- $name := include "holdfast.name" . -}}
 {{- $secret := include "holdfast.authSecret" . -}}
 {{- $usersPassword := or .Values.auth.existingSecret .Values.auth.password | empty | not -}}
