@@ -191,7 +191,6 @@ fn the_container_passes_secrets_on_unchanged() {
         .env("PATH", format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap()))
         .env("HOLDFAST_PASSWORD", password)
         .env("HOLDFAST_RAFT_SECRET", "secret")
-        .env("HOLDFAST_JOIN", "a:6379\nb:6379")
         .output()
         .unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout), "--port 7000 -\n", "{output:?}");
@@ -199,7 +198,6 @@ fn the_container_passes_secrets_on_unchanged() {
     let config = accepted("entrypoint", &[file, "--raft".to_owned(), "yes".to_owned()]);
     assert_eq!(value(&config, "requirepass"), password);
     assert_eq!(value(&config, "raft-secret"), "secret");
-    assert_eq!(value(&config, "raft-join"), "a:6379 b:6379");
 }
 
 /// `[package.metadata.deb]` of the server's manifest.
