@@ -149,16 +149,16 @@ fn binary_keys_and_large_values() {
     server::each(&[], |server| {
         let mut c = server.client();
         let all: Vec<u8> = (0..=255).collect();
-        assert!(c.cmd(&[b"SET", all.as_slice(), all.as_slice()]).is_ok());
-        assert_eq!(c.cmd(&[b"GET", all.as_slice()]), Reply::Bulk(all));
+        assert!(c.cmd(&[b"SET".as_slice(), all.as_slice(), all.as_slice()]).is_ok());
+        assert_eq!(c.cmd(&[b"GET".as_slice(), all.as_slice()]), Reply::Bulk(all));
         let large = vec![b'z'; 48 * MIB];
-        assert!(c.cmd(&[b"SET", b"large".as_slice(), &large]).is_ok());
+        assert!(c.cmd(&[b"SET".as_slice(), b"large", &large]).is_ok());
         assert_eq!(c.line("STRLEN large").int(), 48 * MIB as i64);
         assert!(c.line("GET large") == Reply::Bulk(large));
         assert_eq!(c.line("DEL large").int(), 1);
         let long_key = vec![b'k'; MIB];
-        assert!(c.cmd(&[b"SET", long_key.as_slice(), b"v"]).is_ok());
-        assert_eq!(c.cmd(&[b"EXISTS", long_key.as_slice()]).int(), 1);
+        assert!(c.cmd(&[b"SET".as_slice(), long_key.as_slice(), b"v"]).is_ok());
+        assert_eq!(c.cmd(&[b"EXISTS".as_slice(), long_key.as_slice()]).int(), 1);
         // A command with many arguments.
         let mut many = vec!["DEL".to_owned()];
         many.extend((0..200_000).map(|n| format!("nosuch:{n}")));
@@ -171,7 +171,7 @@ fn a_reader_that_is_slow_is_cut_off_alone() {
     server::each(&["--client-output-buffer-limit", "normal", "2mb", "0", "0"], |server| {
         let mut good = server.client();
         let value = vec![b'v'; 64 * 1024];
-        assert!(good.cmd(&[b"SET", b"v".as_slice(), &value]).is_ok());
+        assert!(good.cmd(&[b"SET".as_slice(), b"v", &value]).is_ok());
         let before = server.rss_bytes();
         let mut slow = server.client();
         slow.set_write_timeout(Duration::from_secs(2));

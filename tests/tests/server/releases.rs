@@ -153,7 +153,7 @@ fn their_payloads_are_restored() {
         theirs.line("PERSIST a");
         for key in theirs.line("KEYS *").texts() {
             let Reply::Bulk(payload) = theirs.cmd(&["DUMP", &key]) else { panic!("no {key}") };
-            let restored = ours.cmd(&[b"RESTORE", key.as_bytes(), b"0", &payload]);
+            let restored = ours.cmd(&[b"RESTORE".as_slice(), key.as_bytes(), b"0", &payload]);
             assert!(restored.is_ok(), "{key}: {}", restored.text());
         }
         assert_alike(&mut theirs, &mut ours, READS);

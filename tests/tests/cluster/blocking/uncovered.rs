@@ -21,8 +21,8 @@ fn last_key(client: &mut Client) -> Option<String> {
 }
 
 fn push_and_pop(client: &mut Client, key: &[u8]) {
-    client.cmd(&[b"RPUSH", key, b"job"]);
-    assert!(!client.cmd(&[b"BRPOP", key, b"0"]).is_any_error());
+    client.cmd(&[b"RPUSH".as_slice(), key, b"job"]);
+    assert!(!client.cmd(&[b"BRPOP".as_slice(), key, b"0"]).is_any_error());
 }
 
 /// Pops from keys outside the pattern in every way. Seven of these pops are blocking ones that take something.

@@ -35,7 +35,7 @@ fn libraries() -> Vec<u8> {
 }
 
 fn restore(client: &mut Client, key: &str, payload: &[u8]) -> Reply {
-    client.cmd(&[b"RESTORE", key.as_bytes(), b"0", payload])
+    client.cmd(&[b"RESTORE".as_slice(), key.as_bytes(), b"0", payload])
 }
 
 fn assert_hashes(client: &mut Client, keys: &[&str]) {

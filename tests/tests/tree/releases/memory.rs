@@ -57,7 +57,9 @@ fn counted(client: &mut Client) -> i64 {
 fn counted_per_copy(client: &mut Client, key: &str, db: usize) -> i64 {
     let Reply::Bulk(value) = client.cmd(&["DUMP", key]) else { panic!("no key {key}") };
     let ttl = client.cmd(&["PTTL", key]).int().max(0).to_string();
-    let copy = |nth: i64| encode(&[b"RESTORE", nth.to_string().as_bytes(), ttl.as_bytes(), &value]);
+    let copy = |nth: i64| {
+        encode(&[b"RESTORE".as_slice(), nth.to_string().as_bytes(), ttl.as_bytes(), &value])
+    };
     assert!(client.line(&format!("SELECT {db}")).is_ok());
     let before = counted(client);
     for first in (0..COPIES).step_by(BATCH as usize) {
