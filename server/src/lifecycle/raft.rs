@@ -14,7 +14,6 @@ use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::transport::handshake::Secret;
 use holdfast_raft::transport::socket::{Encryption, Mode};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 
 use super::bind_error::advice;
 use super::users::Configured;
@@ -113,7 +112,7 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     attach(node, &raft);
     let groups = Cluster::start(enrollment, Box::new(NodeFactory(Arc::clone(node)))).await?;
     let _ = node.groups.set(Arc::clone(&groups));
-    task::spawn(follow_elections(Arc::clone(node), raft.known().follow_leader()));
+    task::spawn(follow_elections(Arc::clone(node), Arc::clone(&raft)));
     for listener in listeners {
         task::spawn(server::run(Arc::clone(&groups), listener));
     }
@@ -124,17 +123,33 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
 }
 
 /// Counts the changes of the leader, until the process ends.
-async fn follow_elections(node: Arc<Node>, mut leader: watch::Receiver<Option<u64>>) {
-    let (mut before, mut lost_at) = (None, None);
+async fn follow_elections(node: Arc<Node>, raft: Arc<LocalGroup>) {
+    let mut leader = raft.known().follow_leader();
+    let mut before = None;
+    let mut counted = None;
+    // When this node gave its leader up, and for how long it had not heard from it by then.
+    let mut loss: Option<(Instant, Option<Duration>)> = None;
     loop {
         let now = *leader.borrow_and_update();
         match now {
-            None if before.is_some() => lost_at = Some(Instant::now()),
+            None if before.is_some() => {
+                // A leader cannot tell since when it was out of reach, because it may have been suspended.
+                let has_led = before == raft.running().map(|running| running.id);
+                loss = Some((Instant::now(), (!has_led).then(|| raft.monitor.leader_silent_for())));
+            }
             Some(id) if now != before => {
-                let took = lost_at.take().map_or(Duration::ZERO, |at: Instant| at.elapsed());
+                let (lost_at, silence) = loss.take().unwrap_or((Instant::now(), None));
+                let took = lost_at.elapsed() + silence.unwrap_or_default();
                 let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
                 let unix_s = node.clock.now_ms() / 1000;
-                node.observe.elections.note(Election { unix_s, leader: id, took_ms });
+                // A node that finds the same leader again, in the same term, has seen no election.
+                let elected = Some((id, raft.known().leadership().term));
+                if elected != counted {
+                    counted = elected;
+                    let is_lower_bound = silence.is_none();
+                    let election = Election { unix_s, leader: id, took_ms, is_lower_bound };
+                    node.observe.elections.note(election);
+                }
                 let threshold_ms = node.settings.latency_monitor_threshold_ms();
                 node.observe.latency.record(threshold_ms, "election", unix_s, took_ms);
             }

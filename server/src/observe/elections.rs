@@ -14,8 +14,10 @@ pub struct Election {
     pub unix_s: u64,
     /// The id of the new leader.
     pub leader: u64,
-    /// For how long this node knew of no leader before, in ms.
+    /// The time since this node last heard from a leader, in ms.
     pub took_ms: u64,
+    /// Whether this node does not know when that was, so that the true time may be longer.
+    pub is_lower_bound: bool,
 }
 
 #[derive(Debug, Default)]
@@ -61,7 +63,7 @@ mod tests {
     fn changes_are_counted_and_the_last_ones_kept() {
         let elections = Elections::default();
         for unix_s in 0..1500 {
-            elections.note(Election { unix_s, leader: 1, took_ms: 0 });
+            elections.note(Election { unix_s, leader: 1, took_ms: 0, is_lower_bound: true });
         }
         assert_eq!(elections.count(), 1500);
         assert_eq!(elections.since(0).len(), KEPT);

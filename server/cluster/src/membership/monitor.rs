@@ -90,12 +90,17 @@ impl Monitor {
                 .is_some_and(|silent| silent < self.peers.lost_after())
         };
         // A node that can only call out gets the reports, but no entry, job or message.
-        let is_called = self.replica.contacts().leader_silent_for(self.peers.started())
-            < self.peers.lost_after();
+        let is_called = self.leader_silent_for() < self.peers.lost_after();
         // A learner that was removed calls no election, so only this tells it.
         self.replica.contacts().report(running.id).is_some()
             && is_called
             && voters.iter().filter(answers).count() > voters.len() / 2
+    }
+
+    /// The time since a leader last sent something to this node, or since the node's start.
+    #[must_use]
+    pub fn leader_silent_for(&self) -> Duration {
+        self.replica.contacts().leader_silent_for(self.peers.started())
     }
 
     /// What this node knows of each member as the leader. `None` on other nodes.
