@@ -5,9 +5,9 @@
 const path = require("node:path");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Redis } = require("ioredis");
-const { openConsole } = require("./console_page.js");
+const { Console, launch } = require("./console_page.js");
 
-const [port, adminPort, token, browser] = process.argv.slice(2);
+const [port, adminPort, token, browserPath] = process.argv.slice(2);
 const PICTURE = path.join(__dirname, "../../docs/console.png");
 const HELD = ["orders:42", "invoices:march", "cron:nightly-report", "stock:sku-1881", "leader:scheduler"];
 const AWAITED = [0, 0, 1, 0, 1, 0].map((index) => HELD[index]);
@@ -19,7 +19,10 @@ const connect = (index) => new Redis({ port: Number(port), connectionName: `api-
 
 /** @returns {Promise<void>} */
 async function main() {
-  const { page, close } = await openConsole(browser, adminPort, token);
+  const browser = await launch(browserPath);
+  const tab = await Console.open(browser, `http://127.0.0.1:${adminPort}`);
+  const { page } = tab;
+  await tab.signIn(token);
   await page.setViewportSize({ width: 1280, height: 620 });
   for (const [index, key] of HELD.entries()) await connect(index).call("LOCK.ACQUIRE", key, `worker-${index + 1}`, TTL_MS);
   const writer = connect(0);
@@ -30,7 +33,7 @@ async function main() {
     while (Date.now() < until) await Promise.all([writer.incr("visits"), sleep(5)]);
   }
   await page.screenshot({ path: PICTURE });
-  await close();
+  await browser.close();
 }
 
 // The waiters would keep the process alive.

@@ -20,6 +20,9 @@ use crate::admin::info;
 use crate::node::Node;
 use crate::observe::Counter;
 
+/// The name of a user may contain colons. Only this many are tried as its end, to bound a stranger's cost.
+const COLONS_MAX: usize = 8;
+
 /// Why a request is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Denied {
@@ -34,6 +37,28 @@ pub(super) enum Denied {
     /// It needs no password, and names a host under which a page of another site could have sent
     /// it (DNS rebinding).
     Host,
+}
+
+impl Denied {
+    /// What the sender is told.
+    pub(super) const fn reason(self) -> &'static str {
+        match self {
+            Self::Unknown => {
+                "send the admin-token as 'Authorization: Bearer SECRET' (for /metrics also the \
+                 metrics-token), or a user's name and password by Basic authentication"
+            }
+            Self::Forbidden => "this user has no permission to run INFO",
+            Self::OnlyMetrics => "the metrics-token only reads /metrics",
+            Self::DefaultOff => {
+                "the admin-token stands for the user 'default', which is off: send another user's \
+                 name and password by Basic authentication"
+            }
+            Self::Host => {
+                "without a password or an admin-token, this port must be reached by its IP address \
+                 or as 'localhost'"
+            }
+        }
+    }
 }
 
 /// What a request may do.
@@ -73,15 +98,19 @@ pub(super) fn of(node: &Node, peer: &Peer, headers: &HeaderMap) -> Result<Access
         }
         return without_secret(node, peer, headers, node.acl.default_user());
     };
-    let access = match after_scheme(credentials, b"bearer ") {
-        Some(secret) => by_token(node, secret),
-        None => match after_scheme(credentials, b"basic ").and_then(|it| by_password(node, it)) {
+    let basic = after_scheme(credentials, b"basic ").and_then(|text| STANDARD.decode(text).ok());
+    let basic = basic.unwrap_or_default();
+    // The console has one field for a token and for a password, so a secret without a name may be either.
+    let token = after_scheme(credentials, b"bearer ").or(basic.strip_prefix(b":"));
+    let access = match token.map(|secret| by_token(node, secret)) {
+        None | Some(Err(Denied::Unknown)) => match by_password(node, &basic) {
             // Its password proves nothing.
             Some(user) if user.takes_any_password() => {
                 return without_secret(node, peer, headers, user);
             }
             user => user.map(Access::User).ok_or(Denied::Unknown),
         },
+        Some(access) => access,
     };
     if matches!(access, Err(Denied::Unknown)) {
         node.observe.stats.count(Counter::AuthFailures);
@@ -112,11 +141,16 @@ fn after_scheme<'a>(credentials: &'a [u8], scheme: &[u8]) -> Option<&'a [u8]> {
     start.eq_ignore_ascii_case(scheme).then(|| rest.trim_ascii())
 }
 
-fn by_password(node: &Node, encoded: &[u8]) -> Option<Arc<User>> {
-    let decoded = STANDARD.decode(encoded).ok()?;
-    let colon = decoded.iter().position(|byte| *byte == b':')?;
-    let (name, password) = decoded.split_at(colon);
-    node.acl.get(name).filter(|user| user.admits(password.get(1..).unwrap_or_default()))
+/// The user whom `name:password` admits. An empty name stands for `default`, as with AUTH of a password alone.
+fn by_password(node: &Node, credentials: &[u8]) -> Option<Arc<User>> {
+    let colons = (0..credentials.len()).filter(|at| credentials[*at] == b':');
+    colons.take(COLONS_MAX).find_map(|colon| {
+        let user = match &credentials[..colon] {
+            b"" => node.acl.default_user(),
+            name => node.acl.get(name)?,
+        };
+        user.admits(&credentials[colon + 1..]).then_some(user)
+    })
 }
 
 /// What a request may do that proves nothing, as a user who needs no password. It is refused if

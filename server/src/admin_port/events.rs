@@ -1,19 +1,22 @@
 //! `/events`: the status once a second, and what happens to locks, as server-sent events. A user sees
 //! only the locks whose keys it may read.
+//!
+//! The stream ends as soon as its credentials are no longer valid, or its user has other permissions.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_engine::time::DbIndex;
-use hyper::{Response, StatusCode};
+use hyper::{HeaderMap, Response, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
+use super::access::{self, Access};
 use super::page::{Page, answer};
-use super::{commands, status};
+use super::peer::Peer;
+use super::{local_client, status};
 use crate::acl::User;
-use crate::admin::info;
 use crate::node::{Node, Shutdown};
 use crate::task;
 
@@ -21,19 +24,41 @@ use crate::task;
 pub(super) const PATH: &str = "/events";
 /// How often the status is sent.
 const EVERY: Duration = Duration::from_secs(1);
-/// The stream ends after this many events, so that the client authenticates again.
+/// The stream ends after this many events, so that a forgotten reader does not stay for ever.
 const EVENTS_MAX: usize = 600;
 /// Events that wait for a slow reader. While they wait, no new ones are made.
 const WAITING_MAX: usize = 2;
 
+/// Who has opened a stream.
+struct Reader {
+    peer: Arc<Peer>,
+    /// The headers of its request, with its credentials.
+    headers: HeaderMap,
+    user: Arc<User>,
+}
+
+impl Reader {
+    /// Whether its request would still be admitted, and with the same permissions.
+    fn is_unchanged(&self, node: &Node) -> bool {
+        let user = access::of(node, &self.peer, &self.headers).and_then(Access::user);
+        user.is_ok_and(|user| user.rules() == self.user.rules())
+    }
+}
+
 /// Begins a stream.
-pub(super) fn open(node: &Arc<Node>, user: Arc<User>) -> Response<Page> {
+pub(super) fn open(
+    node: &Arc<Node>,
+    peer: &Arc<Peer>,
+    headers: &HeaderMap,
+    user: Arc<User>,
+) -> Response<Page> {
+    let reader = Reader { peer: Arc::clone(peer), headers: headers.clone(), user };
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
-    task::spawn(send(Arc::clone(node), user, sender));
+    task::spawn(send(Arc::clone(node), reader, sender));
     answer(StatusCode::OK, "text/event-stream", Page::Live(receiver))
 }
 
-async fn send(node: Arc<Node>, user: Arc<User>, sender: mpsc::Sender<Bytes>) {
+async fn send(node: Arc<Node>, reader: Reader, sender: mpsc::Sender<Bytes>) {
     let mut shutdown = node.shutdown_signal();
     let mut ticks = tokio::time::interval(EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -44,22 +69,20 @@ async fn send(node: Arc<Node>, user: Arc<User>, sender: mpsc::Sender<Bytes>) {
             () = sender.closed() => return,
             _ = shutdown.wait_for(|state| *state == Shutdown::Requested) => return,
         }
-        // Its permissions may have changed.
-        let user = node.acl.get(user.name());
-        let Some(user) = user.filter(|user| user.is_enabled() && info::is_open_to(user)) else {
+        if !reader.is_unchanged(&node) {
             return;
-        };
+        }
         let mut text = event("status", &status::of(&node).await);
         let mut events = node.observe.lock_events.after(seen);
         seen = events.last().map_or(seen, |last| last.number);
-        events.retain(|event| user.may_read_key(DbIndex(event.db), &event.key));
+        events.retain(|event| reader.user.may_read_key(DbIndex(event.db), &event.key));
         if !events.is_empty() {
             let events = events.iter().map(|event| {
                 json!({
                     "number": event.number,
                     "unix_ms": event.unix_ms,
                     "db": event.db,
-                    "key": commands::bytes(&event.key),
+                    "key": local_client::bytes(&event.key),
                     "event": event.name,
                 })
             });

@@ -1,20 +1,24 @@
 //! The admin port: metrics, health checks, status and the console, over HTTP.
 //!
 //! `serve` reads requests and finds the page; `access` decides who may see it. Each page has a file
-//! (`health`, `status`, `metrics`, `commands`, `events`). The console is a static page that uses the
-//! others.
+//! (`health`, `sign_in`, `status`, `metrics`, `commands`, `break_lock`, `events`). The `console` is a
+//! static page that uses the others.
 //!
 //! Invariant: a page only reads what the server counts anyway, so that no command is slower because
 //! somebody looks.
 
 mod access;
+mod break_lock;
 mod commands;
+mod console;
 mod events;
 mod health;
+mod local_client;
 mod metrics;
 mod page;
 mod peer;
 mod serve;
+mod sign_in;
 mod status;
 
 use std::collections::VecDeque;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
@@ -20,17 +21,15 @@ use tokio_io_timeout::TimeoutStream;
 
 use super::access::{self, Access, Denied};
 use super::commands::Logins;
-use super::page::{Page, file, json, text};
+use super::page::{Page, json, text};
 use super::peer::Peer;
-use super::{commands, events, health, metrics, status};
+use super::{break_lock, commands, console, events, health, metrics, sign_in, status};
 use crate::acl::User;
 use crate::net::workers::Workers;
 use crate::node::Node;
 
 /// Longest head of a request in bytes; hyper needs at least 8 KiB.
 const HEAD_LEN_MAX: usize = 16 << 10;
-/// Longest body of a request in bytes.
-const BODY_LEN_MAX: usize = 64 << 10;
 /// Time for the head of a request. An idle connection is closed after it, too.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for the body of a request.
@@ -61,7 +60,7 @@ where
 
 async fn respond(
     (node, workers): (&Arc<Node>, &Arc<Workers>),
-    peer: &Peer,
+    peer: &Arc<Peer>,
     request: Request<Incoming>,
 ) -> Response<Page> {
     let path = request.uri().path().to_owned();
@@ -72,27 +71,23 @@ async fn respond(
     {
         return text(StatusCode::FORBIDDEN, "use https://: this node has 'admin-tls-only yes'\n");
     }
-    let needed = if path == commands::PATH { Method::POST } else { Method::GET };
+    let needed = match path.as_str() {
+        commands::PATH | break_lock::PATH => Method::POST,
+        _ => Method::GET,
+    };
+    if let Some(file) = console::find(&path) {
+        return if is_method(&request, &needed) { file } else { wrong_method(&needed) };
+    }
     // Pages that hold no data, and those that a probe without a secret must reach.
     let open = match path.as_str() {
-        "/" | "/console" => file("text/html; charset=utf-8", include_str!("console.html")),
-        "/console.css" => file("text/css; charset=utf-8", include_str!("console.css")),
-        "/console-overview.js" => {
-            file("text/javascript; charset=utf-8", include_str!("console-overview.js"))
-        }
-        "/console.js" => file("text/javascript; charset=utf-8", include_str!("console.js")),
-        // Tells the console whether to ask for a secret, which is no error.
-        "/access" => {
-            let known = access::of(node, peer, request.headers()).and_then(Access::user).is_ok();
-            json(StatusCode::OK, &serde_json::json!({ "signed_in": known }))
-        }
         "/health/live" => health::live(),
         "/health/backup" => health::backup(node),
         "/health/leader" => health::leader(node),
         "/health/ready" => health::ready(node),
         // The users that may see the other pages are not known yet.
         _ if crate::lifecycle::is_starting(node) => health::ready(node),
-        metrics::PATH | "/status" | events::PATH | commands::PATH => {
+        sign_in::PATH => sign_in::page(node, peer, request.headers()),
+        metrics::PATH | "/status" | events::PATH | commands::PATH | break_lock::PATH => {
             return match access::of(node, peer, request.headers()) {
                 Err(denied) => refuse(denied),
                 Ok(Access::Metrics(denied)) if path != metrics::PATH => refuse(denied),
@@ -115,39 +110,50 @@ async fn respond(
 
 /// Answers a request of a user who has authenticated.
 async fn respond_to(
-    (node, workers): (&Arc<Node>, &Arc<Workers>),
-    peer: &Peer,
+    server @ (node, _): (&Arc<Node>, &Arc<Workers>),
+    peer: &Arc<Peer>,
     user: Arc<User>,
     request: Request<Incoming>,
 ) -> Response<Page> {
-    if request.uri().path() == commands::PATH {
-        // A page of another site can only send such a request after asking, and gets no permission.
-        let kind = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
-        if !kind.is_some_and(|kind| kind.starts_with(b"application/json")) {
-            return text(StatusCode::UNSUPPORTED_MEDIA_TYPE, "send application/json\n");
-        }
-        // Users without a password are not protected from one who is logged in already.
-        let logins = match user.is_unrestricted() || access::is_open(node, peer, request.headers())
-        {
-            true => Logins::Allowed,
-            false => Logins::Refused,
-        };
-        let body = Limited::new(request.into_body(), BODY_LEN_MAX).collect();
-        return match tokio::time::timeout(BODY_TIMEOUT, body).await {
-            Ok(Ok(body)) => {
-                commands::run((node, workers), peer, (user, logins), &body.to_bytes()).await
-            }
-            Ok(Err(_)) => text(StatusCode::PAYLOAD_TOO_LARGE, "the request is too long\n"),
-            Err(_) => text(StatusCode::REQUEST_TIMEOUT, "the request did not arrive in time\n"),
-        };
-    }
-    if !crate::admin::info::is_open_to(&user) {
-        return refuse(Denied::Forbidden);
-    }
     match request.uri().path() {
+        commands::PATH => {
+            // Users without a password are not protected from one who is logged in already.
+            let logins =
+                match user.is_unrestricted() || access::is_open(node, peer, request.headers()) {
+                    true => Logins::Allowed,
+                    false => Logins::Refused,
+                };
+            match read_json(request, commands::BODY_LEN_MAX).await {
+                Ok(body) => commands::run(server, peer, (user, logins), &body).await,
+                Err((status, reason)) => text(status, reason),
+            }
+        }
+        break_lock::PATH => match read_json(request, break_lock::BODY_LEN_MAX).await {
+            Ok(body) => break_lock::run(server, peer, user, &body).await,
+            Err((status, reason)) => text(status, reason),
+        },
+        _ if !crate::admin::info::is_open_to(&user) => refuse(Denied::Forbidden),
         metrics::PATH => metrics::page(node),
-        events::PATH => events::open(node, user),
+        events::PATH => events::open(node, peer, request.headers(), user),
         _ => json(StatusCode::OK, &status::of(node).await),
+    }
+}
+
+/// Reads the body of a request, which must say that it is JSON.
+async fn read_json(
+    request: Request<Incoming>,
+    len_max: usize,
+) -> Result<Bytes, (StatusCode, &'static str)> {
+    // A page of another site can only send such a request after asking, and gets no permission.
+    let kind = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    if !kind.is_some_and(|kind| kind.starts_with(b"application/json")) {
+        return Err((StatusCode::UNSUPPORTED_MEDIA_TYPE, "send application/json\n"));
+    }
+    let body = Limited::new(request.into_body(), len_max).collect();
+    match tokio::time::timeout(BODY_TIMEOUT, body).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(_)) => Err((StatusCode::PAYLOAD_TOO_LARGE, "the request is too long\n")),
+        Err(_) => Err((StatusCode::REQUEST_TIMEOUT, "the request did not arrive in time\n")),
     }
 }
 
@@ -163,33 +169,13 @@ fn wrong_method(needed: &Method) -> Response<Page> {
 }
 
 fn refuse(denied: Denied) -> Response<Page> {
-    match denied {
-        Denied::Unknown => {
-            let mut response = text(
-                StatusCode::UNAUTHORIZED,
-                "send the admin-token as 'Authorization: Bearer SECRET' (for /metrics also the \
-                 metrics-token), or a user's name and password by Basic authentication\n",
-            );
-            // Not `Basic`: browsers would ask for a password themselves, before the console can.
-            let scheme = HeaderValue::from_static("Bearer realm=\"holdfast\"");
-            response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
-            response
-        }
-        Denied::Forbidden => {
-            text(StatusCode::FORBIDDEN, "this user has no permission to run INFO\n")
-        }
-        Denied::OnlyMetrics => {
-            text(StatusCode::FORBIDDEN, "the metrics-token only reads /metrics\n")
-        }
-        Denied::DefaultOff => text(
-            StatusCode::FORBIDDEN,
-            "the admin-token stands for the user 'default', which is off: send another user's name \
-             and password by Basic authentication\n",
-        ),
-        Denied::Host => text(
-            StatusCode::FORBIDDEN,
-            "without a password or an admin-token, this port must be reached by its IP address or \
-             as 'localhost'\n",
-        ),
+    let reason = format!("{}\n", denied.reason());
+    if denied != Denied::Unknown {
+        return text(StatusCode::FORBIDDEN, reason);
     }
+    let mut response = text(StatusCode::UNAUTHORIZED, reason);
+    // Not `Basic`: browsers would ask for a password themselves, before the console can.
+    let scheme = HeaderValue::from_static("Bearer realm=\"holdfast\"");
+    response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
+    response
 }

@@ -14,8 +14,10 @@ use super::health;
 use crate::admin::autopilot;
 use crate::admin::jobs::JobStats;
 use crate::backup;
+use crate::node::source::Stage;
 use crate::node::{Node, steady_us};
 use crate::observe::panics;
+use crate::replicaof::cluster::shown_link;
 use crate::route::cluster::{agreement, groups, peers};
 
 /// Seconds of a day: the console shows the elections of the last one.
@@ -38,7 +40,9 @@ pub(super) async fn of(node: &Node) -> Value {
         "ready": unready.is_none(),
         "reason": unready,
         "replica_of": node.source.link().map(|link| link.address.to_string()),
+        "replica_link": shown_link(node).map(|link| json!({ "up": link.stage == Stage::Up, "failure": link.failure })),
         "read_only": node.persist.is_read_only(),
+        "write_error": node.persist.refusal().map(|error| error.text().to_owned()),
         "clients": node.clients.len(),
         "ops_per_s": node.observe.stats.instantaneous().ops_per_s,
         "memory": {
@@ -174,6 +178,7 @@ fn raft(node: &Node, raft: &LocalGroup, clients: &BTreeMap<NodeId, usize>) -> Va
             "unix_s": election.unix_s,
             "leader": election.leader,
             "took_ms": election.took_ms,
+            "is_lower_bound": election.is_lower_bound,
         })
     });
     let shown: Vec<Value> = shown.collect();

@@ -24,7 +24,7 @@ use super::workers::Workers;
 use crate::acl::User;
 use crate::node::{Node, Shutdown};
 use crate::observe::Counter;
-use crate::session::Client;
+use crate::session::{Client, Origin};
 use crate::task;
 
 /// The error of a remote client in protected mode, while the default user has no password.
@@ -264,6 +264,7 @@ pub fn connect_within(
     (node, workers): (&Arc<Node>, &Arc<Workers>),
     (addr, local): (String, String),
     user: Arc<User>,
+    origin: Origin,
 ) -> io::Result<UnixStream> {
     let (near, far) = UnixStream::pair()?;
     if !node.admit() {
@@ -276,15 +277,15 @@ pub fn connect_within(
         names: (addr, local),
         is_unix: false,
     };
-    welcome((node, workers), accepted, Some(user));
+    welcome((node, workers), accepted, Some((user, origin)));
     Ok(near)
 }
 
-/// Serves a client that was admitted. If a `user` is given, the client is logged in already.
+/// Serves a client that was admitted. If a `login` is given, the client is logged in already.
 fn welcome(
     (node, workers): (&Arc<Node>, &Arc<Workers>),
     Accepted { path, stream, names, fd, is_unix }: Accepted,
-    user: Option<Arc<User>>,
+    login: Option<(Arc<User>, Origin)>,
 ) {
     let id = node.next_client_id();
     let client = Arc::new(Client::new(id, names, fd, is_unix, node.clock.monotonic_us()));
@@ -293,8 +294,8 @@ fn welcome(
     let worker = workers.place(id);
     client.move_to(worker);
     let mut connection = Connection::new(Arc::clone(node), stream, path, client);
-    if let Some(user) = user {
-        connection = connection.logged_in(user);
+    if let Some((user, origin)) = login {
+        connection = connection.logged_in(user, origin);
     }
     serve(workers, worker, Served { connection, place });
 }

@@ -13,7 +13,7 @@ use parking_lot::{Mutex, RwLock};
 pub const CODES_MAX: usize = 128;
 
 /// Codes of errors that say that a command was refused, or has an unknown outcome, because of the
-/// state of the server or its cluster. It is nearly always a write.
+/// state of the server or its cluster.
 const REFUSALS: [&str; 6] =
     ["CLUSTERDOWN", "MISCONF", "NOREPLICAS", "OOM", "QUARANTINE", "UNKNOWN"];
 

@@ -12,7 +12,7 @@ use super::rights::{self, Heard};
 use super::table::{At, CommandEntry, RunBy, table};
 use crate::node::Node;
 use crate::observe::CommandId;
-use crate::session::{Queue, ReplyMode, Session};
+use crate::session::{Origin, Queue, ReplyMode, Session};
 
 /// Returns the table entry of a command if it may run now. Records nothing.
 ///
@@ -154,7 +154,10 @@ fn is_http(word: &[u8]) -> bool {
 /// Writes a reply, unless CLIENT REPLY says not to, and counts errors.
 #[inline(always)]
 pub fn send(node: &Node, session: &Session, reply: &Reply, out: &mut Output) {
-    if let Reply::Error(error) = reply {
+    // The console keeps reading during an outage. Its errors must not pass for those of applications.
+    if let Reply::Error(error) = reply
+        && session.origin == Origin::ClientPort
+    {
         node.observe.errors.record(error);
     }
     match session.reply_mode {

@@ -236,7 +236,9 @@ fn publish_event(node: &Node, event: &KeyEvent) {
 /// Keeps an event of a lock for the console, and counts how long the lock was held.
 fn note_lock_event(node: &Node, event: &KeyEvent) {
     let events = &node.observe.lock_events;
-    events.record(node.clock.now_ms(), event.db.0, &event.key, event.name);
+    // A member that restarts or catches up applies entries long after they were made.
+    let at = node.now();
+    events.record(u64::try_from(at.0).unwrap_or(0), event.db.0, &event.key, event.name);
     if event.name != "lock.granted"
         && let Some((client, since)) = node.holders.end(event.db, &event.key)
     {

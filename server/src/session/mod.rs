@@ -49,6 +49,18 @@ pub enum Sender {
     Source,
 }
 
+/// How a session's client has reached the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// Through a port or socket for clients.
+    ClientPort,
+    /// Through the admin port, which passes on the commands of a request.
+    Console,
+    /// The admin port sends its own commands, for an action that it has checked against the user's
+    /// permissions. Those do not limit the commands.
+    CheckedAction,
+}
+
 /// What a replica or a tool says about itself before it asks for a copy of the data (REPLCONF).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Copier {
@@ -95,6 +107,8 @@ pub struct Session {
     pub client: Arc<Client>,
     /// Who sends its commands.
     pub sender: Sender,
+    /// How its client has reached the server.
+    pub origin: Origin,
     /// The time at which its commands run; `None` for the node's clock, as for all clients.
     pub at: Option<UnixMillis>,
     /// The selected database.
@@ -154,6 +168,7 @@ impl Session {
         let mut session = Self {
             client,
             sender: Sender::Client,
+            origin: Origin::ClientPort,
             at: None,
             db: DbIndex(0),
             protocol: Protocol::Resp2,
@@ -233,7 +248,9 @@ impl Session {
             _ => self.closing = true,
         }
         let known = self.authenticated || !users.asks_password();
-        self.unrestricted = self.sender == Sender::Source || known && self.user.is_unrestricted();
+        self.unrestricted = self.sender == Sender::Source
+            || self.origin == Origin::CheckedAction
+            || known && self.user.is_unrestricted();
     }
 
     /// The caller whose permissions limit its scripts. `None` if its user may run everything.

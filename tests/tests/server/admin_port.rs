@@ -65,8 +65,13 @@ impl Admin {
     }
 
     fn run(&self, headers: &[&str], commands: &str) -> (u16, String) {
+        self.post("/command", headers, commands)
+    }
+
+    /// Sends JSON. Returns the status and the body of the answer.
+    fn post(&self, path: &str, headers: &[&str], body: &str) -> (u16, String) {
         let headers = [headers, &["Content-Type: application/json"]].concat();
-        let (status, answer) = self.ask("POST", "/command", &headers, commands);
+        let (status, answer) = self.ask("POST", path, &headers, body);
         (status, answer.split_once("\r\n\r\n").unwrap_or_default().1.to_owned())
     }
 }
@@ -272,16 +277,19 @@ fn a_lock_is_shown_and_broken() {
     let (status, list) = admin.run(&[], r#"[["LOCK.LIST", "0", "COUNT", "1000"]]"#);
     assert!(status == 200 && list.contains("worker-7"), "{status} {list}");
     // Under another token the lock is not broken.
-    let broken = |token: i64| {
-        let check = format!(r#"["LOCK.CHECK", "jobs", "{token}"]"#);
-        let commands = format!(r#"[["MULTI"], {check}, ["DEL", "jobs"], ["EXEC"]]"#);
-        admin.run(&[], &commands).1
+    let outcome = |token: i64| {
+        let shown = json!({ "db": 0, "key": "jobs", "tokens": [token], "delayed_ms": 0 });
+        admin.post("/break", &[], &shown.to_string()).1
     };
-    assert!(broken(token + 1).ends_with(",null]"));
+    assert_eq!(outcome(token + 1), r#"{"outcome":"taken"}"#);
+    assert!(holder.line("CONFIG SET min-replicas-to-write 1").is_ok());
+    assert_eq!(outcome(token), r#"{"error":"NOREPLICAS Not enough good replicas to write."}"#);
+    assert!(holder.line("CONFIG SET min-replicas-to-write 0").is_ok());
     assert!(!holder.line("LOCK.INFO jobs").is_nil());
-    assert!(broken(token).ends_with(",1]]"));
+    assert_eq!(outcome(token), r#"{"outcome":"broken"}"#);
+    assert_eq!(outcome(token), r#"{"outcome":"free"}"#);
     assert!(holder.line("LOCK.INFO jobs").is_nil());
-    assert!(server.log().contains("runs 'del' on 'jobs'"), "{}", server.log());
+    server.wait_logged("asks to break the lock 'jobs' in database 0: it was broken");
     // The events of the lock come with the first status.
     let mut stream = admin.connect();
     stream.write_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
@@ -294,6 +302,61 @@ fn a_lock_is_shown_and_broken() {
     }
     let seen = String::from_utf8_lossy(&seen);
     assert!(seen.contains("event: status") && seen.contains("lock.granted"), "{seen}");
+}
+
+#[test]
+fn a_break_needs_the_rights_to_delete_its_key_in_its_database() {
+    let (server, admin) = Admin::start(&["--admin-token", "s3cret"]);
+    let mut client = server.client();
+    let token = client.line("LOCK.ACQUIRE jobs me 600000").elements()[0].int();
+    let shown = |db| json!({ "db": db, "key": "jobs", "tokens": [token], "delayed_ms": 0 });
+    assert_eq!(admin.post("/break", &[], &shown(0).to_string()).0, 401);
+    assert_eq!(admin.get("/break", &[BEARER]).0, 405);
+    assert_eq!(admin.ask("POST", "/break", &[BEARER], &shown(0).to_string()).0, 415);
+    for bad in ["", "[]", r#"{"db": 0, "key": "jobs"}"#, &shown(-1).to_string()] {
+        assert_eq!(admin.post("/break", &[BEARER], bad).0, 400, "{bad}");
+    }
+    // ann:pw
+    let ann = ["Authorization: Basic YW5uOnB3"];
+    let cases = [
+        ("~* +@all -del", 0, "NOPERM"),
+        ("%R~* +@all", 0, "NOPERM"),
+        ("~other +@all", 0, "NOPERM"),
+        ("~* +del", 1, "NOPERM"),
+        ("~* +del +select", 1, "free"),
+        ("~* +del +select", 9999, "DB index is out of range"),
+        ("~jobs +del", 0, "broken"),
+    ];
+    for (rules, db, expected) in cases {
+        assert!(client.line(&format!("ACL SETUSER ann reset on >pw {rules}")).is_ok());
+        let (_, answer) = admin.post("/break", &ann, &shown(db).to_string());
+        assert!(answer.contains(expected), "{rules} in {db}: {answer}");
+        assert_eq!(client.line("LOCK.INFO jobs").is_nil(), expected == "broken", "{rules} in {db}");
+    }
+    // Its own commands are still checked, and the log does not report them as done.
+    assert!(admin.run(&ann, r#"[["EVAL", "return 1", "0"]]"#).1.contains("NOPERM"));
+    assert!(admin.run(&ann, r#"[["DEL", "other"]]"#).1.contains("NOPERM"));
+    server.wait_logged("asks for 'del' on 'other': the answer is the error \"NOPERM");
+}
+
+#[test]
+fn a_break_without_eval_says_what_to_do_instead() {
+    let (_server, admin) = Admin::start(&["--rename-command", "EVAL", ""]);
+    let shown = json!({ "db": 0, "key": "jobs", "tokens": [1], "delayed_ms": 0 });
+    let (_, answer) = admin.post("/break", &[], &shown.to_string());
+    assert!(answer.contains("send LOCK.RELEASE instead"), "{answer}");
+}
+
+#[test]
+fn a_secret_without_a_name_is_a_token_or_the_password_of_default() {
+    let (_server, admin) = Admin::start(&["--metrics-token", "scraper", "--requirepass", "pw"]);
+    // :pw, :scraper, :no, and an empty secret, which must not pass for the missing admin token.
+    for (credentials, expected) in
+        [("OnB3", 200), ("OnNjcmFwZXI=", 403), ("Om5v", 401), ("Og==", 401)]
+    {
+        let header = format!("Authorization: Basic {credentials}");
+        assert_eq!(admin.get("/status", &[&header]).0, expected, "{credentials}");
+    }
 }
 
 #[test]

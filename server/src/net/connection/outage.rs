@@ -10,6 +10,7 @@ use holdfast_engine::{Reply, error};
 
 use super::state::{Connection, OwnedCommand};
 use crate::route::table;
+use crate::session::Origin;
 
 /// How many of these commands are answered even in an outage: all up to the last one that has run.
 pub(super) fn owed_replies(results: &[CommandResult]) -> usize {
@@ -24,7 +25,8 @@ pub(super) fn owed_replies(results: &[CommandResult]) -> usize {
 impl Connection {
     /// Whether this client is disconnected when the node cannot serve it.
     pub(super) fn closes_at_outage(&self) -> bool {
-        self.node.settings.raft_outage() == Outage::Disconnect && !self.is_console
+        self.node.settings.raft_outage() == Outage::Disconnect
+            && self.session.origin == Origin::ClientPort
     }
 
     /// As [`Self::close_at_outage`], for a command of the server. An operator needs the reason, whatever `raft-outage` says.

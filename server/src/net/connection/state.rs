@@ -18,7 +18,7 @@ use crate::net::Stream;
 use crate::net::paths::Path;
 use crate::node::Node;
 use crate::route::Scratch;
-use crate::session::{Client, Session};
+use crate::session::{Client, Origin, Session};
 
 /// Bytes to read at a time.
 pub(super) const READ_LEN: usize = 16 * 1024;
@@ -93,8 +93,6 @@ pub struct Connection {
     pub(super) over_soft_limit: Option<Instant>,
     /// Whether its session began before this member knew the cluster's users.
     pub(super) has_come_early: bool,
-    /// Whether its client is the admin port.
-    pub(super) is_console: bool,
     /// Whether a reply is missing, because of the output limit or an outage. No other may follow it.
     pub(super) has_dropped_reply: bool,
     /// Whether the reply that is being written must be sent even in an outage, see `outage`.
@@ -141,7 +139,6 @@ impl Connection {
             missing: 0,
             over_soft_limit: None,
             has_come_early,
-            is_console: false,
             has_dropped_reply: false,
             owes_reply: false,
             has_published: false,
@@ -166,8 +163,8 @@ impl Connection {
 
     /// Logs the client in before it sends anything, and lets it speak RESP3.
     #[must_use]
-    pub fn logged_in(mut self, user: Arc<User>) -> Self {
-        self.is_console = true;
+    pub fn logged_in(mut self, user: Arc<User>, origin: Origin) -> Self {
+        self.session.origin = origin;
         self.session.log_in(user, Login::None, &self.node.acl);
         self.session.protocol = Protocol::Resp3;
         self.session.client.set_protocol(Protocol::Resp3);

@@ -46,6 +46,8 @@ const BUILD: &[&str] = &[
     "engine/src/keyspace/view/feeding.rs",
     "engine/src/keyspace/view/trimming.rs",
     "engine/src/retell.rs",
+    "src/admin_port/break_lock.rs",
+    "src/admin_port/sign_in.rs",
     "src/forming/locate.rs",
     "src/lifecycle/import.rs",
     "src/migration/checks.rs",

@@ -1,48 +1,9 @@
-// The console's overview: the verdict on the cluster's health, the drawing of its nodes, and the plots.
+// The console's overview: the hints below the verdict, the drawing of the nodes, and the plots.
 // It only shows what it is given, and sends no request.
+import { byId, setText, showList } from "./console-elements.js";
+import { severalGroups } from "./console-verdict.js";
 
-/**
- * @typedef {{id: number, addr: string, zone: string, role: string, lost: boolean, clients: ?number}} Member
- * @typedef {{error: ?string, held_entry: ?number}} Replica
- * @typedef {{id: number, leader: ?number, quorum: boolean, replica: ?Replica}} Group
- * @typedef {{count: number, sum_ms: number}} Timings
- * @typedef {object} Jobs
- * @property {string} redelivery
- * @property {boolean} inactive
- * @property {number} covered_pops
- * @property {number} uncovered_blocking_pops
- * @property {number} unconfirmed
- * @property {number} returned
- * @typedef {object} Raft
- * @property {number} id
- * @property {?number} leader
- * @property {boolean} quorum
- * @property {?string} error
- * @property {Member[]} members
- * @property {{name: string, text: string}[]} differing_settings
- * @property {?string} preferred_zone_state
- * @property {?Group[]} groups
- * @property {{state: "off" | "on" | "paused"}} autopilot
- * @property {Timings} commits
- * @property {Timings} forwards
- * @typedef {object} Status What `/status` answers, as far as it is used here.
- * @property {boolean} ready
- * @property {?string} reason
- * @property {?string} replica_of
- * @property {boolean} read_only
- * @property {number} ops_per_s
- * @property {{used: number, counted: number, max: number}} memory
- * @property {?{free: number, total: number}} disk
- * @property {{quarantine_left_ms: number, waiting: number}} locks
- * @property {Jobs} jobs
- * @property {?{timings: Timings}} journal
- * @property {?{error: ?string, age_s: ?number}} backup
- * @property {?string} last_panic
- * @property {?string} deleted_files
- * @property {?string} wrong_clock
- * @property {?Raft} raft
- * @typedef {{level: "good" | "warn" | "bad", text: string}} Verdict
- */
+/** @import { Raft, Status, Timings } from "./types" */
 
 const SVG = "http://www.w3.org/2000/svg";
 /** How far back the plots reach. */
@@ -51,91 +12,10 @@ const WINDOW_MS = 5 * 60 * 1000;
 const WINDOW_MIN_MS = 30 * 1000;
 /** Two samples further apart than this are not joined by a line. */
 const GAP_MS = 10 * 1000;
-/** The verdict warns if less than this share of the disk or of maxmemory is free. */
-const FREE_MIN = 0.05;
 /** The coordinates of a plot. */
 const PLOT = { width: 300, height: 40 };
 
-/**
- * @param {string} id
- * @returns {HTMLElement}
- */
-const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
-
-/**
- * "node 2", or "nodes 2, 3".
- * @param {string} noun
- * @param {{id: number}[]} items
- * @returns {string}
- */
-const named = (noun, items) => `${noun}${items.length > 1 ? "s" : ""} ${items.map((item) => item.id).join(", ")}`;
-
-/**
- * The groups of a cluster that has several; otherwise none.
- * @param {?Raft} raft
- * @returns {Group[]}
- */
-export const severalGroups = (raft) => (raft?.groups && raft.groups.length > 1 ? raft.groups : []);
-
-// ---- Verdict ----
-
-/**
- * @param {Status} status
- * @returns {Verdict}
- */
-function judge({ ready, reason, raft, memory, disk, locks, jobs, backup, last_panic, deleted_files, wrong_clock }) {
-  const groups = severalGroups(raft);
-  const down = groups.filter((group) => !group.quorum);
-  const stopped = groups.filter((group) => group.replica?.error || group.replica?.held_entry);
-  const lost = raft?.members.filter((member) => member.lost) ?? [];
-  const differing = raft?.differing_settings.map(({ name }) => name) ?? [];
-  const outages = [
-    !ready && `this node is not ready: ${reason}`,
-    down.length && `no leader with a majority in ${named("group", down)}`,
-    raft?.error,
-    stopped.length && `this node has stopped applying ${named("group", stopped)}`,
-  ].filter(Boolean);
-  const risks = [
-    deleted_files,
-    wrong_clock,
-    lost.length && `no answer from ${named("node", lost)}`,
-    differing.length && `the members differ in ${differing.join(", ")}`,
-    locks.quarantine_left_ms && `locks that may be held are refused for another ${Math.ceil(locks.quarantine_left_ms / 1000)} s (quarantine)`,
-    jobs.inactive && `redeliver-keys cannot act (${jobs.redelivery})`,
-    memory.max && memory.counted > (1 - FREE_MIN) * memory.max && "memory is at maxmemory",
-    disk && disk.free < FREE_MIN * disk.total && "the disk is nearly full",
-    backup?.error ? "the backup is failing" : backup?.age_s === null && "the backup has nothing to restore yet",
-    last_panic && "a task of this node has panicked (see its log, and restart it)",
-    raft?.autopilot.state === "paused" && "the autopilot is paused",
-  ].filter(Boolean);
-  if (outages.length) return { level: "bad", text: `Failing: ${[...outages, ...risks].join("; ")}.` };
-  if (risks.length) return { level: "warn", text: `Degraded: ${risks.join("; ")}.` };
-  if (!raft) return { level: "good", text: "Healthy: a single server, ready for clients." };
-  const nodes = raft.members.length > 1 ? `all ${raft.members.length} nodes answer` : "a cluster of one node";
-  const leaders = groups.length ? `all ${groups.length} groups have a leader` : `node ${raft.leader} leads`;
-  return { level: "good", text: `Healthy: ${nodes}, and ${leaders}.` };
-}
-
-/**
- * A replica may be healthy and still refuse every write, so the verdict says that first.
- * @param {Verdict} verdict
- * @param {Status} status
- * @returns {Verdict}
- */
-function withReplication(verdict, { replica_of, read_only, raft }) {
-  if (!replica_of) return verdict;
-  const kind = read_only ? "read-only replica" : "replica";
-  const replica = `This ${raft ? "cluster" : "server"} is a ${kind} of ${replica_of}, until a cut-over or REPLICAOF NO ONE.`;
-  return { level: verdict.level === "bad" ? "bad" : "warn", text: `${replica} ${verdict.text}` };
-}
-
-/** @param {Verdict} verdict */
-export function showVerdict({ level, text }) {
-  const place = byId("verdict");
-  place.className = level;
-  // Screen readers announce every change.
-  if (place.textContent !== text) place.textContent = text;
-}
+// ---- Hints ----
 
 /**
  * Lists the settings on which the members differ, each with its values and its remedy.
@@ -143,10 +23,8 @@ export function showVerdict({ level, text }) {
  */
 function showDifferences(raft) {
   const texts = raft?.differing_settings.map(({ text }) => `${text[0].toUpperCase()}${text.slice(1)}.`) ?? [];
-  const list = byId("differences");
-  list.hidden = !texts.length;
-  if (list.textContent === texts.join("")) return;
-  list.replaceChildren(...texts.map((textContent) => Object.assign(document.createElement("li"), { textContent })));
+  byId("differences").hidden = !texts.length;
+  showList(byId("differences"), texts);
 }
 
 /**
@@ -164,16 +42,9 @@ function describeFollowerClients(raft) {
   let advice = `If they come through HAProxy, restart ${which}, and they reconnect to the leader.`;
   if (!["off", "met"].includes(raft.preferred_zone_state ?? "off")) advice = "Leave them until the preferred zone leads.";
   // A restart could cost the majority now.
+  if (raft.members.filter((member) => member.voter).length === 2) advice = "Leave them until the cluster has three voters.";
   if (raft.members.some((member) => member.lost)) advice = "Leave them until all nodes answer.";
   return `Clients of a follower pay an extra round trip: ${counts}. ${advice}`;
-}
-
-/** @param {?Raft} raft */
-function showFollowerClients(raft) {
-  const text = describeFollowerClients(raft);
-  const place = byId("follower-clients");
-  place.hidden = !text;
-  if (place.textContent !== text) place.textContent = text;
 }
 
 // ---- Nodes ----
@@ -292,9 +163,8 @@ function plotCommits({ raft, journal }) {
 
 /** @param {Status} status */
 export function showOverview(status) {
-  showVerdict(withReplication(judge(status), status));
   showDifferences(status.raft);
-  showFollowerClients(status.raft);
+  setText(byId("follower-clients"), describeFollowerClients(status.raft));
   byId("nodes-section").hidden = !status.raft?.members.length;
   if (status.raft) drawNodes(status.raft);
   plot("plot-commands", status.ops_per_s);

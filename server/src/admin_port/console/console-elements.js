@@ -1,0 +1,132 @@
+// Updates lists and tables in place, so that the focus and a selection survive. Text is never parsed as HTML.
+import { shortened } from "./console-text.js";
+
+/** A longer fact gets a line of its own. */
+const FACT_LEN_MAX = 60;
+
+/** @type {(id: string) => HTMLElement} */
+export const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+
+/** @type {(id: string) => HTMLInputElement} */
+export const inputById = (id) => /** @type {HTMLInputElement} */ (byId(id));
+
+/**
+ * Leaves an unchanged text alone, because screen readers announce every change.
+ * @param {Element} place
+ * @param {string} text
+ */
+export function setText(place, text) {
+  if (place.textContent !== text) place.textContent = text;
+}
+
+/**
+ * Gives `parent` exactly `count` children with this tag, and returns them.
+ * @template {keyof HTMLElementTagNameMap} Tag
+ * @param {Element} parent
+ * @param {Tag} tag
+ * @param {number} count
+ * @returns {HTMLElementTagNameMap[Tag][]}
+ */
+export function children(parent, tag, count) {
+  while (parent.children.length > count) parent.lastElementChild?.remove();
+  while (parent.children.length < count) parent.append(document.createElement(tag));
+  return /** @type {HTMLElementTagNameMap[Tag][]} */ ([...parent.children]);
+}
+
+/**
+ * @param {Element} list
+ * @param {string[]} lines
+ */
+export function showList(list, lines) {
+  children(list, "li", lines.length).forEach((item, at) => setText(item, lines[at]));
+}
+
+/** @typedef {[name: string, text: string, isGood?: boolean]} Fact */
+
+/**
+ * @param {Element} list
+ * @param {Fact[]} facts
+ */
+export function showFacts(list, facts) {
+  children(list, "div", facts.length).forEach((place, at) => {
+    const [name, text, isGood = true] = facts[at];
+    if (!place.children.length) place.append(document.createElement("dt"), document.createElement("dd"));
+    place.className = text.length > FACT_LEN_MAX ? "wide" : "";
+    setText(place.children[0], name);
+    setText(place.children[1], text);
+    place.children[1].className = isGood ? "" : "bad";
+  });
+}
+
+/** The body of a table whose rows keep their elements for as long as their ids are shown. */
+export class Rows {
+  #body;
+  /** @type {Map<string, HTMLTableRowElement>} */
+  #byId = new Map();
+
+  /** @param {HTMLElement} body */
+  constructor(body) {
+    this.#body = body;
+  }
+
+  /**
+   * @param {string} id
+   * @returns {HTMLTableRowElement}
+   */
+  get(id) {
+    const row = this.#byId.get(id) ?? document.createElement("tr");
+    this.#byId.set(id, row);
+    return row;
+  }
+
+  /**
+   * Shows these rows in this order, and forgets all others.
+   * @param {HTMLTableRowElement[]} rows
+   */
+  arrange(rows) {
+    const focused = document.activeElement;
+    rows.forEach((row, at) => {
+      if (this.#body.children[at] !== row) this.#body.insertBefore(row, this.#body.children[at] ?? null);
+    });
+    while (this.#body.children.length > rows.length) this.#body.lastElementChild?.remove();
+    for (const [id, row] of this.#byId) if (!row.isConnected) this.#byId.delete(id);
+    if (focused instanceof HTMLElement && focused !== document.activeElement) focused.focus({ preventScroll: true });
+  }
+}
+
+/**
+ * @typedef {{label: string, text: string, isBad?: boolean, isHidden?: boolean}} Cell
+ * @typedef {{text: string, label: string, press: () => void, isDangerous?: boolean, isDisabled?: boolean}} Button
+ */
+
+/**
+ * Fills a row with cells, and a last cell with buttons. Returns the buttons.
+ * @param {HTMLTableRowElement} row
+ * @param {Cell[]} cells
+ * @param {Button[]} buttons
+ * @param {string} [buttonsLabel]
+ * @returns {HTMLButtonElement[]}
+ */
+export function fillRow(row, cells, buttons, buttonsLabel) {
+  const places = children(row, "td", cells.length + 1);
+  cells.forEach(({ label, text, isBad, isHidden = false }, at) => {
+    const shown = shortened(text);
+    setText(places[at], shown);
+    places[at].dataset.label = label;
+    places[at].title = shown === text ? "" : text;
+    places[at].className = isBad ? "bad" : "";
+    places[at].hidden = isHidden;
+  });
+  const actions = places[cells.length];
+  actions.className = "actions";
+  if (buttonsLabel) actions.dataset.label = buttonsLabel;
+  return children(actions, "button", buttons.length).map((button, at) => {
+    const { text, label, press, isDangerous, isDisabled = false } = buttons[at];
+    setText(button, text);
+    button.setAttribute("aria-label", label);
+    button.onclick = press;
+    button.className = isDangerous ? "danger" : "";
+    button.disabled = isDisabled;
+    return button;
+  });
+}

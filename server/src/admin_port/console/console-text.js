@@ -1,0 +1,67 @@
+// Keys, numbers and times as text.
+
+/** @import { Bytes } from "./types" */
+
+/** Characters that a cell or a line shows of a name. */
+const SHOWN_LEN_MAX = 80;
+/** How many of those come from its end. */
+const TAIL_LEN = 20;
+/** @type {Record<string, string>} */
+const ESCAPES = { "\n": "\\n", "\r": "\\r", "\t": "\\t", "\\": "\\\\" };
+
+/**
+ * A key or an owner as visible text. Different keys give different texts.
+ * @param {?Bytes} [value]
+ * @returns {string}
+ */
+export function plain(value) {
+  if (value === null || value === undefined) return "";
+  if (typeof value === "object") return value.hex.replace(/../g, "\\x$&");
+  // HTML would hide control characters, and spaces at the ends or in a row.
+  return value.replace(/[\\\p{Cc}\p{Cf}]|[^\S ]|^ | $| (?= )/gu, (one) => ESCAPES[one] ?? `\\u{${one.codePointAt(0)?.toString(16)}}`);
+}
+
+/** @type {(text: string) => string} */
+export const shortened = (text) =>
+  (text.length > SHOWN_LEN_MAX ? `${text.slice(0, SHOWN_LEN_MAX - TAIL_LEN - 1)}…${text.slice(-TAIL_LEN)}` : text);
+
+/** @type {(value: ?number) => string} */
+export const number = (value) => value?.toLocaleString("en") ?? "?";
+
+/** @type {(unixMs: number) => string} */
+export const time = (unixMs) => new Date(unixMs).toLocaleString("sv");
+
+/**
+ * "node 2", or "nodes 2, 3".
+ * @param {string} noun
+ * @param {{id: number}[]} items
+ * @returns {string}
+ */
+export const named = (noun, items) => `${noun}${items.length > 1 ? "s" : ""} ${items.map((item) => item.id).join(", ")}`;
+
+/**
+ * @param {?number} ms
+ * @returns {string}
+ */
+export function duration(ms) {
+  if (ms === null) return "?";
+  if (ms > 1e14) return "for ever";
+  if (ms < 1000) return `${Math.round(ms)} ms`;
+  const s = ms / 1000;
+  if (s < 60) return `${s.toFixed(1)} s`;
+  if (s < 3600) return `${Math.floor(s / 60)} min ${Math.floor(s % 60)} s`;
+  if (s < 86400) return `${Math.floor(s / 3600)} h ${Math.floor((s % 3600) / 60)} min`;
+  return `${Math.floor(s / 86400)} d ${Math.floor((s % 86400) / 3600)} h`;
+}
+
+/**
+ * @param {?number} bytes
+ * @returns {string}
+ */
+export function size(bytes) {
+  if (bytes === null) return "?";
+  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
+  let unit = 0;
+  for (; bytes >= 1024 && unit < units.length - 1; unit++) bytes /= 1024;
+  return `${unit ? bytes.toFixed(1) : bytes}\u00a0${units[unit]}`;
+}

@@ -1,0 +1,181 @@
+// What the admin port answers, as far as the console uses it. Only the type checker reads this file.
+
+/** A key, an owner or a name. It is hex digits if it is no UTF-8 text. */
+export type Bytes = string | { hex: string };
+
+export interface Access {
+  signed_in: boolean;
+  /** Why no secret of this kind can sign in. */
+  reason?: string;
+  user?: string;
+  /** The console's commands that the user may not run. */
+  denied?: string[];
+}
+
+export interface Member {
+  id: number;
+  addr: string;
+  zone: string;
+  role: string;
+  voter: boolean;
+  lost: boolean;
+  lag: number | null;
+  last_contact_ms: number | null;
+  clients: number | null;
+}
+
+export interface Replica {
+  role: string;
+  applied_index: number;
+  error: string | null;
+  held_entry: number | null;
+  held_command: string | null;
+}
+
+export interface Group {
+  id: number;
+  first_slot: number;
+  last_slot: number;
+  leader: number | null;
+  quorum: boolean;
+  voters: number[];
+  learners: number[];
+  replica: Replica | null;
+}
+
+export interface Timings {
+  count: number;
+  sum_ms: number;
+}
+
+export interface Syncs {
+  sync_p50_ms: number | null;
+  sync_p99_ms: number | null;
+  timings: Timings;
+}
+
+export interface Election {
+  unix_s: number;
+  leader: number;
+  took_ms: number;
+  is_lower_bound: boolean;
+}
+
+export interface Autopilot {
+  state: "off" | "on" | "paused";
+  waits_for: string[];
+  actions: { unix_s: number; text: string }[];
+}
+
+export interface Raft extends Replica {
+  id: number;
+  term: number;
+  leader: number | null;
+  leader_addr: string | null;
+  quorum: boolean;
+  members: Member[];
+  groups: Group[] | null;
+  crossings: [string, number][];
+  differing_settings: { name: string; text: string }[];
+  preferred_zone: string;
+  preferred_zone_state: string | null;
+  autopilot: Autopilot;
+  elections: Election[];
+  leader_changes_24h: number;
+  log_entries: number;
+  log_bytes: number | null;
+  snapshot_bytes: number | null;
+  log: Syncs | null;
+  commits: Timings;
+  forwards: Timings;
+}
+
+export interface Jobs {
+  redelivery: string;
+  inactive: boolean;
+  covered_pops: number;
+  uncovered_blocking_pops: number;
+  unconfirmed: number;
+  returned: number;
+}
+
+export interface Backup {
+  url: string;
+  age_s: number | null;
+  branch: number | null;
+  error: string | null;
+}
+
+export interface Status {
+  version: string;
+  port: number;
+  time_ms: number;
+  uptime_s: number;
+  ready: boolean;
+  reason: string | null;
+  replica_of: string | null;
+  replica_link: { up: boolean; failure: string | null } | null;
+  read_only: boolean;
+  write_error: string | null;
+  clients: number;
+  ops_per_s: number;
+  memory: { used: number; counted: number; peak: number; rss: number; max: number };
+  disk: { free: number; total: number } | null;
+  refused: { count: number; last: { unix_ms: number; error: string } | null };
+  locks: { quarantine_left_ms: number; waiting: number; granted: number; expired: number; broken: number };
+  jobs: Jobs;
+  journal: Syncs | null;
+  backup: Backup | null;
+  last_panic: string | null;
+  deleted_files: string | null;
+  wrong_clock: string | null;
+  raft: Raft | null;
+}
+
+export interface Holder {
+  owner: Bytes;
+  token: number;
+  lease?: number;
+  data?: Bytes;
+  addr?: string;
+  name?: Bytes;
+  since?: number;
+}
+
+/** An element of LOCK.LIST, with where and when the page has read it. */
+export interface Lock {
+  key: Bytes;
+  mode: string;
+  limit?: number;
+  holders: Holder[];
+  remaining: number;
+  delayed?: number;
+  waiters: { owner: Bytes; client: number; waited: number }[];
+  db: number;
+  /** By `performance.now()`. */
+  readAt: number;
+}
+
+export type BreakOutcome = "broken" | "partly" | "free" | "taken" | "delayed";
+
+export interface LockEvent {
+  unix_ms: number;
+  db: number;
+  key: Bytes;
+  event: string;
+}
+
+export interface Feed {
+  name: Bytes;
+  prefix: Bytes;
+  db: number;
+  length: number;
+  maxlen: number;
+  "last-seq": number;
+  groups: { name: Bytes; lag: number | null; pending: number; gap: boolean }[];
+}
+
+export interface Verdict {
+  level: "good" | "warn" | "bad";
+  text: string;
+}
