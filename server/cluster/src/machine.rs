@@ -222,6 +222,7 @@ impl StateMachine {
             )));
         }
         let now = self.applied.now().max(header.stamp);
+        self.applied.begin_entry(now);
         self.effects.want(self.node.wanted_events());
         let tenure = self.applied.access.tenure();
         let (sequence, next_member) = self.applied.numbers();

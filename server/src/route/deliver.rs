@@ -237,7 +237,7 @@ fn publish_event(node: &Node, event: &KeyEvent) {
 fn note_lock_event(node: &Node, event: &KeyEvent) {
     let events = &node.observe.lock_events;
     // A member that restarts or catches up applies entries long after they were made.
-    let at = node.now();
+    let at = node.replica.log_time().map_or_else(|| node.now(), |applied| applied.entry_time());
     events.record(u64::try_from(at.0).unwrap_or(0), event.db.0, &event.key, event.name);
     if event.name != "lock.granted"
         && let Some((client, since)) = node.holders.end(event.db, &event.key)

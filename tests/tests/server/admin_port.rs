@@ -386,6 +386,27 @@ fn a_node_is_ready_once_it_has_a_leader() {
 }
 
 #[test]
+fn the_lock_event_of_a_tracking_client_has_its_own_time() {
+    let port = free_port();
+    let node = Node::new(&["--admin-port", &port.to_string()]);
+    let mut client = node.client();
+    assert!(!client.line("RAFT.CLUSTER INIT").is_any_error());
+    assert!(client.line("SET k v").is_ok());
+    assert!(client.line("CLIENT TRACKING ON").is_ok());
+    // The previous entry of the log must be clearly older than the event.
+    let mut now_s = || client.line("TIME").elements()[0].text().parse::<u64>().unwrap();
+    let later_s = now_s() + 2;
+    wait_until("the clock has moved on", || now_s() >= later_s);
+    assert!(!client.line("LOCK.ACQUIRE jobs me 600000").is_nil());
+    let mut stream = Admin::at(port).connect();
+    stream.write_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+    let line = lines.find(|line| line.contains("lock.granted")).unwrap();
+    let events: Value = serde_json::from_str(line.strip_prefix("data: ").unwrap()).unwrap();
+    assert!(events[0]["unix_ms"].as_u64().unwrap() >= later_s * 1000, "{events}");
+}
+
+#[test]
 fn metrics_and_status_show_whether_pops_are_covered() {
     let port = free_port();
     let node = Node::new(&["--admin-port", &port.to_string(), "--redeliver-keys", "queue:*"]);

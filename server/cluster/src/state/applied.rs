@@ -80,6 +80,7 @@ impl Comparisons {
 #[derive(Debug)]
 pub struct Applied {
     now_ms: AtomicI64,
+    entry_ms: AtomicI64,
     index: AtomicU64,
     /// This replica's copy of the cluster's clock.
     pub clock: Clock,
@@ -124,6 +125,7 @@ impl Default for Applied {
     fn default() -> Self {
         let role = Arc::<CurrentRole>::default();
         Self {
+            entry_ms: AtomicI64::default(),
             now_ms: AtomicI64::default(),
             index: AtomicU64::default(),
             clock: Clock::new(Arc::clone(&role)),
@@ -162,6 +164,17 @@ impl Applied {
     #[must_use]
     pub fn now(&self) -> UnixMillis {
         UnixMillis(self.now_ms.load(Acquire))
+    }
+
+    /// The time of the entry whose events are being delivered. Some come before [`Self::now`] has advanced to it.
+    #[must_use]
+    pub fn entry_time(&self) -> UnixMillis {
+        UnixMillis(self.entry_ms.load(Relaxed)).max(self.now())
+    }
+
+    /// Notes the time of an entry that is about to be applied.
+    pub(crate) fn begin_entry(&self, time: UnixMillis) {
+        self.entry_ms.store(time.0, Relaxed);
     }
 
     /// The time of this replica's clock. Wall time, until its cluster has one.
