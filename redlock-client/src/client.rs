@@ -34,13 +34,6 @@ impl RedLock {
     pub fn nodes(&self) -> usize {
         self.nodes.count()
     }
-
-    /// Returns, once, the warning that members of the cluster could not be compared. For
-    /// `holdfast-lock`, which does not see `tracing`.
-    #[doc(hidden)]
-    pub fn take_warning(&self) -> Option<String> {
-        self.nodes.take_warning()
-    }
 }
 
 impl fmt::Debug for RedLock {

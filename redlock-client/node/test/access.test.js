@@ -26,13 +26,3 @@ test('a long wait for unreachable servers emits a warning', async () => {
   assert.equal(warning.name, 'RedlockWarning');
   assert.ok(warning.message.includes(url), warning.message);
 });
-
-test('members that cannot be compared emit a warning', options, async () => {
-  const user = ['--user', 'locker', 'on', '>secret', '~*', '+lock.acquire', '+lock.renew', '+lock.release'];
-  const older = [...user, '--rename-command', 'RAFT.CLUSTER', 'X'];
-  const ports = [await startServer(...older), await startServer(...older)];
-  const redlock = new Redlock(ports.map((port) => `redis://locker:secret@127.0.0.1:${port}`), { cluster: true });
-  const warned = once(process, 'warning');
-  await (await redlock.acquire(['k'], 5000)).release();
-  assert.match((await warned)[0].message, /cannot check/);
-});

@@ -31,13 +31,3 @@ def test_a_long_wait_for_unreachable_servers_is_logged_once(caplog):
 
     assert [type(result) for result in asyncio.run(both())] == [LockUnavailableError] * 2
     assert sorted(text.split('"')[1] for text in caplog.messages if url in text) == ["task", "thread"]
-
-
-def test_members_that_cannot_be_compared_are_logged(caplog: pytest.LogCaptureFixture) -> None:
-    user = ["--user", "locker", "on", ">secret", "~*", "+lock.acquire", "+lock.renew", "+lock.release"]
-    older = [*user, "--rename-command", "RAFT.CLUSTER", "X"]
-    with server(*older) as one, server(*older) as other:
-        urls = [f"redis://locker:secret@127.0.0.1:{port}" for port in (one, other)]
-        assert Client(urls, cluster=True).lock("thread", renew=False).acquire()
-        assert asyncio.run(AsyncClient(urls, cluster=True).lock("task", renew=False).acquire())
-    assert sum("cannot check" in text for text in caplog.messages) == 2

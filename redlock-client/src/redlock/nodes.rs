@@ -196,11 +196,6 @@ impl Nodes {
         self.list[0].config().membership.conflict().map_or(Ok(()), |why| Err(Error::Config(why)))
     }
 
-    /// The warning that members of the cluster could not be compared. It is returned only once.
-    pub(crate) fn take_warning(&self) -> Option<String> {
-        self.list[0].config().membership.take_warning()
-    }
-
     /// Whether there is nothing to wait for.
     fn is_connected(&self, quorum: usize) -> bool {
         let reached = || self.list.iter().map(|node| node.config().reach.get());

@@ -42,7 +42,6 @@ pub(crate) async fn acquire(call: &Call<'_>, retry: Retry) -> Result<Acquired, E
         result = contend(&mut contender, retry) => result,
         result = checking => result,
     };
-    call.warn(|| nodes.take_warning());
     let Some(check) = check.filter(|_| matches!(result, Err(Error::Contended { .. }))) else {
         return result;
     };
@@ -69,7 +68,6 @@ fn check_at(contender: &Contender<'_>) -> Option<Instant> {
 async fn contend(contender: &mut Contender<'_>, retry: Retry) -> Result<Acquired, Error> {
     let call = contender.call;
     call.nodes.connect(call.quorum(), call.deadline).await?;
-    call.warn(|| call.nodes.take_warning());
     let mut retrying = Retrying::new(retry);
     let mut queueing = Queueing::enter(contender, retry).await?;
     let mut gathering = None;

@@ -63,15 +63,6 @@ impl Call<'_> {
         Held::new(Arc::clone(self.nodes), Arc::new(claim), self.terms.ttl)
     }
 
-    /// Passes a warning on to a binding.
-    pub(crate) fn warn(&self, warning: impl FnOnce() -> Option<String>) {
-        if let Some(warn) = &self.wanted.warn
-            && let Some(warning) = warning()
-        {
-            warn(warning);
-        }
-    }
-
     /// The error if no node has answered.
     pub(crate) fn unanswered(&self, cause: &Cause) -> Error {
         let mut tally = Tally::new(self.nodes.count(), self.quorum());

@@ -131,7 +131,9 @@ impl Retrying {
             delay = delay.min(left.mul_f64(0.5 + random_fraction() / 2.0));
         }
         let warning = self.outage.note(&call.waiters.warnings, &call.wanted.keys[0], &error);
-        call.warn(|| warning);
+        if let Some((warn, warning)) = call.wanted.warn.as_ref().zip(warning) {
+            warn(warning);
+        }
         tracing::debug!(%error, ?delay, retries = self.retries, "trying again");
         match error {
             Error::Contended { granted, .. } if call.wanted.keys.len() == 1 => {

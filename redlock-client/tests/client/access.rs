@@ -44,7 +44,6 @@ async fn a_user_who_may_only_lock_can_lock_on_a_cluster() {
     operate(&servers[0], LOCKER).await;
     let locker = members("locker:secret@", &servers);
     locker.lock("k", LONG).acquire_for(BOUND).await.unwrap().release().await.unwrap();
-    assert_eq!(locker.take_warning(), None);
     let error = refused(members("worker:wrong@", &servers).lock("jobs:a", LONG)).await;
     assert!(error.to_string().contains("WRONGPASS"), "{error}");
 }
@@ -88,29 +87,17 @@ async fn a_user_who_may_only_lock_cannot_count_a_server_or_a_cluster_twice() {
     }
 }
 
-/// Two servers that answer the user `locker` as releases without RAFT.CLUSTER IDENTIFY do.
-pub(crate) async fn anonymous_servers() -> Vec<Server> {
+#[tokio::test]
+async fn members_that_cannot_be_compared_are_refused() {
     let mut servers = Vec::new();
     for _ in 0..2 {
         let server = Server::start(&our_binary(), &["--rename-command", "RAFT.CLUSTER", "X"]).await;
         operate(&server, LOCKER).await;
         servers.push(server);
     }
-    servers
-}
-
-#[tokio::test]
-async fn members_that_cannot_be_compared_cause_one_warning() {
-    let servers = anonymous_servers().await;
-    let (warn, mut warnings) = tokio::sync::mpsc::unbounded_channel();
-    let lock = members("locker:secret@", &servers).lock("k", LONG);
-    let lock = lock.on_warning(move |text| drop(warn.send(text)));
-    for _ in 0..2 {
-        lock.acquire_for(BOUND).await.unwrap().release().await.unwrap();
-    }
-    let warning = warnings.try_recv().unwrap();
-    assert!(servers.iter().all(|server| warning.contains(&server.url())), "{warning}");
-    assert!(warnings.is_empty());
+    let text = refused(members("locker:secret@", &servers).lock("k", LONG)).await.to_string();
+    assert!(servers.iter().all(|server| text.contains(&server.url())), "{text}");
+    assert!(text.contains("+raft.status"), "{text}");
 }
 
 #[tokio::test]

@@ -20,7 +20,6 @@ use redlock_client::{RedLock, Retry};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-use crate::access::anonymous_servers;
 use crate::common::server::{Server, binaries, nowhere, our_binary, ours};
 use crate::common::stall::StallingProxy;
 use crate::common::{BOUND, LONG, eventually, eventually_async};
@@ -86,18 +85,6 @@ async fn a_classic_key_is_a_string_without_a_token() {
     assert_eq!(servers[0].call("TYPE job").await, "+string\r\n");
     let (code, _, errors) = output(&servers, &["--classic", "--shared", "job", "--", "true"]).await;
     assert_eq!(code, Some(64), "{errors}");
-}
-
-#[tokio::test]
-async fn members_that_cannot_be_compared_are_reported() {
-    let servers = anonymous_servers().await;
-    let urls: Vec<_> =
-        servers.iter().map(|it| it.url().replace("//", "//locker:secret@")).collect();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-lock"));
-    command.args(["--cluster", "--nodes", &urls.join(","), "job", "--", "true"]);
-    let Output { status, stderr, .. } = command.output().await.unwrap();
-    let errors = String::from_utf8(stderr).unwrap();
-    assert!(status.success() && errors.contains("warning: cannot check"), "{errors}");
 }
 
 #[tokio::test]

@@ -146,9 +146,6 @@ async fn run(options: &Options, signals: &mut Signals) -> Result<u8, Failure> {
             return Err((format!("stopped while waiting for {name:?}"), signalled(received.signal.as_raw())));
         }
     };
-    if let Some(warning) = redlock.take_warning() {
-        warn(&warning);
-    }
     let has_queued = acquired.is_err() && options.wait != Some(Duration::ZERO);
     if has_queued || matches!(acquired, Err(Error::Unreachable { .. })) {
         tokio::time::sleep(CLEAN_UP_TIME).await;

@@ -20,9 +20,6 @@ struct State {
     members: Vec<Route>,
     is_verified: bool,
     conflict: Option<LinkError>,
-    has_warned: bool,
-    /// The warning, until a binding has taken it.
-    warning: Option<String>,
 }
 
 impl Membership {
@@ -46,19 +43,10 @@ impl Membership {
         locked(&self.0).conflict.insert(mixed(one, other)).clone()
     }
 
-    /// Warns, once for each client, that two routes might lead to different clusters.
-    pub(crate) fn warn_uncompared(&self, one: &Route, other: &Route) {
-        locked(&self.0).warn_uncompared(one, other);
-    }
-
-    pub(crate) fn take_warning(&self) -> Option<String> {
-        locked(&self.0).warning.take()
-    }
-
     /// Adopts the `cluster` on which all that `answered` agree, out of the `named` routes.
     pub(crate) fn adopt(
         &self,
-        cluster: Option<ServerId>,
+        cluster: ServerId,
         answered: Vec<Route>,
         named: &[Route],
     ) -> Result<(), LinkError> {
@@ -69,7 +57,7 @@ impl Membership {
         {
             return Err(state.conflict.insert(mixed(silent, &answered[0])).clone());
         }
-        state.cluster = cluster;
+        state.cluster = Some(cluster);
         state.members = answered;
         state.is_verified = true;
         state.conflict = None;
@@ -77,40 +65,23 @@ impl Membership {
     }
 
     /// Refuses a member of another cluster. The next main connection then compares all again.
-    pub(crate) fn admit(&self, route: &Route, cluster: Option<ServerId>) -> Result<(), LinkError> {
+    pub(crate) fn admit(&self, route: &Route, cluster: ServerId) -> Result<(), LinkError> {
         let mut state = locked(&self.0);
         if state.is_foreign(cluster) {
             state.is_verified = false;
             return Err(mixed(&state.members[0], route).without_remedy());
         }
         if !state.members.contains(route) {
-            if state.cluster.zip(cluster).is_none()
-                && let Some(first) = state.members.first().cloned()
-            {
-                state.warn_uncompared(&first, route);
-            }
             state.members.push(route.clone());
         }
-        state.cluster = state.cluster.or(cluster);
+        state.cluster = Some(cluster);
         Ok(())
     }
 }
 
 impl State {
-    fn is_foreign(&self, cluster: Option<ServerId>) -> bool {
-        self.cluster.zip(cluster).is_some_and(|(own, other)| own != other)
-    }
-
-    fn warn_uncompared(&mut self, one: &Route, other: &Route) {
-        if std::mem::replace(&mut self.has_warned, true) {
-            return;
-        }
-        let warning = format!(
-            "cannot check that {one} and {other} belong to one cluster, and two clusters would both \
-             grant a lock: upgrade the servers, or give the user +raft.status"
-        );
-        tracing::warn!("{warning}");
-        self.warning = Some(warning);
+    fn is_foreign(&self, cluster: ServerId) -> bool {
+        self.cluster.is_some_and(|own| own != cluster)
     }
 }
 

@@ -132,8 +132,8 @@ async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Asks Holdfast who it is, in the one way that is open to every user. Redis and older releases
-/// answer with an error, and stay unknown.
+/// Asks Holdfast who it is, in the one way that is open to every user. Redis answers with an error,
+/// and stays unknown.
 async fn identify(link: &mut Link) -> Result<(), LinkError> {
     if let Reply::Text(fields) = link.ask(&[b"RAFT.CLUSTER", b"IDENTIFY"]).await? {
         link.identity.read(&String::from_utf8_lossy(&fields));

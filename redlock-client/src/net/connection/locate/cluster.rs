@@ -3,9 +3,8 @@
 
 use tokio::time::{Instant, sleep};
 
-use crate::base::random_fraction;
 use crate::net::address::{
-    Failure, HEAD_START, RaftState, Route, all_but_stragglers, before, explain, on_any,
+    Failure, HEAD_START, RaftState, Route, ServerId, all_but_stragglers, before, explain, on_any,
 };
 use crate::net::connection::handshake::greet;
 use crate::net::connection::link::Link;
@@ -13,26 +12,13 @@ use crate::net::connection::settings::NodeConfig;
 use crate::net::denial::{LinkError, refused};
 use crate::net::protocol::{Reply, field};
 
-/// A [`Marker`] lasts one to two times this long, which is ample for the comparison.
-const MARKER_TTL_MS: f64 = 30_000.0;
-
 /// A connection to a member, and what the member says about itself.
 pub(crate) struct Member {
     link: Link,
     /// `host:port`, if another member leads.
     leader: Option<String>,
     lacks_quorum: bool,
-    /// Whether the member does not tell this user which cluster it belongs to.
-    is_anonymous: bool,
-    marker: Option<Marker>,
-}
-
-/// An empty lease with a random TTL. Only members of the same cluster know it, and every user of
-/// the category `@lock` can ask them. It is for releases that lack RAFT.CLUSTER IDENTIFY.
-#[derive(Clone, Copy)]
-struct Marker {
-    id: i64,
-    ttl_ms: i64,
+    cluster: ServerId,
 }
 
 impl Member {
@@ -54,20 +40,27 @@ impl Member {
             Some(Reply::Text(text)) => String::from_utf8_lossy(text).into_owned(),
             _ => String::new(),
         };
-        if text("role") == "none" || link.identity.state == Some(RaftState::Unjoined) {
-            // It has neither the cluster's permissions nor an id to compare.
-            return Err("it belongs to no cluster yet".into());
-        }
         link.identity.read_cluster(&text("cluster_id"));
         if link.identity.state == Some(RaftState::Off) {
             // A single server shares its locks with no other.
             link.identity.cluster = link.identity.server;
         }
+        let is_unjoined =
+            text("role") == "none" || link.identity.state == Some(RaftState::Unjoined);
+        let cluster = match link.identity.cluster {
+            Some(cluster) if !is_unjoined => cluster,
+            None if status.is_empty() && link.identity.state.is_none() => {
+                let why = "it does not say to which cluster it belongs, and two clusters would \
+                           both grant a lock";
+                return Err(LinkError::denial(why, "give the user +raft.status"));
+            }
+            // It has neither the cluster's permissions nor an id to compare.
+            _ => return Err("it belongs to no cluster yet".into()),
+        };
         Ok(Self {
             leader: Some(text("leader")).filter(|at| !at.is_empty() && text("role") != "leader"),
             lacks_quorum: text("quorum") == "no" || link.identity.state == Some(RaftState::Waiting),
-            is_anonymous: status.is_empty() && link.identity.cluster.is_none(),
-            marker: None,
+            cluster,
             link,
         })
     }
@@ -75,7 +68,7 @@ impl Member {
     /// Connects to a member of the cluster that the client has adopted.
     pub(crate) async fn connect(config: &NodeConfig, route: &Route) -> Result<Self, LinkError> {
         let member = Self::greet(config, route).await?;
-        config.membership.admit(route, member.link.identity.cluster)?;
+        config.membership.admit(route, member.cluster)?;
         Ok(member)
     }
 
@@ -110,38 +103,6 @@ impl Member {
             _ => self.link,
         }
     }
-
-    async fn leave_marker(&mut self) -> Result<(), LinkError> {
-        let ttl_ms = (MARKER_TTL_MS * (1.0 + random_fraction())) as i64;
-        match self.link.ask(&[b"LEASE.GRANT", ttl_ms.to_string().as_bytes()]).await? {
-            Reply::Int(id) => self.marker = Some(Marker { id, ttl_ms }),
-            Reply::Error(text) if !text.starts_with("NOPERM") => {
-                return Err(refused("LEASE.GRANT", &text));
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// Whether this member knows the marker. `None` if the user may not find out.
-    async fn knows(&mut self, marker: Marker) -> Result<Option<bool>, LinkError> {
-        let ttl = Reply::Int(marker.ttl_ms);
-        let mut knows = None;
-        // A follower may be set to serve stale reads, so a write has the last word.
-        for command in ["LEASE.INFO", "LEASE.RENEW"] {
-            let id = marker.id.to_string();
-            knows = match self.link.ask(&[command.as_bytes(), id.as_bytes()]).await? {
-                Reply::List(fields) => Some(field(&fields, "ttl") == Some(&ttl)),
-                Reply::Error(text) if text.starts_with("NOPERM") => None,
-                Reply::Error(text) => return Err(refused(command, &text)),
-                remaining => Some(remaining == ttl),
-            };
-            if knows == Some(true) {
-                break;
-            }
-        }
-        Ok(knows)
-    }
 }
 
 /// Connects on all routes, checks that they lead to one cluster, and returns the best member.
@@ -153,13 +114,7 @@ pub(crate) async fn compare_members(
 ) -> Result<Member, LinkError> {
     let mut attempts = Vec::new();
     for route in routes {
-        let greeting = before(deadline, async move {
-            let mut member = Member::greet(config, route).await?;
-            if member.is_anonymous && routes.len() > 1 {
-                member.leave_marker().await?;
-            }
-            Ok(member)
-        });
+        let greeting = before(deadline, Member::greet(config, route));
         attempts.push(async { greeting.await.map_err(|why| Failure::of_route(route, why)) });
     }
     let cutoff = || deadline - config.connect_timeout / 4;
@@ -169,25 +124,12 @@ pub(crate) async fn compare_members(
         failures.extend(failed);
         return Err(explain(config.kind, &config.addresses, &failures));
     }
-    members.sort_by_key(|member| {
-        (member.link.identity.cluster.is_none(), member.lacks_quorum, member.leader.is_some())
-    });
+    members.sort_by_key(|member| (member.lacks_quorum, member.leader.is_some()));
     let answered = members.iter().map(|member| member.link.route.clone()).collect();
-    let mut best = members.remove(0);
-    let cluster = best.link.identity.cluster;
-    for other in members {
-        let is_same = match other.marker {
-            Some(marker) => before(deadline, best.knows(marker)).await?,
-            None => other.link.identity.cluster.map(|id| Some(id) == cluster),
-        };
-        match is_same {
-            Some(true) => {}
-            Some(false) => {
-                return Err(config.membership.reject(&best.link.route, &other.link.route));
-            }
-            None => config.membership.warn_uncompared(&best.link.route, &other.link.route),
-        }
+    let best = members.remove(0);
+    if let Some(other) = members.iter().find(|other| other.cluster != best.cluster) {
+        return Err(config.membership.reject(&best.link.route, &other.link.route));
     }
-    config.membership.adopt(cluster, answered, routes)?;
+    config.membership.adopt(best.cluster, answered, routes)?;
     Ok(best)
 }
