@@ -4,11 +4,12 @@
 //! The text of an error begins with its kind and a colon.
 
 use std::io;
-use std::sync::{Arc, LazyLock, Mutex as SyncMutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
 use napi::{Error, Result};
 use napi_derive::napi;
+use parking_lot::Mutex as SyncMutex;
 use redlock_client::{Error as LockError, Guarantee, Guard, Kept, Lease, RedLock, Retry, Tls};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, Notify};
@@ -118,7 +119,7 @@ pub struct Client {
 
 impl Client {
     fn redlock(&self) -> Result<RedLock> {
-        let redlock = self.redlock.lock().unwrap_or_else(PoisonError::into_inner);
+        let redlock = self.redlock.lock();
         redlock
             .clone()
             .ok_or_else(|| Error::from_reason("unavailable:quit() has closed this client"))
@@ -152,7 +153,7 @@ impl Client {
     /// Closes the connections as soon as no lock needs them.
     #[napi]
     pub fn close(&self) {
-        self.redlock.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.redlock.lock().take();
     }
 
     /// Prepares one acquisition.
@@ -183,9 +184,7 @@ impl Client {
         }
         let warning = Arc::new(SyncMutex::new(None));
         let latest = Arc::clone(&warning);
-        lock = lock.on_warning(move |text| {
-            *latest.lock().unwrap_or_else(PoisonError::into_inner) = Some(text);
-        });
+        lock = lock.on_warning(move |text| *latest.lock() = Some(text));
         Ok(Acquisition { lock, cancelled: Notify::new(), warning })
     }
 
@@ -237,7 +236,7 @@ impl Acquisition {
     /// Returns the latest warning about the nodes, if there is a new one.
     #[napi]
     pub fn take_warning(&self) -> Option<String> {
-        self.warning.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.warning.lock().take()
     }
 
     /// Ends the wait. What was granted is released.

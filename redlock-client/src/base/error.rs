@@ -1,6 +1,5 @@
 //! Errors, divided by what the caller should do about them.
 
-use std::fmt;
 use std::time::Duration;
 
 use crate::base::guarantee::Guarantee;
@@ -8,10 +7,14 @@ use crate::base::guarantee::Guarantee;
 /// Why a lock was not acquired, extended or released.
 ///
 /// The text of each error says what to do next. To do it in code, match on the variant.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// No quorum, because other owners hold the resource on too many nodes.
+    #[error(
+        "the lock is held by another owner on {held} node(s) ({granted} granted, {quorum} needed): \
+         retry later, or allow more retries"
+    )]
     Contended {
         /// Number of nodes that granted the lock. The client releases it there.
         granted: usize,
@@ -21,6 +24,7 @@ pub enum Error {
         quorum: usize,
     },
     /// No quorum, because too many nodes did not answer or refused.
+    #[error("only {answered} node(s) did what was asked, {quorum} are needed{}", advice(.failures))]
     Unreachable {
         /// Number of nodes that carried out the request.
         answered: usize,
@@ -30,6 +34,10 @@ pub enum Error {
         failures: Vec<NodeFailure>,
     },
     /// A quorum granted the lock, but only after its lease had ended.
+    #[error(
+        "a quorum granted the lock only after {elapsed:?} of its {ttl:?}, so nothing of it was left: \
+         use a longer TTL, or find what delayed the nodes or this process"
+    )]
     TooSlow {
         /// Time from sending the requests to having the quorum.
         elapsed: Duration,
@@ -37,9 +45,15 @@ pub enum Error {
         ttl: Duration,
     },
     /// The lock is no longer held: its lease ended, or too many nodes no longer have it.
+    #[error(
+        "the lock is no longer held: stop touching the resource; to go on, acquire the lock again"
+    )]
     Lost,
     /// Nodes that lost their locks in a restart refuse new ones until every lost lock must have
     /// expired.
+    #[error(
+        "nodes that restarted without their locks refuse new ones for another {retry_after:?}: retry then"
+    )]
     Quarantined {
         /// Time until a quorum is possible again, as reported by the nodes.
         retry_after: Duration,
@@ -47,12 +61,14 @@ pub enum Error {
     /// The nodes cannot do what the lock asks for, so trying again does not help. For example,
     /// shared locks and semaphores need Holdfast servers, and all users of a semaphore must name
     /// the same limit.
+    #[error("these nodes cannot give such a lock: {}", list(.failures))]
     Unsupported {
         /// One entry per node that cannot do it.
         failures: Vec<NodeFailure>,
     },
     /// The nodes cannot give the guarantee that [`Lock::require`](crate::Lock::require) asks for,
     /// so trying again does not help.
+    #[error("these nodes cannot give the guarantee {wanted:?}, only {best:?}: {}", list(.nodes))]
     GuaranteeUnavailable {
         /// The guarantee that was asked for.
         wanted: Guarantee,
@@ -62,6 +78,7 @@ pub enum Error {
         nodes: Vec<String>,
     },
     /// The TTL is outside the accepted range.
+    #[error("a TTL of {ttl:?} cannot be a lease: use one from {min:?} to {max:?}")]
     InvalidTtl {
         /// The TTL that was asked for.
         ttl: Duration,
@@ -71,8 +88,10 @@ pub enum Error {
         max: Duration,
     },
     /// A setting or an argument is invalid. The text says which and why.
+    #[error("{0}")]
     Config(String),
     /// The system gave no random bytes, so owner tokens would not be unique.
+    #[error("the system gave no random bytes for an owner token ({0}): check its random device")]
     Randomness(String),
 }
 
@@ -90,79 +109,27 @@ impl Error {
     }
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Contended { granted, held, quorum } => write!(
-                f,
-                "the lock is held by another owner on {held} node(s) ({granted} granted, {quorum} needed): \
-                 retry later, or allow more retries"
-            ),
-            Self::Unreachable {
-                answered,
-                quorum,
-                failures,
-            } => {
-                write!(f, "only {answered} node(s) did what was asked, {quorum} are needed")?;
-                if !failures.is_empty() {
-                    write!(f, ": check these nodes: {}", List(failures))?;
-                }
-                if failures.iter().any(|failure| failure.cause == NodeCause::Timeout) {
-                    f.write_str(
-                        "; if they are only slow or far away, raise node_timeout (nodeTimeout, \
-                         --node-timeout), and keep the TTL above twice that",
-                    )?;
-                }
-                Ok(())
-            }
-            Self::Unsupported { failures } => {
-                write!(f, "these nodes cannot give such a lock: {}", List(failures))
-            }
-            Self::GuaranteeUnavailable { wanted, best, nodes } => write!(
-                f,
-                "these nodes cannot give the guarantee {wanted:?}, only {best:?}: {}",
-                List(nodes)
-            ),
-            Self::TooSlow { elapsed, ttl } => write!(
-                f,
-                "a quorum granted the lock only after {elapsed:?} of its {ttl:?}, so nothing of it was left: \
-                 use a longer TTL, or find what delayed the nodes or this process"
-            ),
-            Self::Lost => f.write_str(
-                "the lock is no longer held: stop touching the resource; to go on, acquire the lock again",
-            ),
-            Self::Quarantined { retry_after } => write!(
-                f,
-                "nodes that restarted without their locks refuse new ones for another {retry_after:?}: retry then"
-            ),
-            Self::InvalidTtl { ttl, min, max } => {
-                write!(f, "a TTL of {ttl:?} cannot be a lease: use one from {min:?} to {max:?}")
-            }
-            Self::Config(what) => f.write_str(what),
-            Self::Randomness(what) => write!(
-                f,
-                "the system gave no random bytes for an owner token ({what}): check its random device"
-            ),
-        }
-    }
+/// Lists the entries with semicolons in between.
+fn list(entries: &[impl ToString]) -> String {
+    entries.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
-impl std::error::Error for Error {}
-
-/// Shows its entries with semicolons in between.
-struct List<'a, T>(&'a [T]);
-
-impl<T: fmt::Display> fmt::Display for List<'_, T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (i, entry) in self.0.iter().enumerate() {
-            write!(f, "{}{entry}", if i == 0 { "" } else { "; " })?;
-        }
-        Ok(())
+/// What to do about these nodes, as the end of a sentence.
+fn advice(failures: &[NodeFailure]) -> String {
+    if failures.is_empty() {
+        return String::new();
     }
+    let mut advice = format!(": check these nodes: {}", list(failures));
+    if failures.iter().any(|failure| failure.cause == NodeCause::Timeout) {
+        advice += "; if they are only slow or far away, raise node_timeout (nodeTimeout, \
+                   --node-timeout), and keep the TTL above twice that";
+    }
+    advice
 }
 
 /// Why one node did not do its part.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{node}: {cause}")]
 #[non_exhaustive]
 pub struct NodeFailure {
     /// The node's address, without credentials.
@@ -173,54 +140,40 @@ pub struct NodeFailure {
     pub(crate) is_final: bool,
 }
 
-impl fmt::Display for NodeFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.node, self.cause)
-    }
-}
-
 /// What a node did instead of answering as asked.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeCause {
     /// No answer within the node timeout.
+    #[error("no answer in time")]
     Timeout,
     /// The connection could not be made, or the server refused a set-up command (TLS, AUTH,
     /// SELECT).
+    #[error("cannot connect: {0}")]
     Connect(String),
     /// The connection broke before the answer came. The request may have been carried out.
+    #[error("connection lost: {0}")]
     Disconnected(String),
     /// The server answered with this error.
+    #[error("refused: {0}")]
     Refused(String),
     /// The server's reply does not fit the request.
+    #[error("not a sensible reply: {0}")]
     Protocol(String),
     /// The request was not sent, because too many others of this client came before it.
+    #[error(
+        "too many requests are waiting for it: allow more time, or ask for fewer locks at once"
+    )]
     Overloaded,
     /// The lock is not on this node, or belongs to another owner there.
+    #[error("does not hold this lock")]
     NotHeld,
     /// The server cannot do what the lock asks for.
+    #[error("{0}")]
     Unsupported(String),
     /// The node is in quarantine after a restart, for this much longer.
+    #[error("in quarantine for {0:?}")]
     Quarantined(Duration),
-}
-
-impl fmt::Display for NodeCause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Timeout => f.write_str("no answer in time"),
-            Self::Connect(why) => write!(f, "cannot connect: {why}"),
-            Self::Disconnected(why) => write!(f, "connection lost: {why}"),
-            Self::Refused(text) => write!(f, "refused: {text}"),
-            Self::Protocol(what) => write!(f, "not a sensible reply: {what}"),
-            Self::Overloaded => f.write_str(
-                "too many requests are waiting for it: allow more time, or ask for fewer locks \
-                 at once",
-            ),
-            Self::NotHeld => f.write_str("does not hold this lock"),
-            Self::Unsupported(what) => f.write_str(what),
-            Self::Quarantined(left) => write!(f, "in quarantine for {left:?}"),
-        }
-    }
 }
 
 #[cfg(test)]

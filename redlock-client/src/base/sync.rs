@@ -1,4 +1,7 @@
 //! Mutexes whose data is consistent after each statement.
+//!
+//! These are the standard library's, because Python programs fork. All mutexes of `parking_lot` share
+//! one table, which a child could inherit locked.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -51,9 +51,8 @@ async fn verify_certificates(name: &str, binary: &Path) {
     certificate.distinguished_name.push(DnType::CommonName, "localhost");
     let certificate = certificate.signed_by(&key, &issuer).unwrap();
 
-    let files = std::env::temp_dir().join(format!("redlock-tls-{name}-{}", std::process::id()));
-    std::fs::create_dir_all(&files).unwrap();
-    let path = |name: &str| files.join(name).display().to_string();
+    let files = tempfile::tempdir().unwrap();
+    let path = |name: &str| files.path().join(name).display().to_string();
     std::fs::write(path("cert.pem"), certificate.pem()).unwrap();
     std::fs::write(path("key.pem"), key.serialize_pem()).unwrap();
     std::fs::write(path("ca.pem"), &ca_pem).unwrap();
@@ -102,7 +101,6 @@ async fn verify_certificates(name: &str, binary: &Path) {
     for (cert, key) in [(certificate.pem(), other), (String::new(), key.serialize_pem())] {
         assert!(matches!(trusting().with_client_cert(cert, key), Err(Error::Config(_))));
     }
-    std::fs::remove_dir_all(&files).unwrap();
 }
 
 #[test]

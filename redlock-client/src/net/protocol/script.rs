@@ -3,10 +3,10 @@
 //! Plain Redis and Valkey need them for everything but taking one key. Holdfast needs them only for
 //! several resources at once.
 
-use std::fmt::Write as _;
 use std::sync::LazyLock;
 
 use bytes::{Bytes, BytesMut};
+use data_encoding::HEXLOWER;
 use sha1::{Digest, Sha1};
 
 use crate::net::protocol::codec::encode;
@@ -19,12 +19,7 @@ pub(crate) struct Script {
 
 impl Script {
     fn new(source: &'static str) -> Self {
-        let mut sha = String::new();
-        for byte in Sha1::digest(source.as_bytes()) {
-            // Writing to a String cannot fail.
-            let _ = write!(sha, "{byte:02x}");
-        }
-        Self { source, sha }
+        Self { source, sha: HEXLOWER.encode(&Sha1::digest(source)) }
     }
 }
 
