@@ -121,7 +121,7 @@ impl Builder {
     ///
     /// Choose this while other libraries lock the same names. Holdfast answers their GET on a
     /// native lock with `WRONGTYPE`, so some of them would fail instead of waiting. Classic and
-    /// native holders exclude one another, but [`RedLock::holder`] sees only the client's own kind.
+    /// native holders exclude one another.
     ///
     /// Everything that needs Holdfast servers is then unavailable: there are no tokens or queues,
     /// and the guarantee is [`Guarantee::Lease`](crate::Guarantee::Lease). Give independent servers

@@ -93,14 +93,15 @@ impl RedLock {
     }
 
     /// Takes the lock on `key` away from all its holders, on every node. Returns whether there were
-    /// any.
+    /// any. A key that is neither a native lock nor a string stays.
     ///
     /// For operators, when a holder hangs and cannot be stopped. The holder finds out at its next
     /// renewal, and may go on until then. **Only a resource that checks
     /// [fencing tokens](crate::fence) is safe from it.**
     ///
     /// A request that arrives late spares later holders, provided that the user may either run WATCH,
-    /// MULTI and EXEC, or see and release the lock. The call opens one more connection to each node.
+    /// MULTI and EXEC, or release the lock. The user must be allowed to see it.
+    /// The call opens one more connection to each node.
     ///
     /// # Errors
     /// [`Error::Unreachable`] if fewer than a majority answered: the lock may still be held.

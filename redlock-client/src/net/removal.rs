@@ -20,13 +20,14 @@ use crate::net::transport::Closing;
 /// What a node has at the key.
 #[derive(Clone, PartialEq, Debug)]
 enum Found {
+    /// No key, or one of a type that no lock has.
     Nothing,
     /// A native lock with these owners.
     Holders(Vec<Bytes>),
     /// A string, as `SET NX` makes it.
     Value(Bytes),
-    /// Something without an owner, or the user may not look.
-    Unknown,
+    /// A native lock of which only the delay is left.
+    Delay,
 }
 
 impl Found {
@@ -37,10 +38,7 @@ impl Found {
             Reply::Text(value) => Self::Value(value),
             Reply::List(fields) => {
                 let owners: Vec<_> = sightings(&fields).into_iter().map(|one| one.owner).collect();
-                if owners.is_empty() { Self::Unknown } else { Self::Holders(owners) }
-            }
-            Reply::Error(text) if text.starts_with("WRONGTYPE") || text.starts_with("NOPERM") => {
-                Self::Unknown
+                if owners.is_empty() { Self::Delay } else { Self::Holders(owners) }
             }
             other => return Err(failure(other)),
         })
@@ -79,20 +77,38 @@ impl<'a> Removal<'a> {
             .check(config.place, link.identity)
             .map_err(|why| Cause::Connect(why.into()))?;
         let key = Bytes::from([config.kind.key_tag().as_bytes(), key].concat());
-        let found = Found::Unknown;
+        let found = Found::Nothing;
         let mut this =
             Self { config, link, key: key.clone(), timeout, found, is_in_transaction: false };
         // twemproxy would close the connection at WATCH.
         let is_watched = !this.link.is_proxy && is_accepted(&this.ask(&[b"WATCH", &key]).await?);
-        if this.link.dialect == Dialect::Native {
-            this.found = Found::of(this.ask(&[b"LOCK.INFO", &key]).await?)?;
-        }
-        if this.found == Found::Unknown {
-            this.found = Found::of(this.ask(&[b"GET", &key]).await?)?;
-        }
+        this.found = this.look().await?;
         // MULTI is answered before DEL is sent, because DEL would run at once after a refusal.
         this.is_in_transaction = is_watched && is_accepted(&this.ask(&[b"MULTI"]).await?);
         Ok(this)
+    }
+
+    /// Finds out which kind of lock the key is. Fails if the user may not ask, because the key could
+    /// then hold data.
+    async fn look(&mut self) -> Result<Found, Cause> {
+        let commands: &[&[u8]] = match self.link.dialect {
+            _ if self.link.is_proxy => &[b"GET"],
+            Dialect::Native => &[b"LOCK.INFO", b"GET"],
+            Dialect::Plain => &[b"GET", b"LOCK.INFO"],
+        };
+        let key = self.key.clone();
+        let mut found = Ok(Found::Nothing);
+        for command in commands {
+            match self.ask(&[command, &key]).await? {
+                Reply::Error(text) if text.starts_with("NOPERM") => {
+                    found = Err(Cause::Refused(text));
+                }
+                Reply::Error(text)
+                    if text.starts_with("WRONGTYPE") || text.contains("nknown command") => {}
+                reply => return Found::of(reply),
+            }
+        }
+        found
     }
 
     /// Removes what was found.
@@ -148,7 +164,7 @@ impl<'a> Removal<'a> {
                 script::RELEASE.write(&mut output, Form::Source, keys, &[owner]);
                 1
             }
-            Found::Nothing | Found::Unknown => return None,
+            Found::Nothing | Found::Delay => return None,
         };
         Some(self.exchange(output, count).await.and_then(outcome_of))
     }

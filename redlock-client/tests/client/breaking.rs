@@ -32,3 +32,21 @@ async fn a_lock_is_broken_on_a_distant_server_too() {
     assert!(breaking.await.unwrap().unwrap());
     assert!(!servers[2].holds("k").await);
 }
+
+#[tokio::test]
+async fn what_is_no_lock_is_neither_broken_nor_held() {
+    for (name, binary) in binaries() {
+        let servers = Server::many(&binary, 1).await;
+        for command in ["HSET hash a 1", "RPUSH list a", "SADD set a", "XADD stream * a 1"] {
+            operate(&servers[0], command).await;
+        }
+        for builder in [defaults(&servers), defaults(&servers).classic()] {
+            let redlock = builder.node_timeout(BOUND).build().unwrap();
+            for key in ["hash", "list", "set", "stream"] {
+                assert_eq!(redlock.holder(key).await.unwrap(), None, "{name}: {key}");
+                assert!(!redlock.break_lock(key).await.unwrap(), "{name}: {key}");
+                assert!(servers[0].holds(key).await, "{name}: {key}");
+            }
+        }
+    }
+}

@@ -55,6 +55,18 @@ async fn classic_and_native_holders_wait_for_one_another() {
 }
 
 #[tokio::test]
+async fn classic_and_native_clients_see_and_break_the_locks_of_one_another() {
+    let servers = ours(1).await;
+    let clients = [client(defaults(&servers)), client(defaults(&servers).classic())];
+    for (holder, other) in [(&clients[0], &clients[1]), (&clients[1], &clients[0])] {
+        let guard = holder.lock("job", LONG).acquire_for(BOUND).await.unwrap();
+        assert_eq!(other.holder("job").await.unwrap().unwrap().owner, guard.owner().as_str());
+        assert!(other.break_lock("job").await.unwrap());
+        assert!(matches!(guard.release().await, Err(Error::Lost)));
+    }
+}
+
+#[tokio::test]
 async fn what_needs_native_locks_fails_as_on_redis() {
     let servers = ours(1).await;
     let redlock = client(defaults(&servers).classic());

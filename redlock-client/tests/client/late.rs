@@ -100,15 +100,16 @@ async fn a_late_break_spares_the_next_holder() {
 }
 
 #[tokio::test]
-async fn every_user_who_may_delete_can_break_a_lock() {
+async fn every_user_who_may_see_and_delete_a_lock_can_break_it_and_no_other() {
     let server = cluster(1, 1).await.remove(0);
-    for rules in [
-        "+@all",
-        "+del +@lock",
-        "+del +@lock +@fast",
-        "+del +watch +multi",
-        "+del +lock.info",
-        "+del",
+    for (rules, sees_native, sees_classic) in [
+        ("+@all", true, true),
+        ("+del +@lock", true, false),
+        ("+del +@lock +@fast", true, true),
+        ("+del +watch +multi +lock.info +get", true, true),
+        ("+del +lock.info", true, false),
+        ("+del +get", false, true),
+        ("+del", false, false),
     ] {
         operate(&server, &format!("ACL SETUSER operator reset on >secret ~* {rules}")).await;
         let operator = direct("operator:secret@", server.port);
@@ -124,8 +125,13 @@ async fn every_user_who_may_delete_can_break_a_lock() {
                 let is_delayed = async || server.call("LOCK.INFO k").await.contains("delayed");
                 eventually_async("its holder has expired", is_delayed).await;
             }
-            assert!(operator.break_lock("k").await.unwrap(), "{rules}: {commands:?}");
-            assert!(!server.holds("k").await, "{rules}: {commands:?}");
+            let may_see = if commands[0].starts_with("SET") { sees_classic } else { sees_native };
+            match operator.break_lock("k").await {
+                Ok(is_broken) => assert!(is_broken && may_see, "{rules}: {commands:?}"),
+                Err(error) => assert!(!may_see && error.to_string().contains("NOPERM"), "{error}"),
+            }
+            assert_eq!(server.holds("k").await, !may_see, "{rules}: {commands:?}");
+            operate(&server, "DEL k").await;
         }
     }
 }

@@ -33,7 +33,7 @@ use crate::net::connection::rescue;
 use crate::net::connection::settings::{NodeConfig, Reached};
 use crate::net::denial::LinkError;
 use crate::net::protocol::{
-    Answer, Cause, Claim, Dialect, Form, Mode, Reply, Request, by_key, decode, is_not_here,
+    Answer, Cause, Claim, Dialect, Form, Mode, Reply, Request, Verb, by_key, decode, is_not_here,
     is_not_master,
 };
 
@@ -451,6 +451,14 @@ impl Actor {
             // A proxy can answer the handshake otherwise than the server behind it.
             self.dialect = Dialect::Plain;
             self.config.dialect.set(Dialect::Plain);
+            self.submit(request, Form::Digest, output);
+            return Ok(());
+        }
+        if request.verb == Verb::Look
+            && !self.is_proxy
+            && matches!(reply, Reply::Error(text) if text.starts_with("WRONGTYPE"))
+        {
+            request.verb = Verb::LookAgain;
             self.submit(request, Form::Digest, output);
             return Ok(());
         }

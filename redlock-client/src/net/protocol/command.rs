@@ -18,7 +18,9 @@ use crate::net::protocol::cause::Cause;
 use crate::net::protocol::claim::{Claim, Mode};
 use crate::net::protocol::codec::{Reply, encode};
 use crate::net::protocol::line::CHANNEL;
-use crate::net::protocol::replies::{Sighting, granted, quarantine, refusal, sightings};
+use crate::net::protocol::replies::{
+    Sighting, granted, is_not_here, quarantine, refusal, sightings,
+};
 use crate::net::protocol::script::{self, Form};
 use crate::net::protocol::verb::{
     Across, Lifetime, Verb, write_acquire, write_acquire_one, write_release_one,
@@ -83,7 +85,10 @@ impl Request {
     pub(crate) fn is_repeatable(&self) -> bool {
         self.is_release()
             || self.claim.mode == Mode::Session
-            || matches!(self.verb, Verb::Extend(_) | Verb::Look | Verb::Meet(_) | Verb::Ping)
+            || matches!(
+                self.verb,
+                Verb::Extend(_) | Verb::Look | Verb::LookAgain | Verb::Meet(_) | Verb::Ping
+            )
     }
 
     /// Records in the claim that the node may have run this request, or may still run it.
@@ -218,6 +223,7 @@ impl Request {
                 None => script::RELEASE.write(out, form, keys, &[owner]),
             },
             Verb::Look => encode(out, &[b"GET", &keys[0]]),
+            Verb::LookAgain => encode(out, &[b"LOCK.INFO", &keys[0]]),
             _ => self.write_common(out, form, keys),
         }
     }
@@ -263,6 +269,7 @@ impl Request {
                 None => script::LOCK_RELEASE.write(out, form, &claim.keys, &[owner]),
             },
             Verb::Look => encode(out, &[b"LOCK.INFO", key]),
+            Verb::LookAgain => encode(out, &[b"GET", key]),
             _ => self.write_common(out, form, &claim.keys),
         }
     }
@@ -320,6 +327,8 @@ impl Request {
                 }
                 Verb::Release { .. } if text.starts_with("WRONGTYPE") => Ok(Answer::Missing),
                 Verb::Look if text.starts_with("WRONGTYPE") => Ok(Answer::Seen(Vec::new())),
+                // The server may lack the command, or the user the permission.
+                Verb::LookAgain if !is_not_here(text) => Ok(Answer::Seen(Vec::new())),
                 _ => Err(refusal(text)),
             };
         }
@@ -364,13 +373,15 @@ impl Request {
             (Verb::Extend(_) | Verb::Fence { .. } | Verb::Release { .. }, _) if found_nothing => {
                 Ok(Answer::Missing)
             }
-            (Verb::Look, Reply::Nil) => Ok(Answer::Seen(Vec::new())),
-            (Verb::Look, Reply::Text(owner)) => {
+            (Verb::Look | Verb::LookAgain, Reply::Nil) => Ok(Answer::Seen(Vec::new())),
+            (Verb::Look | Verb::LookAgain, Reply::Text(owner)) => {
                 let owner = owner.clone();
                 let (token, data, since) = (None, None, None);
                 Ok(Answer::Seen(vec![Sighting { owner, token, data, since, waiters: 0 }]))
             }
-            (Verb::Look, Reply::List(fields)) => Ok(Answer::Seen(sightings(fields))),
+            (Verb::Look | Verb::LookAgain, Reply::List(fields)) => {
+                Ok(Answer::Seen(sightings(fields)))
+            }
             (_, other) => Err(Cause::Protocol(format!("{other:?}"))),
         }
     }

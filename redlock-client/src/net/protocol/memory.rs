@@ -74,7 +74,7 @@ impl Memory {
                 Some(left) => table.extend(claim, BootInstant::now().after(left)),
                 None => table.release(claim),
             }),
-            Verb::Look => {
+            Verb::Look | Verb::LookAgain => {
                 let holders = table.holders(&claim.keys[0]).iter();
                 let seen = holders.map(|holder| Sighting {
                     owner: Bytes::copy_from_slice(holder.owner.as_str().as_bytes()),

@@ -39,6 +39,8 @@ pub(crate) enum Verb {
     },
     /// Report who holds the first key.
     Look,
+    /// The same after `WRONGTYPE`, for the kind of lock that the connection's dialect does not take.
+    LookAgain,
     /// Tell the other clients that wait for the first key.
     Announce(Notice),
     /// Answer.
