@@ -58,7 +58,8 @@ export interface LockSettings {
   /** Acquire the lock only with a fencing token. */
   fenced?: boolean;
   /** A lock that is released early stays taken until so many ms after its grant, and then expires.
-   * `release` does not wait for that. */
+   * `release` does not wait for that. Without a `retryCount`, the others give up after a quarter of
+   * that time, and after 1 s at most. */
   atLeast?: number;
 }
 

@@ -120,12 +120,15 @@ class Lock {
 class Redlock extends EventEmitter {
   #client;
   #settings;
+  /** Whether the constructor was told how often to retry. */
+  #hasRetryCount;
   /** The nodes that are clients of ioredis. A program that has any was written for npm's redlock. */
   #ioredis;
 
   constructor(nodes, settings = {}) {
     super();
     this.#settings = { ...DEFAULTS, ...defined(settings) };
+    this.#hasRetryCount = 'retryCount' in defined(settings);
     const given = typeof nodes === 'string' ? [nodes] : [...nodes];
     this.#ioredis = given.filter((node) => typeof node !== 'string');
     // Writable, because a subclass may have such properties. Not enumerable, because logs would
@@ -166,6 +169,8 @@ class Redlock extends EventEmitter {
 
   async #acquire(resources, duration, settings, renewed) {
     const { signal, ...others } = { ...this.#settings, ...defined(settings) };
+    // A shortest hold brings its own short wait.
+    if (others.atLeast > 0 && !this.#hasRetryCount && settings?.retryCount == null) delete others.retryCount;
     signal?.throwIfAborted();
     let acquisition;
     try {

@@ -89,8 +89,8 @@ impl ClientSettings {
 /// The settings of a lock.
 #[napi(object)]
 pub struct LockSettings {
-    /// Negative or infinite: no limit.
-    pub retry_count: f64,
+    /// Negative or infinite: no limit. `None` leaves the wait to the shortest hold.
+    pub retry_count: Option<f64>,
     pub retry_delay: f64,
     pub shared: Option<bool>,
     pub permits: Option<f64>,
@@ -165,7 +165,9 @@ impl Client {
         settings: LockSettings,
     ) -> Result<Acquisition> {
         let mut lock = self.redlock()?.lock_many(resources, milliseconds(duration)?);
-        lock = lock.retry(retry(settings.retry_count, milliseconds(settings.retry_delay)?)?);
+        if let Some(count) = settings.retry_count {
+            lock = lock.retry(retry(count, milliseconds(settings.retry_delay)?)?);
+        }
         if settings.shared == Some(true) {
             lock = lock.shared();
         }

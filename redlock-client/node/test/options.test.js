@@ -27,6 +27,13 @@ test('a lock that is released early stays taken', options, async () => {
   await assert.rejects(redlock.acquire(['short'], 5000, { atLeast: -1 }), ConfigurationError);
 });
 
+test('a shortest hold implies a short wait, unless one is given', options, async () => {
+  const redlock = new Redlock(urls, { nodeTimeout: 2000, atLeast: 1800 });
+  await redlock.using(['once'], 5000, async () => {});
+  await assert.rejects(redlock.using(['once'], 5000, async () => {}), ResourceLockedError);
+  await redlock.using(['once'], 5000, { retryCount: 100 }, async () => {});
+});
+
 test('a classic lock has no token, and excludes native ones', options, async () => {
   const classic = new Redlock(urls, { nodeTimeout: 2000, classic: true });
   const lock = await classic.acquire(['classic'], 60000);

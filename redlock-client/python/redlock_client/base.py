@@ -238,7 +238,8 @@ class BaseClient(Generic[L]):
         `fenced`: acquire the lock only with a fencing token.
         `max_hold`: for how many seconds the lock is renewed at most.
         `at_least`: a lock that is released early stays taken until so many seconds after its grant,
-        and then expires. `release` does not wait for that.
+        and then expires. `release` does not wait for that. Without a `blocking_timeout`, the others give
+        up after a quarter of that time, and after 1 s at most.
         """
         given = name if names is None else names
         if given is None or (name is not None and names is not None):

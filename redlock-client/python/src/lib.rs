@@ -103,7 +103,8 @@ struct Settings {
 }
 
 impl Settings {
-    fn lock(self, redlock: &RedLock) -> PyResult<redlock_client::Lock> {
+    /// Describes the lock for a caller who waits for `wait` seconds, or has named no time.
+    fn lock(self, redlock: &RedLock, wait: Option<f64>) -> PyResult<redlock_client::Lock> {
         let mut lock = redlock.lock_many(self.names, seconds(self.timeout)?);
         if self.shared {
             lock = lock.shared();
@@ -121,6 +122,10 @@ impl Settings {
             lock = lock.max_hold(limit(longest)?);
         }
         lock = lock.at_least(seconds(self.at_least)?);
+        if self.at_least > 0.0 && wait.is_none() {
+            // A shortest hold brings its own short wait.
+            return Ok(lock);
+        }
         Ok(lock.retry(Retry::forever(seconds(self.sleep)?.max(RETRY_DELAY_MIN))))
     }
 }
@@ -194,11 +199,13 @@ impl Client {
         Ok(Self { builder, redlock: Mutex::new(Local::new(redlock)) })
     }
 
-    /// Acquires a lock and keeps it. Waits for `wait` seconds: 0 tries once, `None` has no limit.
+    /// Acquires a lock and keeps it. Waits for `wait` seconds: 0 tries once, `None` has no limit
+    /// unless the lock has a shortest hold.
     fn acquire(&self, settings: Settings, wait: Option<f64>) -> PyResult<Call> {
         let renew = settings.renew;
         let (warn, warnings) = tokio::sync::mpsc::unbounded_channel();
-        let lock = settings.lock(&self.redlock()?)?.on_warning(move |text| drop(warn.send(text)));
+        let lock =
+            settings.lock(&self.redlock()?, wait)?.on_warning(move |text| drop(warn.send(text)));
         let wait = wait.map(limit).transpose()?;
         Call::start(async move {
             Ok(if renew {

@@ -22,6 +22,13 @@ def test_a_lock_that_is_released_early_stays_taken(client):
         assert time.monotonic() - began >= 0.5
 
 
+def test_a_shortest_hold_implies_a_short_wait(client):
+    with client.lock("hold:once", at_least=7):
+        pass
+    assert not client.lock("hold:once", at_least=7).acquire()
+    assert client.lock("hold:once", at_least=7, renew=False).acquire(blocking_timeout=30)
+
+
 def test_redis_py_can_read_a_classic_lock(urls):
     classic = Client(urls[:1], node_timeout=2, classic=True)
     theirs = redis.Redis.from_url(urls[0]).lock("classic")

@@ -38,7 +38,7 @@ pub struct Builder {
     node_timeout: Option<Duration>,
     connect_timeout: Duration,
     silence_timeout: Option<Duration>,
-    retry: Retry,
+    retry: Option<Retry>,
     key_prefix: Vec<u8>,
     queueing: bool,
     tls: Option<Tls>,
@@ -54,7 +54,7 @@ impl Default for Builder {
             node_timeout: None,
             connect_timeout: CONNECT_TIMEOUT_DEFAULT,
             silence_timeout: None,
-            retry: Retry::default(),
+            retry: None,
             key_prefix: Vec::new(),
             queueing: true,
             tls: None,
@@ -166,9 +166,10 @@ impl Builder {
         self
     }
 
-    /// Sets the retry policy. Default: three retries, about 200 ms apart.
+    /// Sets the retry policy. Default: three retries, about 200 ms apart. A lock with a
+    /// [shortest hold](crate::Lock::at_least) has another default.
     pub fn retry(mut self, retry: Retry) -> Self {
-        self.retry = retry;
+        self.retry = Some(retry);
         self
     }
 

@@ -172,6 +172,7 @@ impl Latch {
         }
         let ttl = Ttl::new(self.ttl)?;
         let RedLock { nodes, waiters } = &self.client;
+        let retry = waiters.retry.unwrap_or_default();
         let mut retries = 0;
         loop {
             nodes.connect(quorum(nodes.count()), None).await?;
@@ -196,11 +197,11 @@ impl Latch {
             };
             match heard {
                 Some(arrived) => return Ok(arrived),
-                None if waiters.retry.allows(retries) => {}
+                None if retry.allows(retries) => {}
                 None => return Err(round.tally.unreachable(&nodes.labels())),
             }
             retries += 1;
-            sleep(waiters.retry.next_delay()).await;
+            sleep(retry.next_delay()).await;
         }
     }
 }

@@ -59,7 +59,8 @@ pub struct Lock {
     client: RedLock,
     wanted: Wanted,
     ttl: Duration,
-    retry: Retry,
+    /// `None` unless the program has chosen a policy.
+    retry: Option<Retry>,
     /// Whether the caller asked for two modes at once.
     ambiguous: bool,
     require: Option<Guarantee>,
@@ -141,6 +142,9 @@ impl Lock {
     /// may exceed the TTL: the release sets it on the nodes. A holder that crashes, or whose release
     /// reaches no majority, loses the lock after its TTL. A failed attempt is released at once.
     ///
+    /// Unless a [`retry`](Self::retry) policy or a deadline is given, the others give up after a
+    /// quarter of `time`, and after 1 s at most.
+    ///
     /// A [`delay`](Self::delay) follows this expiry too. A session cannot keep such a lock.
     pub fn at_least(mut self, time: Duration) -> Self {
         self.at_least = time;
@@ -160,7 +164,7 @@ impl Lock {
 
     /// Replaces the client's retry policy for this lock.
     pub fn retry(mut self, retry: Retry) -> Self {
-        self.retry = retry;
+        self.retry = Some(retry);
         self
     }
 
@@ -200,7 +204,7 @@ impl Lock {
     /// # Cancel safety
     /// As [`try_acquire`](Self::try_acquire).
     pub async fn acquire(&self) -> Result<Guard, Error> {
-        self.acquire_until(self.retry, None).await
+        self.acquire_until(self.policy(), None).await
     }
 
     /// Tries until `deadline`, with the delay of the retry policy but not its limit on retries.
@@ -214,7 +218,7 @@ impl Lock {
     /// # Cancel safety
     /// As [`try_acquire`](Self::try_acquire).
     pub async fn acquire_before(&self, deadline: impl Into<Instant>) -> Result<Guard, Error> {
-        self.acquire_until(self.retry, Some(deadline.into())).await
+        self.acquire_until(self.policy(), Some(deadline.into())).await
     }
 
     /// Like [`acquire_before`](Self::acquire_before), with a deadline `patience` from now.
@@ -333,6 +337,14 @@ impl Lock {
     /// As [`try_acquire`](Self::try_acquire).
     pub async fn hold_for(&self, patience: Duration) -> Result<Kept, Error> {
         Ok(Kept::new(self.acquire_for(patience).await?, self.renewal()))
+    }
+
+    fn policy(&self) -> Retry {
+        match self.retry {
+            Some(chosen) => chosen,
+            None if self.at_least.is_zero() => Retry::default(),
+            None => Retry::within(self.at_least),
+        }
     }
 
     fn renewal(&self) -> Renewal {

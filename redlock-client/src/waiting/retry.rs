@@ -11,6 +11,12 @@ const DELAY_DEFAULT: Duration = Duration::from_millis(100);
 /// About how long an attempt takes. Retries without a delay take this time too.
 const ATTEMPT_TIME: Duration = Duration::from_millis(1);
 
+/// A lock with a shortest hold is asked for again so many times, for a quarter of that hold.
+const HOLD_RETRIES: u32 = 5;
+const HOLD_DIVISOR: u32 = 4;
+/// The default delay, which is also the longest within a shortest hold.
+const DELAY_USUAL: Duration = Duration::from_millis(200);
+
 /// How often an acquisition is retried, and after what delay.
 ///
 /// Each delay is random, from half to one and a half times the given one: contenders that split the
@@ -44,6 +50,12 @@ impl Retry {
         Self { retries_max: None, delay }
     }
 
+    /// The default for a lock with this shortest hold. It settles a split vote, but ends long before
+    /// the hold does. Otherwise the loser would run the job too.
+    pub(crate) fn within(hold: Duration) -> Self {
+        Self::jittered(HOLD_RETRIES, DELAY_USUAL.min(hold / HOLD_DIVISOR / HOLD_RETRIES))
+    }
+
     /// Whether another attempt may follow after `retries` retries.
     pub(crate) fn allows(self, retries: u32) -> bool {
         self.retries_max.is_none_or(|max| retries < max)
@@ -65,7 +77,7 @@ impl Retry {
 impl Default for Retry {
     /// Three retries, 200 ms apart on average.
     fn default() -> Self {
-        Self::jittered(3, Duration::from_millis(200))
+        Self::jittered(3, DELAY_USUAL)
     }
 }
 

@@ -11,7 +11,8 @@ use crate::waiting::rivals::Rivals;
 use crate::waiting::silence::Checks;
 
 pub(crate) struct Waiters {
-    pub(crate) retry: Retry,
+    /// `None` unless the program has chosen a policy.
+    pub(crate) retry: Option<Retry>,
     /// Whether to wait in queues, of this client and of the nodes.
     pub(crate) queueing: bool,
     pub(crate) queues: LocalQueues,
@@ -25,7 +26,7 @@ pub(crate) struct Waiters {
 }
 
 impl Waiters {
-    pub(crate) fn new(retry: Retry, queueing: bool) -> Self {
+    pub(crate) fn new(retry: Option<Retry>, queueing: bool) -> Self {
         let (queues, bells, rivals, warnings, checks) = Default::default();
         let gathering = Semaphore::new(LANES_MAX - 1);
         Self { retry, queueing, queues, bells, rivals, warnings, gathering, checks }

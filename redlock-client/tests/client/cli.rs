@@ -77,6 +77,17 @@ async fn a_short_job_with_a_shortest_hold_runs_once() {
 }
 
 #[tokio::test]
+async fn a_shortest_hold_needs_no_wait_to_run_a_job_once() {
+    for (name, binary) in binaries() {
+        let servers = Server::many(&binary, 3).await;
+        let run = || output(&servers, &["--at-least", "20s", "job", "--", "true"]);
+        let mut codes = <[_; 3]>::from(tokio::join!(run(), run(), run())).map(|(code, ..)| code);
+        codes.sort_unstable();
+        assert_eq!(codes, [0, 75, 75].map(Some), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn a_classic_key_is_a_string_without_a_token() {
     let servers = ours(1).await;
     let args =

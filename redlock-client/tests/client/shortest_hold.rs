@@ -91,6 +91,17 @@ async fn a_waiter_gets_the_lock_when_the_hold_ends() {
 }
 
 #[tokio::test]
+async fn without_a_wait_of_its_own_the_loser_gives_up_before_the_hold_ends() {
+    let servers = ours(1).await;
+    let redlock = defaults(&servers).node_timeout(BOUND).build().unwrap();
+    // The usual wait of 0.6 s would outlast it.
+    let lock = redlock.lock("job", LONG).at_least(Duration::from_millis(550));
+    lock.acquire().await.unwrap().release().await.unwrap();
+    let second = lock.acquire().await;
+    assert!(matches!(second, Err(Error::Contended { .. })), "{second:?}");
+}
+
+#[tokio::test]
 async fn failed_lost_and_late_locks_are_released_at_once() {
     for (_, binary) in binaries() {
         let servers = Server::many(&binary, 2).await;

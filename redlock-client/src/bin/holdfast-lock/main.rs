@@ -86,8 +86,11 @@ fn complain(text: &str, code: u8) -> u8 {
 
 async fn run(options: &Options, signals: &mut Signals) -> Result<u8, Failure> {
     let name = &options.name;
-    let mut builder =
-        RedLock::builder().nodes(options.node_urls()).retry(Retry::forever(RETRY_DELAY));
+    let mut builder = RedLock::builder().nodes(options.node_urls());
+    // A shortest hold brings its own short wait.
+    if options.wait.is_some() || !options.has_shortest_hold() {
+        builder = builder.retry(Retry::forever(RETRY_DELAY));
+    }
     if options.cluster {
         builder = builder.cluster();
     }

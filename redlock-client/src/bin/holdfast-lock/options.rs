@@ -31,7 +31,7 @@ Exit status: that of the command, 128 + n if signal n ended it, or
 Examples:
   holdfast-lock --nodes redis://a,redis://b,redis://c nightly -- ./backup.sh
   HOLDFAST_NODES=rediss://:PASSWORD@host holdfast-lock --cluster --cacert ca.pem job -- ./job.sh
-  holdfast-lock --nodes redis://a --wait 3s --at-least 30s cron-report -- ./report.sh
+  holdfast-lock --nodes redis://a --at-least 30s cron-report -- ./report.sh
   holdfast-lock --nodes redis://a import -- sh -c 'import --token $HOLDFAST_TOKEN'
   holdfast-lock --nodes redis://a --permits 4 builds -- make";
 
@@ -58,13 +58,14 @@ pub(crate) struct Options {
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     pub(crate) ttl: Duration,
 
-    /// How long to wait for the lock; 0 tries once. Without this option there is no limit, also if
-    /// the servers do not answer
+    /// How long to wait for the lock; 0 tries once. Without this option or --at-least there is no
+    /// limit, also if the servers do not answer
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
 
     /// Leave the lock taken until this long after its grant, if the command ends earlier. This
-    /// program does not wait for that. With a short --wait, a cron job on several machines runs once
+    /// program does not wait for that. Without --wait, the others give up after a quarter of this
+    /// time, 1s at most, so a cron job on several machines runs once
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub(crate) at_least: Option<Duration>,
 
@@ -124,6 +125,10 @@ impl Options {
     /// Whether the shell has split a list of nodes at a space, so that its last URL became the name.
     pub(crate) fn has_url_for_name(&self) -> bool {
         self.nodes.iter().any(|list| list.ends_with(',')) && begins_url(&self.name)
+    }
+
+    pub(crate) fn has_shortest_hold(&self) -> bool {
+        self.at_least.is_some_and(|time| !time.is_zero())
     }
 
     /// Whether nobody else can hold the lock at the same time.

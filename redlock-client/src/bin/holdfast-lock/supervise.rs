@@ -55,7 +55,7 @@ pub(crate) async fn run(
     };
     let in_time = kept.is_held();
     // A lock with a shortest hold keeps its owner after the release.
-    let owner = options.at_least.is_none_or(|time| time.is_zero()).then(|| kept.owner().clone());
+    let owner = (!options.has_shortest_hold()).then(|| kept.owner().clone());
     let repeat_for = kept.remaining().min(RELEASE_TIMEOUT);
     let released = kept.release().await;
     if !in_time || matches!(released, Err(Error::Lost)) {
