@@ -74,7 +74,7 @@ export interface Settings extends LockSettings {
   nodeTimeout?: number;
   /** Comes before the name of every resource. */
   keyPrefix?: string;
-  /** The certificates to trust for `rediss://` nodes, as PEM text, instead of those of the system. */
+  /** The certificates to trust instead of those of the system, as PEM text. It turns TLS on for all nodes. */
   ca?: string;
 }
 

@@ -187,6 +187,9 @@ test('the settings of a client for TLS are used', withIoredis, async (t) => {
   assert.ok(lock.token > 0);
   assert.equal(await client(t, { port: plain }).exists('k'), 1);
   await assert.rejects(async () => locks({ cert, key }).acquire(['other'], 1000, { retryCount: 0 }));
+  // An authority turns TLS on, which the plain port does not speak.
+  const withAuthority = new Redlock([`redis://127.0.0.1:${plain}`], { ca: String(ca), retryCount: 0 });
+  await assert.rejects(withAuthority.acquire(['other'], 1000), /rediss:/);
 });
 
 test('what cannot be carried over from a client is refused', withIoredis, (t) => {

@@ -172,7 +172,7 @@ class BaseClient(Generic[L]):
     name the same nodes. With `cluster` they are members of one Raft cluster. `node_timeout` is how
     long to wait for the answer of one node, in seconds; by default it follows the `timeout` of the
     lock and the measured round trips. `key_prefix` comes before every name.
-    `ca_pem` holds the certificates to trust for `rediss://` nodes, instead of those of the system.
+    `ca_pem` holds the certificates to trust instead of those of the system, and turns TLS on for all nodes.
     With `classic`, locks on Holdfast are keys of `SET NX PX`, as on Redis, and have no token. Choose it
     while other libraries lock the same names.
 

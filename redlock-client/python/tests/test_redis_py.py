@@ -161,6 +161,10 @@ def test_the_settings_for_tls_are_used(tmp_path):
         assert locks_on(trusting, redis.Redis("127.0.0.1", plain))
         with pytest.raises(redlock_client.LockError):
             Client(redis.Redis("127.0.0.1", port, **own), node_timeout=2).lock("k").acquire(False)
+        # An authority turns TLS on, which the plain port does not speak.
+        with_authority = Client(f"redis://127.0.0.1:{plain}", ca_pem=(tmp_path / "ca.crt").read_bytes())
+        with pytest.raises(redlock_client.LockUnavailableError, match="rediss://"):
+            with_authority.lock("k").acquire(False)
         with pytest.raises(LockConfigError, match="same settings for TLS"):
             Client([trusting, "rediss://127.0.0.1:1"])
 

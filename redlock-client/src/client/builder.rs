@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use crate::base::{Counters, Error};
 use crate::client::RedLock;
-use crate::net::address::{Endpoint, Membership, Names, NodeKind, Peers, Routes, Target, shown};
+use crate::net::address::{
+    Address, Endpoint, Membership, Names, NodeKind, Peers, Routes, Target, shown,
+};
 use crate::net::connection::round_trip::RoundTrip;
 use crate::net::connection::settings::{LastDialect, NodeConfig, Reach, Reached};
 use crate::net::node::Node;
@@ -191,8 +193,8 @@ impl Builder {
         self
     }
 
-    /// Sets which certificates to accept from `rediss://` nodes. Default: those of the authorities
-    /// that the operating system trusts.
+    /// Sets which certificates to accept, and turns TLS on for `redis://` nodes too. By default,
+    /// `rediss://` nodes need a certificate from an authority that the operating system trusts.
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
@@ -225,7 +227,7 @@ impl Builder {
         let wants_tls = addresses.any(|address| matches!(address.endpoint, Endpoint::Tls { .. }));
         if wants_tls && !cfg!(feature = "tls") {
             return Err(Error::Config(
-                "rediss:// URLs need the feature `tls` of redlock-client: add features = [\"tls\"] \
+                "rediss:// URLs and tls() need the feature `tls` of redlock-client: add features = [\"tls\"] \
                  to the dependency"
                     .to_owned(),
             ));
@@ -308,10 +310,14 @@ impl Builder {
         }
         let mut targets: Vec<Target> = Vec::with_capacity(self.urls.len());
         for (number, url) in self.urls.iter().enumerate().filter(|(_, url)| !is_blank(url)) {
-            let target = Target::parse(url).map_err(|problem| {
+            let mut target = Target::parse(url).map_err(|problem| {
                 let count = self.urls.len();
                 Error::Config(format!("node {} of {count}, {problem}", number + 1))
             })?;
+            if self.tls.is_some() {
+                // Otherwise a missing letter in the URL would send the password in clear.
+                target.addresses.iter_mut().for_each(Address::encrypt);
+            }
             if let Some(known) = targets.iter().find(|known| known.is_same(&target)) {
                 return Err(Error::Config(format!(
                     "{} and {} are the same server, which counts only once towards a majority: name \

@@ -3,8 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use holdfast_tests::certificates::Authority;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use redlock_client::{Builder, Error, RedLock, Retry, Tls};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpListener;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
@@ -12,6 +15,9 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::common::LONG;
 use crate::common::server::{Server, binaries};
+
+/// The first byte of a client that speaks TLS.
+const TLS_HANDSHAKE: u8 = 22;
 
 fn client(port: u16) -> Builder {
     RedLock::builder()
@@ -100,6 +106,19 @@ async fn verify_certificates(name: &str, binary: &Path) {
     let other = KeyPair::generate().unwrap().serialize_pem();
     for (cert, key) in [(certificate.pem(), other), (String::new(), key.serialize_pem())] {
         assert!(matches!(trusting().with_client_cert(cert, key), Err(Error::Config(_))));
+    }
+}
+
+#[tokio::test]
+async fn an_authority_turns_tls_on_so_that_no_password_is_sent_in_clear() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let place = listener.local_addr().unwrap();
+    for url in ["redis://:secret@HOST", "redis+sentinel://HOST/main?sentinel_pass=secret"] {
+        let builder = RedLock::builder().node(url.replace("HOST", &place.to_string()));
+        let redlock = builder.tls(Tls::with_ca_pem(Authority::new().pem).unwrap()).build().unwrap();
+        let first_byte = async { listener.accept().await.unwrap().0.read_u8().await.unwrap() };
+        let (_, first_byte) = tokio::join!(redlock.ready(), first_byte);
+        assert_eq!(first_byte, TLS_HANDSHAKE, "{url}");
     }
 }
 

@@ -114,12 +114,11 @@ pub(crate) struct Options {
 impl Options {
     /// The nodes from the command line, or else from the environment.
     pub(crate) fn node_urls(&self) -> Vec<String> {
-        let urls = if self.nodes.is_empty() {
+        if self.nodes.is_empty() {
             split_urls(&std::env::var(NODES_VARIABLE).unwrap_or_default())
         } else {
             self.nodes.iter().flat_map(|list| split_urls(list)).collect()
-        };
-        urls.into_iter().map(|url| self.tls.secure(url)).collect()
+        }
     }
 
     /// Whether the shell has split a list of nodes at a space, so that its last URL became the name.

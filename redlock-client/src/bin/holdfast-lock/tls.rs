@@ -44,14 +44,6 @@ impl TlsOptions {
         *self != Self::default()
     }
 
-    /// Changes the scheme if TLS is wanted, so that no password is sent in plain text by mistake.
-    pub(crate) fn secure(&self, url: String) -> String {
-        let is_plain = ["redis:", "redis+sentinel:", "redis+cluster:"]
-            .iter()
-            .any(|scheme| url.starts_with(scheme));
-        if is_plain && self.is_wanted() { url.replacen("redis", "rediss", 1) } else { url }
-    }
-
     /// Reads the files. `None` if no option was given.
     pub(crate) fn load(&self) -> Result<Option<Tls>, Error> {
         if !self.is_wanted() {

@@ -50,6 +50,13 @@ impl Address {
         Some(Self { endpoint, ..self.clone() })
     }
 
+    /// Makes this a `rediss://` address, unless it is that of a Unix socket.
+    pub(crate) fn encrypt(&mut self) {
+        if let Endpoint::Tcp { host, port } = &self.endpoint {
+            self.endpoint = Endpoint::Tls { host: host.clone(), port: *port };
+        }
+    }
+
     /// Parses `redis://`, `rediss://` and `unix://` URLs.
     ///
     /// # Errors

@@ -5,8 +5,8 @@ use crate::net::denial::LinkError;
 
 /// Which certificates to accept from `rediss://` nodes.
 ///
-/// This crate was built without its feature `tls`. A program that makes these settings compiles and
-/// can use `redis://` nodes. [`Builder::build`](crate::Builder::build) refuses `rediss://` nodes.
+/// This crate was built without its feature `tls`. A program that makes these settings compiles,
+/// but [`Builder::build`](crate::Builder::build) refuses them, as it does `rediss://` nodes.
 #[derive(Clone, Debug)]
 pub struct Tls(());
 
