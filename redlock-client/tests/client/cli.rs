@@ -341,3 +341,18 @@ async fn a_list_of_nodes_may_have_spaces_and_a_stray_url_is_not_repeated() {
     assert_eq!(output.status.code(), Some(64));
     assert!(!String::from_utf8_lossy(&output.stderr).contains("hunter2"), "{output:?}");
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_process_list_and_the_command_see_no_password() {
+    let server = Server::start(&our_binary(), &["--requirepass", "hunter2"]).await;
+    let (url, query) = (server.url().replace("//", "//:hunter2@"), server.url() + "?pass=hunter2");
+    for nodes in [&["--nodes", &url][..], &[&format!("--nodes={url},")], &["--nodes", &query]] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-lock"));
+        command.args(nodes).args(["job", "--", "sh", "-c", "cat /proc/$PPID/cmdline; env"]);
+        let output = command.output().await.unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && said.contains("holdfast-lock\0--nodes"), "{output:?}");
+        assert!(!said.contains("hunter2"), "{nodes:?}");
+    }
+}

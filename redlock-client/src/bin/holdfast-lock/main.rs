@@ -10,6 +10,7 @@ mod job;
 mod options;
 mod processes;
 mod report;
+mod secrets;
 mod signals;
 mod supervise;
 mod tls;
@@ -58,6 +59,10 @@ fn main() -> ExitCode {
             return ExitCode::from(code);
         }
     };
+    if secrets::has_password(&options.nodes) {
+        let Err(error) = secrets::hide(&options.nodes);
+        warn(&format!("the process list shows the password, so use HOLDFAST_NODES: {error}"));
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     // Catch signals before the lock is acquired, so that none is missed and no lock stays behind.
     let (runtime, mut signals) = match (runtime, Signals::new()) {

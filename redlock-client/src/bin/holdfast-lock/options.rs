@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Parser;
 use clap::builder::NonEmptyStringValueParser;
 
+use crate::secrets;
 use crate::tls::TlsOptions;
 
 const NODES_VARIABLE: &str = "HOLDFAST_NODES";
@@ -43,7 +44,7 @@ pub(crate) struct Options {
     /// with user:password@ before the host and /db after the port if needed. All users of a lock
     /// must name the same servers. Default: HOLDFAST_NODES
     #[arg(long, value_name = "URL,…")]
-    nodes: Vec<String>,
+    pub(crate) nodes: Vec<String>,
 
     /// The servers are members of one Raft cluster, not independent ones
     #[arg(long)]
@@ -117,7 +118,8 @@ impl Options {
         if self.nodes.is_empty() {
             split_urls(&std::env::var(NODES_VARIABLE).unwrap_or_default())
         } else {
-            self.nodes.iter().flat_map(|list| split_urls(list)).collect()
+            let lists = secrets::recover(&self.nodes).unwrap_or_else(|| self.nodes.clone());
+            lists.iter().flat_map(|list| split_urls(list)).collect()
         }
     }
 
