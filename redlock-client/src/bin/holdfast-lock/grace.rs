@@ -3,7 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use redlock_client::Lease;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+
+use crate::deadline::{self, Deadlines};
 
 const DEFAULT: Duration = Duration::from_secs(5);
 /// Enough to give up on a leader that hangs and to renew at the next one.
@@ -29,6 +31,23 @@ impl Grace {
         Self { length: wanted.unwrap_or(DEFAULT).min(longest), kill_margin }
     }
 
+    /// The deadlines for the watcher; `None` if the lease has ended. Its SIGKILL comes a little after
+    /// that of this program.
+    pub(crate) fn deadlines(self, lease: &Lease) -> Option<Deadlines> {
+        // The clock is read first, so that the deadlines are early rather than late.
+        let now = deadline::now();
+        let end = now + Some(lease.remaining()).filter(|left| !left.is_zero())?;
+        Some(Deadlines {
+            terminate_at: end.saturating_sub(self.length + self.kill_margin),
+            kill_at: end.saturating_sub(self.kill_margin / 2),
+        })
+    }
+
+    /// How often to tell the watcher, so that it hears of the last possible renewal in time.
+    pub(crate) fn report_interval(self) -> Duration {
+        self.kill_margin / 2
+    }
+
     /// Waits until SIGTERM is due. Returns how long the job may still run.
     pub(crate) async fn begins(self, lease: &Lease) -> Duration {
         let margin = self.length + self.kill_margin;
@@ -50,7 +69,7 @@ impl Grace {
     pub(crate) async fn ends(self, lease: &Lease, left: Duration) {
         match lease.is_held() {
             true => _ = timeout(self.length, lease.ending(self.kill_margin)).await,
-            false => tokio::time::sleep(left).await,
+            false => sleep(left).await,
         }
     }
 }

@@ -1,30 +1,33 @@
 //! The command and the processes that it starts: starting, signalling and awaiting them.
 //!
 //! On Linux this program adopts the command's orphans, so all these processes stay its descendants.
-//! An orphan in another session is a daemon, and no part of the job. Without `/proc` the job is the
-//! command's process group, or on a terminal the command alone.
+//! An orphan in another session is a daemon, and no part of the job unless the lock is lost. Without
+//! `/proc` the job is the command's process group, or on a terminal the command alone.
 
 use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, IsTerminal as _};
 use std::os::unix::process::CommandExt as _;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{
-    Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, kill_process_group,
+    Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, test_kill_process,
     test_kill_process_group, wait,
 };
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::processes::{Process, trees};
+use crate::deadline::{DeadlineWatcher, Deadlines};
+use crate::processes::{Process, Target, trees};
 use crate::report::warn;
 use crate::signals::Received;
+use crate::signature::{Daemons, Signature};
 use crate::watcher::Watcher;
 
 const NOT_WATCHED: &str = "if this program is killed, the command will go on without the lock";
+const NOT_TIMED: &str = "if this program is stopped, the command will go on without the lock";
 /// No signal tells of `setsid` or of a grandchild's state, so the processes are polled: at first
 /// often, because most follow the command at once.
 const POLL_MIN: Duration = Duration::from_millis(10);
@@ -36,15 +39,17 @@ pub(crate) struct Job {
     command: Pid,
     /// Set once the command has been reaped, after which its id may be reused.
     status: Cell<Option<WaitStatus>>,
-    /// Whether the command leads its own process group.
-    has_group: bool,
+    /// The process group in which the command has started, unless it is that of this program.
+    group: Option<Pid>,
+    daemons: Cell<Daemons>,
     /// This process, if it adopts orphans and can list them.
     reaper: Option<Process>,
-    /// Children from before the command: the watcher, and those of a shell that ran `exec`.
+    /// Children from before the command: the watchers, and those of a shell that ran `exec`.
     strangers: Vec<Pid>,
     child_signals: Mutex<unix::Signal>,
     /// `None` if the system has no shell.
     watcher: Option<Watcher>,
+    deadline_watcher: Option<DeadlineWatcher>,
 }
 
 #[cfg(target_os = "linux")]
@@ -57,8 +62,18 @@ fn adopt_orphans() -> Option<Process> {
     None
 }
 
+/// Starts a process that leads a new group, and ends when it is dropped.
+///
+/// The command joins that group. As its leader, it could not call `setsid`, and the program of that
+/// name would fork and exit, which looks like the start of a daemon.
+fn start_group_leader() -> io::Result<Child> {
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", "read -r line"]).process_group(0);
+    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
+}
+
 impl Job {
-    pub(crate) fn start(mut command: Command) -> io::Result<Self> {
+    pub(crate) fn start(mut command: Command, deadlines: Deadlines) -> io::Result<Self> {
         let reaper = adopt_orphans();
         // In its own process group the command could not read from the terminal, as ssh and sudo
         // do even in a pipeline.
@@ -66,23 +81,62 @@ impl Job {
             Some(_) => File::open("/dev/tty").is_err(),
             None => !io::stdin().is_terminal(),
         };
-        if has_group {
-            command.process_group(0);
-        }
         let child_signals = Mutex::new(unix::signal(SignalKind::child())?);
-        // Start the watcher first, so that the command is never without it.
-        let watcher = Watcher::start(&mut command)
+        // Without `/proc`, a command that left its group could not be found.
+        let leader = if has_group && reaper.is_some() { start_group_leader().ok() } else { None };
+        let joined = leader.as_ref().map(Pid::from_child);
+        if has_group {
+            command.process_group(Pid::as_raw(joined));
+        }
+        // Start the watchers first, so that the command is never without them.
+        let signature = Signature::apply(&mut command, joined);
+        let watcher = Watcher::start(&signature)
             .inspect_err(|error| warn(&format!("{NOT_WATCHED}: cannot run /bin/sh: {error}")))
+            .ok();
+        let deadline_watcher = DeadlineWatcher::start(&signature, deadlines)
+            .inspect_err(|error| warn(&format!("{NOT_TIMED}: {error}")))
             .ok();
         let strangers = trees(|process| process.parent == Some(getpid()));
         let strangers = strangers.iter().map(|process| process.pid).collect();
         let command = Pid::from_child(&command.spawn()?);
-        if let Some(Err(error)) = watcher.as_ref().map(|watcher| watcher.watch(command, has_group))
-        {
+        let job = Self {
+            command,
+            status: Cell::new(None),
+            group: has_group.then_some(joined.unwrap_or(command)),
+            daemons: Cell::new(Daemons::Spared),
+            reaper,
+            strangers,
+            child_signals,
+            watcher,
+            deadline_watcher,
+        };
+        if let Some(Err(error)) = job.watcher.as_ref().map(|watcher| watcher.watch(job.target())) {
             warn(&format!("{NOT_WATCHED}: {error}"));
         }
-        let status = Cell::new(None);
-        Ok(Self { command, status, has_group, reaper, strangers, child_signals, watcher })
+        job.set_deadlines(deadlines);
+        Ok(job)
+    }
+
+    /// What can be signalled without a list of processes. It is no id that may have been reused.
+    fn target(&self) -> Target {
+        match self.group {
+            Some(group) if self.reaper.is_none() => Target::Group(group),
+            _ if self.status.get().is_none() => Target::Process(self.command),
+            _ => Target::Nobody,
+        }
+    }
+
+    /// Sets when the job ends if this program is stopped.
+    pub(crate) fn set_deadlines(&self, deadlines: Deadlines) {
+        if let Some(watcher) = &self.deadline_watcher {
+            watcher.watch(deadlines, self.target());
+        }
+    }
+
+    /// From now on its daemons belong to the job. A process that has lost its parent to SIGTERM
+    /// looks like one of them.
+    pub(crate) fn include_daemons(&self) {
+        self.daemons.set(Daemons::Included);
     }
 
     fn is_in_session(&self, process: &Process) -> bool {
@@ -96,10 +150,14 @@ impl Job {
     /// least its zombie is found.
     pub(crate) fn processes(&self) -> Vec<Process> {
         let Some(own) = self.reaper else { return Vec::new() };
+        // Another user's daemon cannot be killed, and would be awaited for ever.
+        let is_wanted_daemon = |process: &Process| {
+            self.daemons.get() == Daemons::Included && test_kill_process(process.pid).is_ok()
+        };
         trees(|process| {
             process.parent == Some(own.pid)
-                && self.is_in_session(process)
                 && !self.strangers.contains(&process.pid)
+                && (self.is_in_session(process) || is_wanted_daemon(process))
         })
     }
 
@@ -108,10 +166,10 @@ impl Job {
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
             if pid == self.command && self.status.get().is_none() {
                 self.status.set(Some(status));
-                self.watcher
-                    .iter()
-                    .filter(|_| self.reaper.is_some())
-                    .for_each(Watcher::forget_command);
+                if let Some(watcher) = &self.watcher {
+                    // An error means that the watcher has ended.
+                    let _ = watcher.watch(self.target());
+                }
             }
         }
         self.status.get()
@@ -121,7 +179,7 @@ impl Job {
         self.reap().is_some()
             && match self.reaper {
                 Some(_) => self.processes().is_empty(),
-                None => !self.has_group || test_kill_process_group(self.command).is_err(),
+                None => self.group.is_none_or(|group| test_kill_process_group(group).is_err()),
             }
     }
 
@@ -155,7 +213,7 @@ impl Job {
             if self.status.get().is_none() {
                 let _ = kill_process(self.command, signal);
             }
-        } else if self.has_group || !is_from_terminal {
+        } else if self.group.is_some() || !is_from_terminal {
             self.send_to(signal, |process| self.is_in_session(process));
         }
     }
@@ -167,16 +225,20 @@ impl Job {
 
     /// Ignores errors, because a process may just have ended.
     fn send_to(&self, signal: Signal, is_wanted: impl Fn(&Process) -> bool) {
-        let (processes, runs) = (self.processes(), self.status.get().is_none());
-        let is_reached = |process: &Process| match self.has_group {
-            true => process.group == Some(self.command),
-            false => runs && process.pid == self.command,
+        let processes = self.processes();
+        // One signal to the group also reaches what has been forked since the list was made.
+        let target = match self.group {
+            Some(group) if processes.iter().any(|process| process.group == Some(group)) => {
+                Target::Group(group)
+            }
+            _ => self.target(),
         };
-        if self.has_group && (runs || self.reaper.is_none() || processes.iter().any(is_reached)) {
-            let _ = kill_process_group(self.command, signal);
-        } else if runs {
-            let _ = kill_process(self.command, signal);
-        }
+        target.send(signal);
+        let is_reached = |process: &Process| match target {
+            Target::Nobody => false,
+            Target::Process(command) => process.pid == command,
+            Target::Group(group) => process.group == Some(group),
+        };
         for process in processes.iter().filter(|one| !is_reached(one) && is_wanted(one)) {
             let _ = kill_process(process.pid, signal);
         }

@@ -5,6 +5,7 @@
 #[cfg(not(unix))]
 compile_error!("holdfast-lock needs a Unix system: build the library without the feature `cli`");
 
+mod deadline;
 mod grace;
 mod job;
 mod options;
@@ -12,6 +13,7 @@ mod processes;
 mod report;
 mod secrets;
 mod signals;
+mod signature;
 mod supervise;
 mod tls;
 mod watcher;
@@ -26,8 +28,10 @@ use rustix::process::Signal;
 
 use grace::Grace;
 use options::Options;
+use processes::Target;
 use report::{Failure, UNREACHABLE, USAGE, failed, say, signalled, warn};
 use signals::Signals;
+use signature::Signature;
 
 /// Mean delay between two attempts where no server has a queue.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -39,7 +43,7 @@ const STRAY_URL: &str =
     "a URL is out of place: give all of them to --nodes, as one quoted argument";
 
 fn main() -> ExitCode {
-    if watcher::kill_orphans_if_asked() {
+    if watch_if_asked() {
         return ExitCode::SUCCESS;
     }
     let options = match Options::try_parse() {
@@ -78,6 +82,19 @@ fn main() -> ExitCode {
         signals.die_of_ctrl_c();
     }
     ExitCode::from(code)
+}
+
+/// If this process was started for one of the watchers, does its work and returns true.
+fn watch_if_asked() -> bool {
+    let args: Vec<_> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
+    let [_, option, variable, group, rest @ ..] = &args[..] else { return false };
+    let signature = Signature::from_args(variable, group);
+    match (option.as_str(), rest) {
+        (watcher::OPTION, [target]) => watcher::kill_orphans(&signature, Target::parse(target)),
+        (deadline::OPTION, []) => deadline::enforce(&signature),
+        _ => return false,
+    }
+    true
 }
 
 fn names_a_url(error: &clap::Error) -> bool {

@@ -17,9 +17,10 @@ fencing token. Redis, Valkey and --classic give no token. A lock is a lease: a m
 suspended may wake up when somebody else holds it. Where that would do harm, send the token with
 every read and write, and let the resource refuse tokens smaller than the greatest it has seen.
 
-The lock is renewed until the command and all its processes have ended, except daemons that have
-called setsid. If it cannot be renewed, they get SIGTERM, and SIGKILL after --grace, both before the
-lock expires. If this program is killed, they get SIGKILL at once.
+The lock is renewed until the command and all its processes have ended, except daemons: those that
+have called setsid and lost their parent. If it cannot be renewed, or this program gets SIGSTOP, all
+of them get SIGTERM, and SIGKILL after --grace, both before the lock expires. If this program is
+killed, all but the daemons get SIGKILL at once.
 
 Exit status: that of the command, 128 + n if signal n ended it, or
    64  the command line is invalid

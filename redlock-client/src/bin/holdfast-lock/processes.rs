@@ -1,8 +1,8 @@
 //! The table of processes, where the system has Linux's `/proc`.
 
-use std::fs;
+use std::{fmt, fs};
 
-use rustix::process::{Pid, getpid};
+use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 
 /// One process, as it was when the table was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +19,10 @@ impl Process {
     /// This process. `None` if there is no `/proc` of its PID namespace.
     pub(crate) fn own() -> Option<Self> {
         Self::parse(&fs::read("/proc/self/stat").ok()?).filter(|own| own.pid == getpid())
+    }
+
+    pub(crate) fn of(pid: Pid) -> Option<Self> {
+        Self::parse(&fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?)
     }
 
     fn parse(stat: &[u8]) -> Option<Self> {
@@ -44,16 +48,61 @@ impl Process {
     }
 }
 
+/// Whom a signal goes to. Its text is the argument for `kill`.
+#[derive(Clone, Copy)]
+pub(crate) enum Target {
+    Nobody,
+    Process(Pid),
+    Group(Pid),
+}
+
+impl Target {
+    pub(crate) fn parse(text: &str) -> Self {
+        let target = match text.strip_prefix('-') {
+            Some(group) => parse_pid(group).map(Self::Group),
+            None => parse_pid(text).map(Self::Process),
+        };
+        target.unwrap_or(Self::Nobody)
+    }
+
+    pub(crate) fn process(self) -> Option<Pid> {
+        match self {
+            Self::Process(process) => Some(process),
+            Self::Nobody | Self::Group(_) => None,
+        }
+    }
+
+    /// Ignores errors, because a process may just have ended.
+    pub(crate) fn send(self, signal: Signal) {
+        let _ = match self {
+            Self::Nobody => Ok(()),
+            Self::Process(process) => kill_process(process, signal),
+            Self::Group(group) => kill_process_group(group, signal),
+        };
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Nobody => Ok(()),
+            Self::Process(process) => write!(f, "{}", process.as_raw_nonzero()),
+            Self::Group(group) => write!(f, "-{}", group.as_raw_nonzero()),
+        }
+    }
+}
+
 pub(crate) fn parse_pid(text: &str) -> Option<Pid> {
     Pid::from_raw(text.parse().ok().filter(|id| *id > 0)?)
 }
 
 /// The processes that `is_root` accepts and their descendants, parents first. Includes zombies.
 pub(crate) fn trees(is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
-    let all = fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
-        parse_pid(entry.file_name().to_str()?)?;
-        Process::parse(&fs::read(entry.path().join("stat")).ok()?)
-    });
+    let all = fs::read_dir("/proc")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|entry| Process::of(parse_pid(entry.file_name().to_str()?)?));
     let (mut found, mut others): (Vec<_>, Vec<_>) = all.partition(is_root);
     let mut next = 0;
     while let Some(&Process { pid, .. }) = found.get(next) {

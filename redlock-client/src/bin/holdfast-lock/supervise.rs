@@ -15,7 +15,7 @@ use crate::grace::Grace;
 use crate::job::Job;
 use crate::options::Options;
 use crate::report::{
-    Failure, LOST, NOT_EXECUTABLE, NOT_FOUND, signalled, warn, warn_in_background,
+    Failure, LOST, NOT_EXECUTABLE, NOT_FOUND, failed, signalled, warn, warn_in_background,
 };
 use crate::secrets;
 use crate::signals::{SUSPENDING, Signals, suspend_self};
@@ -33,7 +33,10 @@ pub(crate) async fn run(
     kept: Kept,
     signals: &mut Signals,
 ) -> Result<u8, Failure> {
-    let job = match signals.catch_suspending().and_then(|()| Job::start(command(options, &kept))) {
+    let grace = Grace::new(options.grace, options.ttl);
+    let deadlines = grace.deadlines(&kept).ok_or_else(|| failed(&options.name, &Error::Lost))?;
+    let start = |()| Job::start(command(options, &kept), deadlines);
+    let job = match signals.catch_suspending().and_then(start) {
         Ok(job) => job,
         Err(error) => {
             // Report the failure to start, whether or not the release succeeds.
@@ -45,8 +48,9 @@ pub(crate) async fn run(
     };
     let status = tokio::select! {
         biased;
-        status = finish_or_stop(options, holder, &kept, &job) => status,
+        status = finish_or_stop(options, grace, holder, &kept, &job) => status,
         never = forward_signals(signals, &kept, &job) => match never {},
+        never = report_deadlines(grace, &kept, &job) => match never {},
     };
     drop(job);
     let Some(status) = status else {
@@ -111,16 +115,17 @@ fn command(options: &Options, kept: &Kept) -> Command {
 /// Returns the command's status, or `None` if the job had to be stopped.
 async fn finish_or_stop(
     options: &Options,
+    grace: Grace,
     holder: &Election,
     kept: &Kept,
     job: &Job,
 ) -> Option<WaitStatus> {
-    let grace = Grace::new(options.grace, options.ttl);
     let left = tokio::select! {
         biased;
         left = grace.begins(kept) => left,
         status = finish(options, job) => return Some(status),
     };
+    job.include_daemons();
     let stop = async {
         if !left.is_zero() {
             job.send(Signal::TERM);
@@ -148,6 +153,16 @@ async fn finish(options: &Options, job: &Job) -> WaitStatus {
         job.ended().await;
     }
     status
+}
+
+async fn report_deadlines(grace: Grace, kept: &Kept, job: &Job) -> Infallible {
+    loop {
+        sleep(grace.report_interval()).await;
+        // After the lock was deleted, the job has until the last deadline that is known.
+        if let Some(deadlines) = grace.deadlines(kept) {
+            job.set_deadlines(deadlines);
+        }
+    }
 }
 
 async fn forward_signals(signals: &mut Signals, kept: &Kept, job: &Job) -> Infallible {

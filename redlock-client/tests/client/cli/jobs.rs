@@ -99,3 +99,43 @@ async fn a_job_that_was_suspended_past_its_lease_never_runs_again() {
     assert_eq!(shell.exit_code().await, Some(74));
     assert!(!shell.output().contains("ran again"));
 }
+
+#[tokio::test]
+async fn the_job_of_a_stopped_program_is_dead_before_its_lock_expires() {
+    let job = r#"setsid -f sh work daemon; trap "echo terminated" TERM; . ./work"#;
+    let mut shell = Shell::detached(&format!("exec ./lock --ttl 4s job -- sh -c '{job}'")).await;
+    let workers = [shell.number("worker").await, shell.number("daemon").await];
+    // The watcher must have followed the renewals past its first deadline.
+    for _ in 0..3 {
+        shell.assert_renewed().await;
+    }
+    assert!(!shell.output().contains("terminated"));
+    signal(shell.id(), "STOP");
+    shell.shows("terminated").await;
+    assert!(state(workers[0]).is_some(), "it has no grace");
+    eventually("the workers are killed", || workers.map(state) == [None, None]).await;
+    assert!(shell.server.holds("job").await);
+    crate::common::server::nowhere(std::slice::from_ref(&shell.server), "job").await;
+    signal(shell.id(), "CONT");
+    assert_eq!(shell.exit_code().await, Some(74));
+}
+
+#[tokio::test]
+async fn a_command_that_calls_setsid_keeps_the_lock_and_its_status() {
+    let script = "exec ./lock --ttl 4s job -- setsid sh -c '. ./work; exit 7'";
+    let mut shell = Shell::detached(script).await;
+    shell.number("worker").await;
+    shell.assert_renewed().await;
+    shell.end_workers();
+    assert_eq!(shell.exit_code().await, Some(7));
+}
+
+#[tokio::test]
+async fn a_child_in_a_session_of_its_own_does_not_survive_the_loss() {
+    let job = r#"setsid sh -c "trap \"\" TERM; . ./work" & wait"#;
+    let mut shell = Shell::detached(&format!("exec ./lock --ttl 4s job -- sh -c '{job}'")).await;
+    let worker = shell.number("worker").await;
+    shell.server.call("DEL job").await;
+    assert_eq!(shell.exit_code().await, Some(74));
+    assert_eq!(state(worker), None);
+}
