@@ -17,7 +17,7 @@ from contextlib import suppress
 from types import SimpleNamespace, TracebackType
 from typing import Any, Callable, List, Optional, Type, TypeVar, cast
 
-from . import _native
+from ._acquisitions import Acquisition, current_owner
 from ._waiting import wait
 from .base import HELD_BY_ANOTHER, BaseClient, BaseLock, Holder, Name, to_bytes, to_holder
 from .ending import Ending
@@ -81,12 +81,12 @@ class Lock(BaseLock):
         self._local: Any = threading.local() if self.thread_local else SimpleNamespace()
 
     @property
-    def _holds(self) -> List[_native.Held]:
+    def _holds(self) -> List[Acquisition]:
         """What the caller has acquired and not released. Several, if readers share this object."""
-        return cast(List[_native.Held], self._local.__dict__.setdefault("holds", []))
+        return cast(List[Acquisition], self._local.__dict__.setdefault("holds", []))
 
     @property
-    def _held(self) -> Optional[_native.Held]:
+    def _acquisition(self) -> Optional[Acquisition]:
         holds = self._holds
         return holds[-1] if holds else None
 
@@ -116,29 +116,40 @@ class Lock(BaseLock):
         is understood if `sleep` is a float or `blocking` is given. `token` must be `None`.
         """
         self._refuse_token(token)
-        if self._refuses_its_holder and self.thread_local and self.owned():
-            message = "this thread already holds the lock, and would wait for itself"
+        settings, limit = self._with(sleep), self._wait(blocking, blocking_timeout)
+        if self._refuses_its_holder and self.thread_local and not settings.reentrant and self.owned():
+            message = "this thread already holds the lock, and would wait for itself: pass reentrant=True"
             raise LockError(message, lock_name=self.name)
-        limit = self._wait(blocking, blocking_timeout)
-        try:
-            held = wait(self.name, self._client.acquire, self._with(sleep), limit)
-        except LockContendedError:
-            return False
+        owner = current_owner()
+        acquisition = self._enter_again(owner, settings, limit)
+        if acquisition is None:
+            try:
+                held = wait(self.name, self._client.acquire, settings, limit)
+            except LockContendedError:
+                return False
+            acquisition = self._receive(owner, held, settings)
         holds = self._holds
-        for lost in [one for one in holds if one.remaining() == 0]:
+        for lost in [one for one in holds if one.is_over()]:
             with suppress(ValueError):
                 holds.remove(lost)
-        holds.append(held)
+        holds.append(acquisition)
         return True
 
     def release(self) -> None:
-        """Releases the lock. Raises `LockNotOwnedError` if it had been lost."""
+        """Releases the lock. Raises `LockNotOwnedError` if it had been lost.
+
+        If too few nodes answer, that is only logged. The release is repeated in the background.
+        """
         try:
-            held = self._holds.pop()
+            acquisition = self._holds.pop()
         except IndexError:
             message = "this thread does not hold the lock"
             raise LockNotOwnedError(message, lock_name=self.name) from None
-        wait(self.name, held.release)
+        try:
+            if self._leave(acquisition):
+                wait(self.name, acquisition.held.release)
+        except LockUnavailableError as failure:
+            self._log_unconfirmed(failure)
 
     def locked(self) -> bool:
         """Whether anybody holds the lock. Asks the nodes."""
@@ -164,6 +175,7 @@ class Lock(BaseLock):
     def __enter__(self) -> Lock:
         if not self.acquire():
             raise LockContendedError(HELD_BY_ANOTHER, lock_name=self.name)
+        self._watch()
         return self
 
     def __exit__(

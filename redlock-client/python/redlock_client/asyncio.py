@@ -3,24 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from types import TracebackType
-from typing import Any, Coroutine, Generator, List, NamedTuple, Optional, Type
+from typing import Any, Coroutine, Generator, List, Optional, Type
 from weakref import ref
 
-from . import _native
+from . import _losses, _native
+from ._acquisitions import Acquisition
+from ._settings import Settings
 from ._waiting import wait_async
 from .base import (
     HELD_BY_ANOTHER,
+    LOST,
     BaseClient,
     BaseLock,
     Holder,
     Name,
-    Settings,
     to_bytes,
     to_holder,
 )
 from .ending import AsyncEnding
-from .errors import LockContendedError, LockError, LockNotOwnedError
+from .errors import LockContendedError, LockError, LockNotOwnedError, LockUnavailableError
 
 __all__ = ["AsyncEnding", "Client", "Lock"]
 
@@ -33,11 +36,39 @@ class Answer(int):
         return bool(self)
 
 
-class Hold(NamedTuple):
+class Hold:
     """An acquired lock, and the task that it belongs to."""
 
-    task: "ref[asyncio.Task[Any]]"
-    held: _native.Held
+    def __init__(self, task: asyncio.Task[Any], acquisition: Acquisition) -> None:
+        self.task = ref(task)
+        self.acquisition = acquisition
+        self.timer: Optional[asyncio.TimerHandle] = None
+        self.has_cancelled = False
+        # Code that cleans up after a cancellation can take locks too.
+        self.earlier_cancellations = task.cancelling() if sys.version_info >= (3, 11) else 0
+
+    def cancel_at_loss(self) -> None:
+        """Cancels the task as soon as the lock is lost, unless `timer` is cancelled first."""
+        remaining, task = self.acquisition.held.remaining(), self.task()
+        if task is not None:
+            self.timer = task.get_loop().call_later(min(remaining, _losses.INTERVAL), self._check)
+
+    def _check(self) -> None:
+        task = self.task()
+        if not self.acquisition.is_over():
+            self.cancel_at_loss()
+        elif task is not None:
+            _losses.settle(self.acquisition)
+            self.has_cancelled = task.cancel()
+
+    def take_back_cancellation(self) -> bool:
+        """Returns whether the loss of the lock is the only reason why the task was cancelled."""
+        task = self.task()
+        if not self.has_cancelled or task is None:
+            return False
+        self.has_cancelled = False
+        # Before Python 3.11, a task does not count its cancellations.
+        return sys.version_info < (3, 11) or task.uncancel() <= self.earlier_cancellations
 
     def is_left(self) -> bool:
         """Whether the task has ended without a release."""
@@ -59,6 +90,8 @@ class Lock(BaseLock):
     It belongs to the task that calls `acquire`, also if another task awaits that, as in
     `asyncio.wait_for(lock.acquire(), 5)`. If the task ends without a release, the lock stays held,
     and any task can use and release it.
+
+    If the lock is lost inside `async with`, the block is cancelled and raises `LockNotOwnedError`.
     """
 
     def __init__(self, *args: Any) -> None:
@@ -77,9 +110,9 @@ class Lock(BaseLock):
         return free[-1] if free else None
 
     @property
-    def _held(self) -> Optional[_native.Held]:
+    def _acquisition(self) -> Optional[Acquisition]:
         hold = self._find(_caller())
-        return None if hold is None else hold.held
+        return None if hold is None else hold.acquisition
 
     def owned(self) -> Answer:
         """Whether the caller holds the lock. Need not be awaited."""
@@ -109,26 +142,31 @@ class Lock(BaseLock):
     ) -> bool:
         owner = caller or asyncio.current_task()
         assert owner is not None, "a coroutine of asyncio runs in a task"
-        own = [hold.held.remaining() > 0 for hold in self._holds if hold.task() is owner]
-        refuses = self._refuses_its_holder and self.thread_local
-        if refuses and any(own) and owner is asyncio.current_task():
-            message = "this task already holds the lock, and would wait for itself"
-            raise LockError(message, lock_name=self.name)
-        try:
-            held = await wait_async(self.name, self._client.acquire, settings, wait)
-        except LockContendedError:
-            return False
+        acquisition = None
+        # If another task awaits this, the owner goes on, and may release its lock meanwhile.
+        if owner is asyncio.current_task() or settings.reentrant:
+            is_inside = any(hold.task() is owner and not hold.acquisition.is_over() for hold in self._holds)
+            if is_inside and self._refuses_its_holder and self.thread_local and not settings.reentrant:
+                message = "this task already holds the lock, and would wait for itself: pass reentrant=True"
+                raise LockError(message, lock_name=self.name)
+            acquisition = self._enter_again(owner, settings, wait)
+        if acquisition is None:
+            try:
+                held = await wait_async(self.name, self._client.acquire, settings, wait)
+            except LockContendedError:
+                return False
+            acquisition = self._receive(owner, held, settings)
         # Other tasks that have lost the lock must hear of it from their own release.
         self._holds = [
             hold
             for hold in self._holds
-            if hold.held.remaining() > 0 or not (hold.is_left() or hold.task() is owner)
+            if not hold.acquisition.is_over() or hold.timer or not (hold.is_left() or hold.task() is owner)
         ]
-        self._holds.append(Hold(ref(owner), held))
+        self._holds.append(Hold(owner, acquisition))
         return True
 
     def release(self) -> Coroutine[Any, Any, None]:
-        """Releases the lock. Raises `LockNotOwnedError` if it had been lost."""
+        """Releases the lock; see `redlock_client.Lock.release`."""
         return self._release(_caller())
 
     async def _release(self, caller: Optional[asyncio.Task[Any]]) -> None:
@@ -136,7 +174,13 @@ class Lock(BaseLock):
         if hold is None:
             raise LockNotOwnedError("this task does not hold the lock", lock_name=self.name)
         self._holds.remove(hold)
-        await wait_async(self.name, hold.held.release)
+        if hold.timer is not None:
+            hold.timer.cancel()
+        try:
+            if self._leave(hold.acquisition):
+                await wait_async(self.name, hold.acquisition.held.release)
+        except LockUnavailableError as failure:
+            self._log_unconfirmed(failure)
 
     async def locked(self) -> bool:
         """Whether anybody holds the lock. Asks the nodes."""
@@ -167,7 +211,14 @@ class Lock(BaseLock):
     async def __aenter__(self) -> Lock:
         if not await self.acquire():
             raise LockContendedError(HELD_BY_ANOTHER, lock_name=self.name)
+        self._watch()
         return self
+
+    def _watch(self) -> None:
+        super()._watch()
+        hold = self._find(_caller())
+        if hold is not None and self.raise_on_release_error:
+            hold.cancel_at_loss()
 
     async def __aexit__(
         self,
@@ -175,10 +226,14 @@ class Lock(BaseLock):
         error: Optional[BaseException],
         traceback: Optional[TracebackType],
     ) -> None:
+        hold = self._find(_caller())
+        is_interrupted = hold is not None and hold.take_back_cancellation()
         try:
             await self.release()
         except LockError as failure:
             self._release_failed(failure, error)
+        if is_interrupted and isinstance(error, asyncio.CancelledError):
+            raise LockNotOwnedError(LOST, lock_name=self.name) from error
 
 
 class Client(BaseClient[Lock]):

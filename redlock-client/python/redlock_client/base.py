@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 import logging
-from dataclasses import dataclass, replace
-from typing import Any, Callable, Generic, List, NamedTuple, Optional, Sequence, Tuple, TypeVar, Union
+from dataclasses import replace
+from typing import Any, Callable, Generic, NamedTuple, Optional, Sequence, Tuple, TypeVar, Union
 
-from . import _native
+from . import _losses, _native
+from ._acquisitions import Acquisition, Acquisitions
+from ._decorators import F, naming, under_lock
 from ._redis import Tls, resolve
+from ._settings import TIMEOUT, Settings
 from ._waiting import translate
-from .errors import LockConfigError, LockError, LockNotOwnedError, LockUnsupportedError
+from .errors import LockConfigError, LockError, LockNotOwnedError, LockUnavailableError, LockUnsupportedError
 
 Name = Union[str, bytes]
 L = TypeVar("L", bound="BaseLock")
 
-TIMEOUT = 10.0
-"""After how many seconds a lock ends if its process dies, unless the caller says otherwise."""
-
 HELD_BY_ANOTHER = "somebody else holds the lock, and the time to wait is over"
+
+LOST = "the lock was lost: stop touching the resource"
 
 SHARED_NODE_TIMEOUT = 1.0
 """How long programs for other libraries wait for one server, in seconds. It is pottery's default."""
@@ -51,22 +54,6 @@ class Holder(NamedTuple):
     """How many clients wait in the queues of the nodes. Redis and Valkey have none."""
 
 
-@dataclass(frozen=True)
-class Settings:
-    """What to lock, and how. The binding reads these attributes."""
-
-    names: List[bytes]
-    timeout: float = TIMEOUT
-    shared: bool = False
-    permits: Optional[Tuple[int, int]] = None
-    value: bytes = b""
-    fenced: bool = False
-    max_hold: Optional[float] = None
-    sleep: float = 0.1
-    renew: bool = True
-    at_least: float = 0.0
-
-
 class BaseLock:
     """A lock. Locks nothing until it is acquired, which can be done any number of times.
 
@@ -78,13 +65,14 @@ class BaseLock:
 
     def __init__(
         self,
-        client: _native.Client,
+        client: BaseClient[Any],
         settings: Settings,
         blocking: bool,
         blocking_timeout: Optional[float],
         thread_local: bool,
     ) -> None:
-        self._client = client
+        self._client = client._native
+        self._acquisitions = client._acquisitions
         self._settings = settings
         self.name: Any = None
         """The resource or resources, as they were named."""
@@ -119,6 +107,40 @@ class BaseLock:
                 lock_name=self.name,
             )
 
+    def _enter_again(self, owner: object, settings: Settings, wait: Optional[float]) -> Optional[Acquisition]:
+        """Enters a re-entrant lock that `owner` holds. Refuses a wait for its own lock that has no limit."""
+        if not self._refuses_its_holder:
+            return None
+        return self._acquisitions.enter(owner, self.name, settings, wait)
+
+    def _receive(self, owner: object, held: _native.Held, settings: Settings) -> Acquisition:
+        """Records a lock that the nodes have granted."""
+        acquisition = Acquisition(self.name, held, settings)
+        # Without `thread_local`, somebody else may release the lock while its owner waits.
+        if self._refuses_its_holder and (self.thread_local or settings.reentrant):
+            self._acquisitions.add(owner, acquisition)
+        if settings.renew:
+            _losses.watch(acquisition)
+        return acquisition
+
+    def _leave(self, acquisition: Acquisition) -> bool:
+        """Ends one entry. Returns whether it was the last, which must release the lock."""
+        acquisition.entries -= 1
+        if acquisition.entries == 0:
+            _losses.settle(acquisition)
+        elif acquisition.is_over():
+            raise LockNotOwnedError(LOST, lock_name=self.name)
+        return acquisition.entries == 0
+
+    def _log_unconfirmed(self, failure: LockUnavailableError) -> None:
+        """The work is done. The error would look like one of `acquire`, and make callers repeat the work."""
+        _logger.warning("the release of the lock %r is not confirmed, so it may have to expire: %s", self.name, failure)
+
+    def _watch(self) -> None:
+        """Logs a loss of the caller's lock, also if it is not renewed. For the start of a `with` block."""
+        if self._acquisition is not None:
+            _losses.watch(self._acquisition)
+
     def _release_failed(self, failure: LockError, error: Optional[BaseException]) -> None:
         """Handles a failed release at the end of a `with` block, which `error` may have ended."""
         if not self.raise_on_release_error:
@@ -128,9 +150,14 @@ class BaseLock:
             raise failure
 
     @property
-    def _held(self) -> Optional[_native.Held]:
+    def _acquisition(self) -> Optional[Acquisition]:
         """What the calling thread or task has acquired."""
         raise NotImplementedError
+
+    @property
+    def _held(self) -> Optional[_native.Held]:
+        acquisition = self._acquisition
+        return None if acquisition is None else acquisition.held
 
     def _extension(
         self, held: Optional[_native.Held], additional_time: float, replace_ttl: bool
@@ -146,8 +173,14 @@ class BaseLock:
 
     @property
     def token(self) -> Optional[int]:
-        """The fencing token, to be sent with every read and write; `None` on Redis, Valkey and with `classic`."""
-        return None if self._held is None else self._held.token
+        """The fencing token, to be sent with every read and write; `None` on Redis, Valkey and with `classic`.
+
+        Raises `LockNotOwnedError` once the lock is lost.
+        """
+        held = self._held
+        if held is not None and held.remaining() == 0:
+            raise LockNotOwnedError(LOST, lock_name=self.name)
+        return None if held is None else held.token
 
     @property
     def remaining(self) -> float:
@@ -199,6 +232,7 @@ class BaseClient(Generic[L]):
             self._native = _native.Client(urls, cluster, node_timeout, to_bytes(key_prefix), tls, classic)
         except _native.Failure as failure:
             raise translate(failure) from None
+        self._acquisitions = Acquisitions()
 
     def lock(
         self,
@@ -219,6 +253,7 @@ class BaseClient(Generic[L]):
         max_hold: Optional[float] = None,
         renew: bool = True,
         at_least: Optional[float] = None,
+        reentrant: bool = False,
     ) -> L:
         """Describes a lock on one or several resources. Sends nothing yet.
 
@@ -227,7 +262,8 @@ class BaseClient(Generic[L]):
         `renew`: whether the lock is renewed until it is released, even if the program no longer has
         the object. Otherwise it ends after `timeout` seconds, unless `extend` is called.
         `lock_class`: keeps the order of redis-py's arguments, and must be `None`.
-        `raise_on_release_error`: whether a `with` block raises an error if its release fails.
+        `raise_on_release_error`: whether a `with` block raises an error if its lock was lost, and in
+        asyncio is cancelled at the loss.
         `sleep`: mean time between two attempts, in seconds. Holdfast servers have queues instead.
         `blocking`, `blocking_timeout`: whether to wait for the lock, and for how many seconds at most.
         `thread_local`: whether each thread that acquires the lock is an owner of its own. Otherwise
@@ -240,6 +276,8 @@ class BaseClient(Generic[L]):
         `at_least`: a lock that is released early stays taken until so many seconds after its grant,
         and then expires. `release` does not wait for that. Without a `blocking_timeout`, the others give
         up after a quarter of that time, and after 1 s at most.
+        `reentrant`: a thread or task that holds the resource through this client enters its own lock,
+        with the same token. The last one to leave releases it.
         """
         given = name if names is None else names
         if given is None or (name is not None and names is not None):
@@ -258,8 +296,9 @@ class BaseClient(Generic[L]):
             sleep,
             renew,
             at_least or 0.0,
+            reentrant,
         )
-        lock = self._lock(self._native, settings, blocking, blocking_timeout, thread_local)
+        lock = self._lock(self, settings, blocking, blocking_timeout, thread_local)
         lock.name, lock.raise_on_release_error = given, raise_on_release_error
         return lock
 
@@ -267,17 +306,47 @@ class BaseClient(Generic[L]):
         """An election. Who holds the returned lock leads. `holder` tells others its `value`."""
         return self.lock(name, timeout, value=value)
 
+    def synchronized(self, name: Union[str, Callable[..., Any]], **options: Any) -> Callable[[F], F]:
+        """A decorator that runs each call of a plain or async function in a `with` block of a lock.
 
-def shared_client(kind: Callable[..., Any], masters: Any, key_prefix: Name) -> Any:
+        `name` is a template such as `"orders:{order_id}"`, whose fields are the function's parameters.
+        Or it is a function of the same arguments that returns a resource, or a list of them.
+        `options` are those of `lock`.
+        """
+        # These modules import this one.
+        from . import Lock, asyncio
+
+        # A wrong option should fail here, and not at the first call.
+        self.lock("", **options)
+        for_threads, for_tasks = self._making(Lock), self._making(asyncio.Lock)
+
+        def decorate(function: F) -> F:
+            name_of = naming(name, function) if isinstance(name, str) else name
+            return under_lock(
+                function,
+                lambda *args, **kwargs: for_threads.lock(name_of(*args, **kwargs), **options),
+                lambda *args, **kwargs: for_tasks.lock(name_of(*args, **kwargs), **options),
+            )
+
+        return decorate
+
+    def _making(self, kind: Callable[..., Any]) -> BaseClient[Any]:
+        """A client with the same connections and acquisitions, whose locks are of this kind."""
+        client = copy.copy(self)
+        client._lock = kind
+        return client
+
+
+def shared_client(kind: Callable[..., Any], masters: Any, **options: Any) -> Any:
     """One client for all locks on the same servers: programs for other libraries have none of ours."""
     urls, tls = resolve(masters)
-    return _cached_client(kind, _Resolved(tuple(sorted(urls)), tls), key_prefix)
+    return _cached_client(kind, _Resolved(tuple(sorted(urls)), tls), **options)
 
 
-# Bounded, because credentials can change all the time. A lock keeps its client alive.
+# Bounded, because credentials can change all the time. A lock keeps its connections alive.
 @functools.lru_cache(maxsize=64)
-def _cached_client(kind: Callable[..., Any], nodes: _Resolved, key_prefix: Name) -> Any:
-    return kind(nodes, key_prefix=key_prefix, node_timeout=SHARED_NODE_TIMEOUT)
+def _cached_client(kind: Callable[..., Any], nodes: _Resolved, **options: Any) -> Any:
+    return kind(nodes, node_timeout=SHARED_NODE_TIMEOUT, **options)
 
 
 def to_holder(found: Any) -> Optional[Holder]:

@@ -11,12 +11,12 @@ It uses the same keys, so both can be in use at the same time. As there, a lock 
 
 from __future__ import annotations
 
-import functools
 import os
 from types import TracebackType
-from typing import Any, Callable, Iterable, Optional, Type, TypeVar, Union, cast
+from typing import Any, Callable, Iterable, Optional, Type, Union
 
 from . import Client, Lock, asyncio
+from ._decorators import F, under_lock
 from ._redis import node_of, several
 from .base import SHARED_NODE_TIMEOUT, shared_client
 from .errors import LockContendedError, LockError, LockNotOwnedError, LockUnavailableError
@@ -38,8 +38,6 @@ NODE_TIMEOUT = SHARED_NODE_TIMEOUT
 """How long to wait for one server, in seconds. It is pottery's own default."""
 
 FAILURES = (LockNotOwnedError, LockUnavailableError)
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 def _raises(blocking: bool, wait: Optional[float], wanted: Optional[bool]) -> Optional[bool]:
@@ -96,7 +94,8 @@ class _Base:
         self.context_manager_blocking = context_manager_blocking
         self.context_manager_timeout = context_manager_timeout
         servers = several(masters) or os.environ.get("REDIS_URL", "redis://localhost:6379/0")
-        client = shared_client(self._kind, servers, KEY_PREFIX)
+        # pottery reads the key with GET.
+        client = shared_client(self._kind, servers, key_prefix=KEY_PREFIX, classic=True)
         self._lock = client.lock(key, auto_release_time, thread_local=False, renew=False)
         self._extensions = 0
 
@@ -166,17 +165,17 @@ class Redlock(_Base):
             raise ExtendUnlockedLock(str(error)) from error
 
     def release(self, *, raise_on_redis_errors: Optional[bool] = None) -> None:
-        """Releases the lock."""
+        """Releases the lock. If too few servers answer, that is only logged."""
         try:
             self._lock.release()
-        except FAILURES as error:
-            self._check_servers(error, raise_on_redis_errors)
+        except LockNotOwnedError as error:
             raise ReleaseUnlockedLock(str(error)) from error
 
     def __enter__(self) -> Redlock:
         blocking, timeout = self.context_manager_blocking, self.context_manager_timeout
         if not self.acquire(blocking=blocking, timeout=timeout):
             raise QuorumNotAchieved(f"{self.key} could not be locked")
+        self._lock._watch()
         return self
 
     def __exit__(
@@ -224,17 +223,17 @@ class AIORedlock(_Base):
             raise ExtendUnlockedLock(str(error)) from error
 
     async def release(self, *, raise_on_redis_errors: Optional[bool] = None) -> None:
-        """Releases the lock."""
+        """Releases the lock. If too few servers answer, that is only logged."""
         try:
             await self._lock.release()
-        except FAILURES as error:
-            self._check_servers(error, raise_on_redis_errors)
+        except LockNotOwnedError as error:
             raise ReleaseUnlockedLock(str(error)) from error
 
     async def __aenter__(self) -> AIORedlock:
         blocking, timeout = self.context_manager_blocking, self.context_manager_timeout
         if not await self.acquire(blocking=blocking, timeout=timeout):
             raise QuorumNotAchieved(f"{self.key} could not be locked")
+        self._lock._watch()
         return self
 
     async def __aexit__(
@@ -243,7 +242,10 @@ class AIORedlock(_Base):
         error: Optional[BaseException],
         traceback: Optional[TracebackType],
     ) -> None:
-        await self.release()
+        try:
+            await self._lock.__aexit__(kind, error, traceback)
+        except LockNotOwnedError as lost:
+            raise ReleaseUnlockedLock(str(lost)) from lost
 
 
 def synchronize(
@@ -255,23 +257,16 @@ def synchronize(
     blocking: bool = True,
     timeout: float = -1,
 ) -> Callable[[F], F]:
-    """Lets only one thread of all machines run the decorated function at a time."""
-    # An iterator would be empty at the second call, which means the default server.
-    masters = several(masters)
-
-    def decorate(function: F) -> F:
-        @functools.wraps(function)
-        def synchronized(*args: Any, **kwargs: Any) -> Any:
-            with Redlock(
-                key=key,
-                masters=masters,
-                raise_on_redis_errors=raise_on_redis_errors,
-                auto_release_time=auto_release_time,
-                context_manager_blocking=blocking,
-                context_manager_timeout=timeout,
-            ):
-                return function(*args, **kwargs)
-
-        return cast(F, synchronized)
-
-    return decorate
+    """Lets only one thread or task of all machines run the decorated function at a time."""
+    options: Any = {
+        "key": key,
+        # An iterator would be empty at the second call, which means the default server.
+        "masters": several(masters),
+        "raise_on_redis_errors": raise_on_redis_errors,
+        "auto_release_time": auto_release_time,
+        "context_manager_blocking": blocking,
+        "context_manager_timeout": timeout,
+    }
+    return lambda function: under_lock(
+        function, lambda *_, **__: Redlock(**options), lambda *_, **__: AIORedlock(**options)
+    )

@@ -16,7 +16,9 @@ from typing import Any
 
 from . import Lock as _Lock
 from . import _native, asyncio
-from .base import BaseClient, BaseLock, Name, Settings, shared_client, to_bytes
+from ._redis import several
+from ._settings import Settings
+from .base import BaseClient, BaseLock, Name, shared_client, to_bytes
 from .errors import LockError, LockNotOwnedError
 
 __all__ = ["AsyncLock", "Lock", "LockError", "LockNotOwnedError"]
@@ -50,9 +52,13 @@ class _Base(BaseLock):
         thread_local: bool = True,
         raise_on_release_error: bool = True,
     ) -> None:
-        client = redis if isinstance(redis, BaseClient) else shared_client(BaseClient, redis, b"")
+        client = redis
+        if not isinstance(redis, BaseClient):
+            servers = several(redis)
+            # redis-py's own lock has one server, and reads the key with GET.
+            client = shared_client(BaseClient, servers, classic=len(servers) == 1)
         settings = Settings([to_bytes(name)], sleep=sleep, renew=not timeout)
-        super().__init__(client._native, settings, blocking, blocking_timeout, thread_local)
+        super().__init__(client, settings, blocking, blocking_timeout, thread_local)
         self.redis = redis
         self.name = name
         self.timeout = timeout

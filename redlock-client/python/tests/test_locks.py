@@ -102,8 +102,8 @@ def test_errors_say_what_is_wrong(client: Client) -> None:
         Client("redis://127.0.0.1:1").lock("a", blocking=False).acquire()
 
 
-def test_an_interrupt_ends_the_wait(client: Client) -> None:
-    with client.lock("interrupted"):
+def test_an_interrupt_ends_the_wait(client: Client, urls: List[str]) -> None:
+    with Client(urls, node_timeout=2).lock("interrupted"):
         timer = threading.Timer(0.2, signal.raise_signal, (signal.SIGINT,))
         other = client.lock("interrupted")
         with pytest.raises(KeyboardInterrupt):

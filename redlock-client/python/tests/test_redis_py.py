@@ -103,6 +103,21 @@ def test_a_program_for_asyncio_runs_with_a_changed_import(urls):
     asyncio.run(main())
 
 
+def test_the_originals_and_the_drop_ins_see_one_another(connection):
+    from redlock_client.redis_py import Lock
+
+    ours, theirs = Lock(connection, "beside", 20), connection.lock("beside", 20)
+    for holder, other in [(ours, theirs), (theirs, ours)]:
+        with holder:
+            assert other.locked() and not other.owned()
+        assert not other.locked()
+    with Client(connection, node_timeout=2).lock("beside"):
+        assert ours.locked()
+    with Redlock(key="beside", masters=[connection]):
+        # pottery's scripts compare this value with their own.
+        assert connection.get("redlock:beside")
+
+
 def locks_on(master, observer):
     """Whether pottery's lock by way of `master` is on the server of `observer`."""
     # Nothing may connect to a default server that the test has not started.
