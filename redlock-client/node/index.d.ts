@@ -32,7 +32,8 @@ export interface ExecutionStats {
   readonly votesAgainst: Map<IORedisClient, Error>;
 }
 
-export interface LockSettings {
+/** The settings of npm's `redlock`. */
+export interface RetrySettings {
   /** How often to try again; -1 and `Infinity` have no limit. On Holdfast the client waits in a queue
    * for as long as all retries would take. Default: 10. */
   retryCount?: number;
@@ -45,6 +46,10 @@ export interface LockSettings {
   /** Has no effect; for programs written for `redlock`. `using` extends the lock whenever a third of
    * its duration has passed. */
   automaticExtensionThreshold?: number;
+}
+
+/** A call refuses a setting that it does not know with `ConfigurationError`. */
+export interface LockSettings extends RetrySettings {
   /** Ends the wait for the lock. */
   signal?: AbortSignal;
   /** Readers hold the lock together, and exclude writers. Needs Holdfast servers. */
@@ -63,7 +68,13 @@ export interface LockSettings {
   atLeast?: number;
 }
 
-export interface Settings extends LockSettings {
+export interface UsingSettings extends LockSettings {
+  /** A call inside a routine that holds the resources through this client enters that lock, with the
+   * same token. The last one to leave releases it. Such calls do not exclude one another. */
+  reentrant?: boolean;
+}
+
+export interface Settings extends UsingSettings {
   /** The nodes are members of one Raft cluster, not independent servers. */
   cluster?: boolean;
   /** Locks on Holdfast are keys of `SET NX PX`, as on Redis, and have no token. Choose it while other
@@ -101,7 +112,8 @@ export class Lock {
   readonly resources: string[];
   /** Identifies this acquisition on the nodes. */
   readonly value: string;
-  /** The fencing token, to be sent with every read and write; `null` on Redis, Valkey and with `classic`. */
+  /** The fencing token, to be sent with every read and write; `null` on Redis, Valkey and with `classic`.
+   * Reading it throws `LockLostError` once the lock is lost. */
   readonly token: number | null;
   /** For how many milliseconds the lock is still held; 0 if it is not. */
   readonly remaining: number;
@@ -113,7 +125,8 @@ export class Lock {
   ending(margin: number): Promise<void>;
   /** Makes the lock last at least `duration` ms from now. */
   extend(duration: number): Promise<Lock>;
-  /** Rejects with `LockLostError` if the lock had been lost. */
+  /** Rejects with `LockLostError` if the lock had been lost. If too few nodes answer, it emits a
+   * `RedlockWarning` and resolves. The release is then repeated in the background. */
   release(): Promise<void>;
   /** Releases the lock at the end of a block with `await using`. */
   [Symbol.asyncDispose](): Promise<void>;
@@ -123,7 +136,7 @@ export class Lock {
 export type RedlockAbortSignal = AbortSignal & { readonly error?: Error };
 
 /** Emits `error` for each lock that could not be acquired, extended or released. This includes errors
- * that also reject a promise, and releases after `using` that too few nodes confirmed. */
+ * that also reject a promise, and releases that too few nodes confirmed. */
 export class Redlock extends EventEmitter {
   /** `nodes` are URLs such as `redis://host:6379`, or clients of ioredis. Every client must name the
    * same nodes. */
@@ -135,9 +148,9 @@ export class Redlock extends EventEmitter {
   /** Acquires all resources or none. The lock ends after `duration` ms, unless it is extended. */
   acquire(resources: string[], duration: number, settings?: LockSettings): Promise<Lock>;
   /** Does the same as `lock.extend(duration)`. */
-  extend(lock: Lock, duration: number, settings?: LockSettings): Promise<Lock>;
+  extend(lock: Lock, duration: number, settings?: RetrySettings): Promise<Lock>;
   /** Does the same as `lock.release()`. */
-  release(lock: Lock, settings?: LockSettings): Promise<void>;
+  release(lock: Lock, settings?: RetrySettings): Promise<void>;
   /** Runs `routine` under a lock that is renewed until it ends. `signal` is aborted if it is lost, and
    * then the promise rejects with `LockLostError`, even if `routine` has ended. */
   using<T>(
@@ -148,9 +161,19 @@ export class Redlock extends EventEmitter {
   using<T>(
     resources: string[],
     duration: number,
-    settings: LockSettings,
+    settings: UsingSettings,
     routine: (signal: RedlockAbortSignal, lock: Lock) => Promise<T>,
   ): Promise<T>;
+  /** A decorator that runs each call of a plain or async function, or of a method, as the routine of
+   * `using`. `resources` can be a function of the call's arguments. */
+  synchronized<Args extends unknown[] = any[]>(
+    resources: string | string[] | ((...args: Args) => string | string[]),
+    duration: number,
+    settings?: UsingSettings,
+  ): <This, Own extends [...Args, ...unknown[]], T>(
+    routine: (this: This, ...args: Own) => T,
+    context?: unknown,
+  ) => (this: This, ...args: Own) => Promise<Awaited<T>>;
   /** Who holds a resource, if a majority of the nodes names the same one; otherwise `null`. */
   holder(resource: string): Promise<Holder | null>;
   /** Takes a resource away from its holders. Returns whether there were any. */

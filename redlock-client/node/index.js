@@ -2,9 +2,12 @@
 // The interface of npm's `redlock`, on the Rust crate `redlock-client`.
 
 const { EventEmitter } = require('node:events');
+const { isGeneratorFunction } = require('node:util/types');
 
 const { resolveNodes } = require('./ioredis.js');
+const { Scope } = require('./nesting.js');
 const native = require('./redlock-client.node');
+const { checkSettings } = require('./settings.js');
 
 /** The base of all errors of this package. */
 class RedlockError extends Error {
@@ -40,10 +43,8 @@ const IOREDIS_NODE_TIMEOUT_MS = 1000;
 /** How often a waiting acquisition is asked for a warning. */
 const WARNING_INTERVAL_MS = 500;
 
-/** Leaves out settings without a value, which would replace their defaults. */
-function defined(settings) {
-  return Object.fromEntries(Object.entries(settings ?? {}).filter(([, value]) => value != null));
-}
+/** The acquisitions that were given up while they were still held. */
+const released = new WeakSet();
 
 /** Turns an error of the binding into one of the classes above. */
 function translated(error) {
@@ -58,6 +59,22 @@ async function call(promise) {
   } catch (error) {
     throw translated(error);
   }
+}
+
+function checked(settings, place) {
+  try {
+    return checkSettings(settings, place);
+  } catch (error) {
+    throw translated(error);
+  }
+}
+
+function lost() {
+  return new LockLostError('the lock was lost: stop touching the resource');
+}
+
+function warn(text) {
+  process.emitWarning(text, 'RedlockWarning');
 }
 
 class Lock {
@@ -79,8 +96,9 @@ class Lock {
     return this.#held.owner;
   }
 
-  /** The fencing token; `null` on Redis, Valkey and with `classic`. */
+  /** The fencing token; `null` on Redis, Valkey and with `classic`. Throws once the lock is lost. */
   get token() {
+    if (this.#held.remaining === 0 && !released.has(this.#held)) throw lost();
     return this.#held.token ?? null;
   }
 
@@ -109,7 +127,14 @@ class Lock {
   }
 
   async release() {
-    await this.#watched(call(this.#held.release()));
+    if (this.#held.remaining > 0) released.add(this.#held);
+    try {
+      await this.#watched(call(this.#held.release()));
+    } catch (error) {
+      if (error instanceof LockLostError) throw error;
+      // The work is done. The error would look like one of `acquire`, and make callers repeat the work.
+      warn(`the release of ${JSON.stringify(this.resources)} is not confirmed, so it may have to expire: ${error.message}`);
+    }
   }
 
   async [Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]() {
@@ -127,8 +152,9 @@ class Redlock extends EventEmitter {
 
   constructor(nodes, settings = {}) {
     super();
-    this.#settings = { ...DEFAULTS, ...defined(settings) };
-    this.#hasRetryCount = 'retryCount' in defined(settings);
+    const chosen = checked(settings, 'the constructor');
+    this.#settings = { ...DEFAULTS, ...chosen };
+    this.#hasRetryCount = 'retryCount' in chosen;
     const given = typeof nodes === 'string' ? [nodes] : [...nodes];
     this.#ioredis = given.filter((node) => typeof node !== 'string');
     // Writable, because a subclass may have such properties. Not enumerable, because logs would
@@ -167,10 +193,26 @@ class Redlock extends EventEmitter {
     }
   };
 
-  async #acquire(resources, duration, settings, renewed) {
-    const { signal, ...others } = { ...this.#settings, ...defined(settings) };
+  /** The settings of one call, with those of the client. */
+  #settingsFor(settings, place) {
+    const chosen = checked(settings, place);
+    const all = { ...this.#settings, ...chosen };
+    if (all.permits !== undefined && all.limit === undefined) {
+      throw new ConfigurationError('permits counts only in a semaphore: give its limit too');
+    }
     // A shortest hold brings its own short wait.
-    if (others.atLeast > 0 && !this.#hasRetryCount && settings?.retryCount == null) delete others.retryCount;
+    if (all.atLeast > 0 && !this.#hasRetryCount && !('retryCount' in chosen)) delete all.retryCount;
+    return all;
+  }
+
+  async #acquire(resources, duration, { signal, ...others }, renewed) {
+    const isEndless = others.retryCount < 0 || others.retryCount >= 2 ** 32;
+    for (const outer of isEndless && !signal ? Scope.around(this, resources) : []) {
+      if (await outer.blocksForEver(others)) {
+        throw new ConfigurationError(`the caller already holds ${JSON.stringify(outer.resources)}, and would wait `
+          + 'for itself: call using with { reentrant: true }, and with no further resources');
+      }
+    }
     signal?.throwIfAborted();
     let acquisition;
     try {
@@ -180,11 +222,11 @@ class Redlock extends EventEmitter {
     }
     const cancel = () => acquisition.cancel();
     signal?.addEventListener('abort', cancel, { once: true });
-    const warn = () => {
+    const passWarning = () => {
       const warning = acquisition.takeWarning();
-      if (warning) process.emitWarning(warning, 'RedlockWarning');
+      if (warning) warn(warning);
     };
-    const warnings = setInterval(warn, WARNING_INTERVAL_MS).unref();
+    const warnings = setInterval(passWarning, WARNING_INTERVAL_MS).unref();
     try {
       return await this.#watched(call(acquisition.run(renewed)));
     } catch (error) {
@@ -192,24 +234,26 @@ class Redlock extends EventEmitter {
       throw error;
     } finally {
       clearInterval(warnings);
-      warn();
+      passWarning();
       signal?.removeEventListener('abort', cancel);
     }
   }
 
   /** Acquires all resources or none. The lock ends after `duration` ms, unless it is extended. */
   async acquire(resources, duration, settings = {}) {
-    const held = await this.#acquire(resources, duration, settings, false);
+    const held = await this.#acquire(resources, duration, this.#settingsFor(settings, 'acquire'), false);
     return new Lock(this, held, resources, this.#watched);
   }
 
   /** Does the same as `lock.extend(duration)`. */
-  async extend(lock, duration) {
+  async extend(lock, duration, settings) {
+    checked(settings, 'extend');
     return lock.extend(duration);
   }
 
   /** Does the same as `lock.release()`. */
-  async release(lock) {
+  async release(lock, settings) {
+    checked(settings, 'release');
     return lock.release();
   }
 
@@ -218,30 +262,52 @@ class Redlock extends EventEmitter {
     if (typeof settings === 'function') {
       [settings, routine] = [{}, settings];
     }
+    const wanted = this.#settingsFor(settings, 'using');
+    const outer = wanted.reentrant && Scope.around(this, resources).find((one) => one.covers(resources, wanted));
+    if (outer && outer.held.remaining === 0) throw lost();
+    const scope = outer || await this.#open(resources, duration, wanted);
+    const { held, controller: { signal } } = scope;
+    const lock = new Lock(this, held, resources, this.#watched);
+    let result;
+    let isInTime;
+    try {
+      result = await scope.enter(() => routine(signal, lock));
+    } finally {
+      // The signal comes too late if nothing was awaited since the loss, or before the next renewal.
+      isInTime = scope.leave() ? await lock.release().then(() => true, () => false) : held.remaining > 0;
+    }
+    // Work that ended too late may have overlapped with that of the next holder.
+    if (!isInTime) throw signal.reason ?? lost();
+    return result;
+  }
+
+  /** Acquires a lock for `using`, and reports its loss. */
+  async #open(resources, duration, settings) {
     const held = await this.#acquire(resources, duration, settings, true);
-    const controller = new AbortController();
+    const scope = new Scope(this, held, resources, settings);
+    const { controller } = scope;
     // npm's redlock has the reason there.
     Object.defineProperty(controller.signal, 'error', { get: () => controller.signal.reason });
-    const lost = () => new LockLostError('the lock was lost: stop touching the resource');
-    let done = false;
-    const watch = held.lost().then(() => {
-      if (!done) controller.abort(lost());
+    held.lost().then(() => {
+      if (!released.has(held)) warn(`the lock on ${JSON.stringify(resources)} was lost: stop touching the resource`);
+      if (scope.entries > 0) controller.abort(lost());
     });
-    let released;
-    let result;
-    try {
-      result = await routine(controller.signal, new Lock(this, held, resources, this.#watched));
-      // Work that ended too late may have overlapped with that of the next holder.
-      controller.signal.throwIfAborted();
-    } finally {
-      done = true;
-      released = await this.#watched(call(held.release())).catch((error) => error);
-      await watch;
-    }
-    // The signal comes too late if nothing was awaited since the loss, or before the next renewal.
-    if (released instanceof LockLostError) throw lost();
-    // If too few nodes confirm the release, the work is done all the same. The lock ends by itself.
-    return result;
+    return scope;
+  }
+
+  /** A decorator that runs each call of a function or method as the routine of `using`. */
+  synchronized(resources, duration, settings = {}) {
+    checked(settings, 'using');
+    const redlock = this;
+    return (routine) => {
+      if (typeof routine !== 'function' || isGeneratorFunction(routine)) {
+        throw new ConfigurationError('synchronized needs a plain or async function');
+      }
+      return async function synchronized(...args) {
+        const names = [typeof resources === 'function' ? resources.apply(this, args) : resources].flat();
+        return redlock.using(names, duration, settings, () => routine.apply(this, args));
+      };
+    };
   }
 
   /** Who holds a resource, if a majority of the nodes names the same one; otherwise `null`. */

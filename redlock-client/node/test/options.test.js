@@ -34,6 +34,20 @@ test('a shortest hold implies a short wait, unless one is given', options, async
   await redlock.using(['once'], 5000, { retryCount: 100 }, async () => {});
 });
 
+test('settings that would have no effect are refused', options, async () => {
+  const refusal = (message) => ({ name: 'ConfigurationError', message });
+  assert.throws(() => new Redlock(urls, { at_least: 5 }), refusal(/at_least is no setting.*atLeast/));
+  const redlock = new Redlock(urls, { nodeTimeout: 2000, fenced: undefined });
+  await assert.rejects(redlock.acquire(['k'], 5000, { at_least: 5 }), refusal(/at_least/));
+  await assert.rejects(redlock.acquire(['k'], 5000, { reentrant: true }), refusal(/give it to using/));
+  await assert.rejects(redlock.acquire(['k'], 5000, { permits: 2 }), refusal(/limit/));
+  await assert.rejects(redlock.acquire(['k'], 5000, 3), refusal(/must be an object/));
+  await assert.rejects(redlock.using(['k'], 5000, { classic: true }, () => {}), refusal(/give it to the constructor/));
+  const lock = await redlock.acquire(['k'], 5000);
+  await assert.rejects(redlock.release(lock, { atLeast: 5 }), refusal(/give it to acquire/));
+  await redlock.release(lock, { retryCount: 0 });
+});
+
 test('a classic lock has no token, and excludes native ones', options, async () => {
   const classic = new Redlock(urls, { nodeTimeout: 2000, classic: true });
   const lock = await classic.acquire(['classic'], 60000);

@@ -16,6 +16,12 @@ export async function use(): Promise<number> {
     return held.value;
   });
   await redlock.using(['a'], 1000, { limit: 3, signal: AbortSignal.timeout(10) }, async () => {});
+  const ship = redlock.synchronized((id: number) => `orders:${id}`, 1000, { reentrant: true })(
+    (id: number, note: string) => note.repeat(id),
+  );
+  const count = redlock.synchronized('count', 1000)(async (step: number) => step + 1);
+  const shipped: string = await ship(await count(1), 'note');
+  await redlock.breakLock(shipped);
   const other = new Default(['redis://a'], {
     retryJitter: 9, driftFactor: 0.01, automaticExtensionThreshold: 9,
   });

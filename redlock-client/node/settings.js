@@ -1,0 +1,31 @@
+'use strict';
+// Refuses settings that would have no effect. A misspelt one would silently give a weaker lock.
+
+/** Those of npm's redlock, whose programs pass them to every call. */
+const OF_NPM = ['retryCount', 'retryDelay', 'retryJitter', 'driftFactor', 'automaticExtensionThreshold'];
+const OF_ACQUIRE = [...OF_NPM, 'signal', 'shared', 'limit', 'permits', 'value', 'fenced', 'atLeast'];
+const OF_USING = [...OF_ACQUIRE, 'reentrant'];
+const OF_CLIENT = [...OF_USING, 'cluster', 'classic', 'nodeTimeout', 'keyPrefix', 'ca'];
+
+const KNOWN = {
+  'the constructor': OF_CLIENT, using: OF_USING, acquire: OF_ACQUIRE, extend: OF_NPM, release: OF_NPM,
+};
+
+/**
+ * Returns the settings that have a value. The others would replace their defaults.
+ * @param {unknown} settings
+ * @param {keyof typeof KNOWN} place
+ * @returns {Record<string, unknown>}
+ */
+function checkSettings(settings, place) {
+  // The prefix is the kind of error, as in those of the binding.
+  if (typeof (settings ?? {}) !== 'object') throw new Error(`config:the settings of ${place} must be an object`);
+  const given = Object.entries(settings ?? {}).filter(([, value]) => value !== undefined && value !== null);
+  const [wrong] = given.find(([name]) => !KNOWN[place].includes(name)) ?? [];
+  if (wrong === undefined) return Object.fromEntries(given);
+  const [right] = Object.entries(KNOWN).reverse().find(([, names]) => names.includes(wrong)) ?? [];
+  const remedy = right ? `give it to ${right}` : `use ${KNOWN[place].join(', ')}`;
+  throw new Error(`config:${wrong} is no setting of ${place}: ${remedy}`);
+}
+
+module.exports = { checkSettings };
