@@ -80,6 +80,8 @@ export interface Settings extends UsingSettings {
   /** Locks on Holdfast are keys of `SET NX PX`, as on Redis, and have no token. Choose it while other
    * libraries lock the same names. */
   classic?: boolean;
+  /** Accepts locks that the nodes can drop while they are held, as behind Sentinels or by eviction. */
+  bestEffort?: boolean;
   /** How long to wait for the answer of one node, in ms. Default: a tenth of the duration, from 50 to
    * 500, or four measured round trips if that is longer; 1000 with clients of ioredis; 2000 for a cluster. */
   nodeTimeout?: number;

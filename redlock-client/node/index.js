@@ -165,13 +165,14 @@ class Redlock extends EventEmitter {
     });
     try {
       const { urls, tls, keyPrefix } = resolveNodes(given);
-      const { cluster, classic, ca } = this.#settings;
+      const { cluster, classic, bestEffort, ca } = this.#settings;
       const timeout = this.#ioredis.length > 0 && !cluster ? IOREDIS_NODE_TIMEOUT_MS : undefined;
       this.#client = new native.Client(urls, {
         ...tls,
         ...(ca !== undefined && { ca: String(ca), verify: true }),
         cluster,
         classic,
+        bestEffort,
         nodeTimeout: this.#settings.nodeTimeout ?? timeout,
         keyPrefix: keyPrefix + (this.#settings.keyPrefix ?? ''),
       });

@@ -5,7 +5,7 @@
 const OF_NPM = ['retryCount', 'retryDelay', 'retryJitter', 'driftFactor', 'automaticExtensionThreshold'];
 const OF_ACQUIRE = [...OF_NPM, 'signal', 'shared', 'limit', 'permits', 'value', 'fenced', 'atLeast'];
 const OF_USING = [...OF_ACQUIRE, 'reentrant'];
-const OF_CLIENT = [...OF_USING, 'cluster', 'classic', 'nodeTimeout', 'keyPrefix', 'ca'];
+const OF_CLIENT = [...OF_USING, 'cluster', 'classic', 'bestEffort', 'nodeTimeout', 'keyPrefix', 'ca'];
 
 const KNOWN = {
   'the constructor': OF_CLIENT, using: OF_USING, acquire: OF_ACQUIRE, extend: OF_NPM, release: OF_NPM,

@@ -8,7 +8,7 @@ pub(crate) mod ready;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::base::Stats;
+use crate::base::{Guarantee, Stats};
 use crate::redlock::Nodes;
 use crate::waiting::waiters::Waiters;
 
@@ -22,6 +22,8 @@ use crate::waiting::waiters::Waiters;
 pub struct RedLock {
     pub(crate) nodes: Arc<Nodes>,
     pub(crate) waiters: Arc<Waiters>,
+    /// The weakest guarantee that its locks accept by default.
+    pub(crate) require: Guarantee,
 }
 
 impl RedLock {

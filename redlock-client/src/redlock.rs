@@ -10,6 +10,7 @@ mod ballot;
 mod held;
 mod nodes;
 mod round;
+mod standing;
 mod timeout;
 mod window;
 
@@ -18,5 +19,6 @@ pub(crate) use attempt::Terms;
 pub(crate) use held::{Grant, Held};
 pub(crate) use nodes::Nodes;
 pub(crate) use round::{Round, Tally, Verdict};
+pub(crate) use standing::is_exclusive;
 pub(crate) use timeout::NodeTimeout;
 pub(crate) use window::{NoSlot, Slot};

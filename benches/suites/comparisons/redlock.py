@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import secrets
 import signal
+import time
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -23,6 +24,8 @@ from ..suite import Bench, Results, Row
 from ..table import middle, value_of
 
 SERVERS = 5
+# The drivers' TTL, and the second by which Redis may overstate its uptime. Younger servers count only together.
+SERVER_AGE_S = 11
 # Some libraries then need seconds for a grant.
 FAULT_STRETCH = 10
 LIBRARIES = ["rslock", "redsync", "redlock-client"]
@@ -95,6 +98,7 @@ def turn(driver: Sequence[str], load: Load, nodes: Sequence[Node], seconds: floa
 def measure(load: Load, bench: Bench) -> None:
     command = bench.peer() if load.on_redis or bench.options.on_redis else bench.ours()
     nodes = [bench.server(command).leader() for _ in range(SERVERS)]
+    time.sleep(SERVER_AGE_S)
     if load.fault:
         nodes[0].process.send_signal(load.fault)
     bench.results.releases.update(releases())

@@ -60,6 +60,7 @@ fn keeper() -> Result<&'static Runtime> {
 pub struct ClientSettings {
     pub cluster: Option<bool>,
     pub classic: Option<bool>,
+    pub best_effort: Option<bool>,
     pub node_timeout: Option<f64>,
     pub key_prefix: Option<String>,
     pub ca: Option<String>,
@@ -136,6 +137,9 @@ impl Client {
         }
         if settings.classic == Some(true) {
             builder = builder.classic();
+        }
+        if settings.best_effort == Some(true) {
+            builder = builder.best_effort();
         }
         if let Some(timeout) = settings.node_timeout {
             builder = builder.node_timeout(milliseconds(timeout)?);

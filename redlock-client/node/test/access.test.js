@@ -26,3 +26,10 @@ test('a long wait for unreachable servers emits a warning', async () => {
   assert.equal(warning.name, 'RedlockWarning');
   assert.ok(warning.message.includes(url), warning.message);
 });
+
+test('new servers count only together', options, async () => {
+  const urls = [await startServer(), await startServer(), await freePort()].map((port) => `redis://127.0.0.1:${port}`);
+  const settings = { nodeTimeout: 2000, retryCount: 0 };
+  await new Redlock(urls.slice(0, 2), settings).acquire(['both'], 600000);
+  await assert.rejects(new Redlock(urls, settings).acquire(['k'], 600000), /do not count for another \d+/);
+});

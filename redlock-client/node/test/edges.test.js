@@ -164,7 +164,8 @@ test('a client from Sentinels names their master', withIoredis, async (t) => {
   await start('redis-server', [configuration, '--sentinel'], sentinel);
   const sentinels = [{ host: '127.0.0.1', port: sentinel }];
   const redis = client(t, { sentinels, name: 'main', sentinelPassword: 's&1', db: 2 });
-  const lock = await new Redlock([redis]).acquire(['k'], 60000);
+  await assert.rejects(new Redlock([redis]).acquire(['k'], 60000), /bestEffort: true/);
+  const lock = await new Redlock([redis], { bestEffort: true }).acquire(['k'], 60000);
   assert.equal(await client(t, { port: master, db: 2 }).get('k'), lock.value);
 });
 

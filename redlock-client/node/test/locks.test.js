@@ -20,7 +20,8 @@ let redlock;
 
 before(async () => {
   if (!binary) return;
-  for (let count = 0; count < 3; count += 1) urls.push(`redis://127.0.0.1:${await startServer()}`);
+  // These count at once, as if they had run for long.
+  for (let count = 0; count < 3; count += 1) urls.push(`redis://127.0.0.1:${await startServer('--lock-quarantine', 'no')}`);
   redlock = new Redlock(urls, { nodeTimeout: 2000 });
 });
 

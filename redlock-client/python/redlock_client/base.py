@@ -208,6 +208,7 @@ class BaseClient(Generic[L]):
     `ca_pem` holds the certificates to trust instead of those of the system, and turns TLS on for all nodes.
     With `classic`, locks on Holdfast are keys of `SET NX PX`, as on Redis, and have no token. Choose it
     while other libraries lock the same names.
+    `best_effort` accepts locks that the nodes can drop, as behind Sentinels or by eviction.
 
     A node can also be a client of redis-py. Its address, credentials and settings for TLS are used,
     not its connections.
@@ -224,12 +225,13 @@ class BaseClient(Generic[L]):
         key_prefix: Name = b"",
         ca_pem: Optional[bytes] = None,
         classic: bool = False,
+        best_effort: bool = False,
     ) -> None:
         urls, tls = nodes if isinstance(nodes, _Resolved) else resolve(nodes)
         if ca_pem is not None:
             tls = (tls or Tls())._replace(ca_pem=ca_pem, verify=True)
         try:
-            self._native = _native.Client(urls, cluster, node_timeout, to_bytes(key_prefix), tls, classic)
+            self._native = _native.Client(urls, cluster, node_timeout, to_bytes(key_prefix), tls, classic, best_effort)
         except _native.Failure as failure:
             raise translate(failure) from None
         self._acquisitions = Acquisitions()

@@ -85,6 +85,7 @@ class _Base:
         num_extensions: int = 3,
         context_manager_blocking: bool = True,
         context_manager_timeout: float = -1,
+        best_effort: bool = False,
     ) -> None:
         self._check(context_manager_blocking, context_manager_timeout)
         self.key = KEY_PREFIX + key
@@ -95,7 +96,7 @@ class _Base:
         self.context_manager_timeout = context_manager_timeout
         servers = several(masters) or os.environ.get("REDIS_URL", "redis://localhost:6379/0")
         # pottery reads the key with GET.
-        client = shared_client(self._kind, servers, key_prefix=KEY_PREFIX, classic=True)
+        client = shared_client(self._kind, servers, key_prefix=KEY_PREFIX, classic=True, best_effort=best_effort)
         self._lock = client.lock(key, auto_release_time, thread_local=False, renew=False)
         self._extensions = 0
 
@@ -256,6 +257,7 @@ def synchronize(
     auto_release_time: float = 10,
     blocking: bool = True,
     timeout: float = -1,
+    best_effort: bool = False,
 ) -> Callable[[F], F]:
     """Lets only one thread or task of all machines run the decorated function at a time."""
     options: Any = {
@@ -266,6 +268,7 @@ def synchronize(
         "auto_release_time": auto_release_time,
         "context_manager_blocking": blocking,
         "context_manager_timeout": timeout,
+        "best_effort": best_effort,
     }
     return lambda function: under_lock(
         function, lambda *_, **__: Redlock(**options), lambda *_, **__: AIORedlock(**options)

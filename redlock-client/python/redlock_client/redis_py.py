@@ -51,12 +51,14 @@ class _Base(BaseLock):
         blocking_timeout: float | None = None,
         thread_local: bool = True,
         raise_on_release_error: bool = True,
+        *,
+        best_effort: bool = False,
     ) -> None:
         client = redis
         if not isinstance(redis, BaseClient):
             servers = several(redis)
             # redis-py's own lock has one server, and reads the key with GET.
-            client = shared_client(BaseClient, servers, classic=len(servers) == 1)
+            client = shared_client(BaseClient, servers, classic=len(servers) == 1, best_effort=best_effort)
         settings = Settings([to_bytes(name)], sleep=sleep, renew=not timeout)
         super().__init__(client, settings, blocking, blocking_timeout, thread_local)
         self.redis = redis

@@ -181,6 +181,7 @@ impl Client {
         key_prefix: Vec<u8>,
         tls: Option<TlsSettings>,
         classic: bool,
+        best_effort: bool,
     ) -> PyResult<Self> {
         let mut builder = RedLock::builder().nodes(nodes).key_prefix(key_prefix);
         if cluster {
@@ -188,6 +189,9 @@ impl Client {
         }
         if classic {
             builder = builder.classic();
+        }
+        if best_effort {
+            builder = builder.best_effort();
         }
         if let Some(timeout) = node_timeout {
             builder = builder.node_timeout(seconds(timeout)?);

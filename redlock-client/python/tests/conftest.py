@@ -11,7 +11,9 @@ from redlock_client import Client
 @pytest.fixture(scope="session")
 def urls():
     with ExitStack() as servers:
-        yield [f"redis://127.0.0.1:{servers.enter_context(server())}" for _ in range(3)]
+        # These count at once, as if they had run for long.
+        ports = [servers.enter_context(server("--lock-quarantine", "no")) for _ in range(3)]
+        yield [f"redis://127.0.0.1:{port}" for port in ports]
 
 
 @pytest.fixture

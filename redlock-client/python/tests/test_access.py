@@ -31,3 +31,11 @@ def test_a_long_wait_for_unreachable_servers_is_logged_once(caplog):
 
     assert [type(result) for result in asyncio.run(both())] == [LockUnavailableError] * 2
     assert sorted(text.split('"')[1] for text in caplog.messages if url in text) == ["task", "thread"]
+
+
+def test_new_servers_count_only_together():
+    with server() as one, server() as other:
+        urls = [f"redis://127.0.0.1:{port}" for port in (one, other, free_port())]
+        assert Client(urls[:2], node_timeout=2).lock("both", 600, renew=False).acquire(False)
+        with pytest.raises(LockUnavailableError, match=r"do not count for another \d+"):
+            Client(urls, node_timeout=2).lock("k", 600).acquire(False)

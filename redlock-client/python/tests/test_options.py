@@ -4,6 +4,7 @@ import time
 
 import pytest
 import redis
+from support import server
 
 from redlock_client import Client, LockUnsupportedError
 from redlock_client.redis_py import Lock
@@ -39,3 +40,12 @@ def test_redis_py_can_read_a_classic_lock(urls):
     assert not theirs.locked()
     with pytest.raises(LockUnsupportedError):
         classic.lock("classic", fenced=True).acquire()
+
+
+def test_a_server_that_evicts_needs_best_effort():
+    with server("--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru") as port:
+        url = f"redis://127.0.0.1:{port}"
+        with pytest.raises(LockUnsupportedError, match="best_effort=True"):
+            Lock(url, "k").acquire()
+        with Lock(url, "k", best_effort=True), Client(url, classic=True, best_effort=True).lock("other"):
+            pass

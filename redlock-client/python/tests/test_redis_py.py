@@ -118,11 +118,11 @@ def test_the_originals_and_the_drop_ins_see_one_another(connection):
         assert connection.get("redlock:beside")
 
 
-def locks_on(master, observer):
+def locks_on(master, observer, **options):
     """Whether pottery's lock by way of `master` is on the server of `observer`."""
     # Nothing may connect to a default server that the test has not started.
     assert ":6379" not in url_of(master)
-    with Redlock(key="there", masters={master}, context_manager_timeout=20):
+    with Redlock(key="there", masters={master}, context_manager_timeout=20, **options):
         return observer.exists("redlock:there") == 1
 
 
@@ -139,7 +139,10 @@ def test_a_client_from_sentinels_names_their_master(tmp_path):
     with running(command, master), running(["redis-server", configuration, "--sentinel"], port):
         sentinel = redis.Sentinel([("127.0.0.1", port)], sentinel_kwargs={"password": "s&1"})
         observer = redis.Redis("127.0.0.1", master, db=2, password="m/1")
-        assert locks_on(sentinel.master_for("main", password="m/1", db=2), observer)
+        named = sentinel.master_for("main", password="m/1", db=2)
+        with pytest.raises(LockUnsupportedError, match="best_effort=True"):
+            locks_on(named, observer)
+        assert locks_on(named, observer, best_effort=True)
         with pytest.raises(LockConfigError, match="master_for"):
             url_of(sentinel.slave_for("main"))
 

@@ -49,13 +49,14 @@ pub enum Error {
         "the lock is no longer held: stop touching the resource; to go on, acquire the lock again"
     )]
     Lost,
-    /// Nodes that lost their locks in a restart refuse new ones until every lost lock must have
-    /// expired.
+    /// Nodes may have lost their locks in a restart, and do not count until every lost lock must have
+    /// expired. Either they refuse, or they are younger than the TTL and another node does not answer.
     #[error(
-        "nodes that restarted without their locks refuse new ones for another {retry_after:?}: retry then"
+        "nodes that may have lost their locks in a restart do not count for another {retry_after:?}: \
+         retry then, and check that all nodes answer"
     )]
     Quarantined {
-        /// Time until a quorum is possible again, as reported by the nodes.
+        /// Time until a quorum is possible again.
         retry_after: Duration,
     },
     /// The nodes cannot do what the lock asks for, so trying again does not help. For example,
@@ -68,7 +69,7 @@ pub enum Error {
     },
     /// The nodes cannot give the guarantee that [`Lock::require`](crate::Lock::require) asks for,
     /// so trying again does not help.
-    #[error("these nodes cannot give the guarantee {wanted:?}, only {best:?}: {}", list(.nodes))]
+    #[error("these nodes cannot give the guarantee {wanted:?}, only {best:?}: {}{}", list(.nodes), remedy(*.best))]
     GuaranteeUnavailable {
         /// The guarantee that was asked for.
         wanted: Guarantee,
@@ -112,6 +113,18 @@ impl Error {
 /// Lists the entries with semicolons in between.
 fn list(entries: &[impl ToString]) -> String {
     entries.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+}
+
+/// How to lock on nodes that give no more than `best`, as the end of a sentence.
+fn remedy(best: Guarantee) -> &'static str {
+    match best {
+        Guarantee::BestEffort => {
+            "; they can drop a held lock, in a failover or unless maxmemory-policy is noeviction: to \
+             accept that, add .best_effort() to the builder (Python: best_effort=True, Node.js: \
+             bestEffort: true, holdfast-lock: --best-effort)"
+        }
+        _ => "",
+    }
 }
 
 /// What to do about these nodes, as the end of a sentence.

@@ -4,10 +4,11 @@
 #[derive(PartialOrd, Ord, Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum Guarantee {
-    /// As [`Lease`](Self::Lease), but only as long as no replica takes over that lacks the lock.
+    /// As [`Lease`](Self::Lease), but the majority includes a node that can lose a held lock, so
+    /// another owner may get it too. Such a lock is refused unless the program asks for it.
     ///
-    /// The lock needs a node behind Sentinels or a Redis Cluster for its majority. Their replicas
-    /// lag behind their masters, so after a fail-over another owner may get the lock too.
+    /// These are nodes behind Sentinels or a Redis Cluster, whose replicas lag, and servers that evict
+    /// classic keys. A server that has started within the TTL is one too, unless all nodes grant.
     BestEffort,
     /// Mutual exclusion as long as clocks run at about the same rate and nothing that the holder
     /// does takes effect after its deadline. A holder that is paused between checking

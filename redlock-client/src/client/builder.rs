@@ -4,11 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::{Counters, Error};
+use crate::base::{Counters, Error, Guarantee};
 use crate::client::RedLock;
 use crate::net::address::{
     Address, Endpoint, Membership, Names, NodeKind, Peers, Routes, Target, shown,
 };
+use crate::net::connection::retention::Retention;
 use crate::net::connection::round_trip::RoundTrip;
 use crate::net::connection::settings::{LastDialect, NodeConfig, Reach, Reached};
 use crate::net::node::Node;
@@ -37,6 +38,7 @@ pub struct Builder {
     urls: Vec<String>,
     cluster: bool,
     classic: bool,
+    require: Guarantee,
     node_timeout: Option<Duration>,
     connect_timeout: Duration,
     silence_timeout: Option<Duration>,
@@ -53,6 +55,7 @@ impl Default for Builder {
             urls: Vec::new(),
             cluster: false,
             classic: false,
+            require: Guarantee::Lease,
             node_timeout: None,
             connect_timeout: CONNECT_TIMEOUT_DEFAULT,
             silence_timeout: None,
@@ -72,6 +75,7 @@ impl fmt::Debug for Builder {
             .field("urls", &self.urls.iter().map(|url| shown(url)).collect::<Vec<_>>())
             .field("cluster", &self.cluster)
             .field("classic", &self.classic)
+            .field("require", &self.require)
             .field("node_timeout", &self.node_timeout)
             .field("connect_timeout", &self.connect_timeout)
             .field("silence_timeout", &self.silence_timeout)
@@ -93,8 +97,8 @@ impl Builder {
     ///
     /// Several servers can be one node: `redis+sentinel://host,host/master` is the master that
     /// these Sentinels name, and `redis+cluster://host,host` a Redis Cluster. A replica that takes
-    /// over there may lack the latest locks, so see
-    /// [`Guarantee::BestEffort`](crate::Guarantee::BestEffort).
+    /// over there may lack the latest locks, so such a node counts only with
+    /// [`best_effort`](Self::best_effort).
     pub fn node(mut self, url: impl Into<String>) -> Self {
         self.urls.push(url.into());
         self
@@ -109,7 +113,7 @@ impl Builder {
 
     /// Treats all named nodes as members of one Raft cluster of Holdfast servers, not as
     /// independent servers. Its locks are
-    /// [`Guarantee::Linearizable`](crate::Guarantee::Linearizable).
+    /// [`Guarantee::Linearizable`].
     ///
     /// The client prefers the leader, and moves to another named member if its own stops serving.
     /// So name all members, or a load balancer. Members of different clusters are an
@@ -126,10 +130,17 @@ impl Builder {
     /// native holders exclude one another.
     ///
     /// Everything that needs Holdfast servers is then unavailable: there are no tokens or queues,
-    /// and the guarantee is [`Guarantee::Lease`](crate::Guarantee::Lease). Give independent servers
+    /// and the guarantee is [`Guarantee::Lease`]. Give servers without a synced journal
     /// `lock-quarantine-scope all`, so that their quarantine covers these keys.
     pub fn classic(mut self) -> Self {
         self.classic = true;
+        self
+    }
+
+    /// Accepts locks that are only [`Guarantee::BestEffort`], and so can have two holders. Choose it
+    /// if a lock only saves duplicate work.
+    pub fn best_effort(mut self) -> Self {
+        self.require = Guarantee::BestEffort;
         self
     }
 
@@ -253,6 +264,7 @@ impl Builder {
             is_classic: self.classic,
             dialect: LastDialect::default(),
             reach: Reach::default(),
+            retention: Retention::default(),
             round_trip: RoundTrip::default(),
             memory: None,
             tls: tls.clone(),
@@ -272,7 +284,7 @@ impl Builder {
         let list = configs.into_iter().map(Node::new).collect();
         let nodes = Nodes::new(list, peers, node_timeout, self.key_prefix, counters);
         let waiters = Waiters::new(self.retry, self.queueing && !self.in_memory);
-        Ok(RedLock { nodes: Arc::new(nodes), waiters: Arc::new(waiters) })
+        Ok(RedLock { nodes: Arc::new(nodes), waiters: Arc::new(waiters), require: self.require })
     }
 
     fn check_timeouts(&self) -> Result<(), Error> {

@@ -108,7 +108,7 @@ impl Latch {
     /// # Cancel safety
     /// Safe to drop.
     pub async fn wait(&self) -> Result<(), Error> {
-        let RedLock { nodes, waiters } = &self.client;
+        let RedLock { nodes, waiters, .. } = &self.client;
         let mut known = BTreeSet::new();
         // Kept between the waits, so that no ring is missed.
         let mut bell = None;
@@ -171,7 +171,7 @@ impl Latch {
             )));
         }
         let ttl = Ttl::new(self.ttl)?;
-        let RedLock { nodes, waiters } = &self.client;
+        let RedLock { nodes, waiters, .. } = &self.client;
         let retry = waiters.retry.unwrap_or_default();
         let mut retries = 0;
         loop {

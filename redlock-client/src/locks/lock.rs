@@ -63,7 +63,7 @@ pub struct Lock {
     retry: Option<Retry>,
     /// Whether the caller asked for two modes at once.
     ambiguous: bool,
-    require: Option<Guarantee>,
+    require: Guarantee,
     at_least: Duration,
     max_hold: Option<Duration>,
 }
@@ -71,6 +71,7 @@ pub struct Lock {
 impl Lock {
     pub(crate) fn new(client: RedLock, keys: Vec<Bytes>, ttl: Duration) -> Self {
         let retry = client.waiters.retry;
+        let require = client.require;
         let wanted = Wanted { keys, ..Wanted::default() };
         Self {
             client,
@@ -78,7 +79,7 @@ impl Lock {
             ttl,
             retry,
             ambiguous: false,
-            require: None,
+            require,
             at_least: Duration::ZERO,
             max_hold: None,
         }
@@ -125,13 +126,14 @@ impl Lock {
         self
     }
 
-    /// Makes acquiring fail if the lock would have a weaker guarantee than this.
+    /// Makes acquiring fail if the lock would have a weaker guarantee than this. Default:
+    /// [`Guarantee::Lease`], unless the client accepts [`best_effort`](crate::Builder::best_effort).
     ///
     /// Without this setting, the guarantee can vary if some of the nodes are Redis or Valkey:
     /// [`Guarantee::FencedQuorum`] if a majority of Holdfast nodes answers, and
     /// [`Guarantee::Lease`] otherwise.
     pub fn require(mut self, guarantee: Guarantee) -> Self {
-        self.require = Some(guarantee);
+        self.require = guarantee;
         self
     }
 
@@ -396,7 +398,7 @@ impl Lock {
                 self.at_least
             )));
         }
-        if self.require == Some(Guarantee::Linearizable) && !self.client.nodes.is_cluster() {
+        if self.require == Guarantee::Linearizable && !self.client.nodes.is_cluster() {
             // Independent servers never can, whatever they are.
             return Err(Error::GuaranteeUnavailable {
                 wanted: Guarantee::Linearizable,

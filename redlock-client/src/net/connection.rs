@@ -11,5 +11,6 @@ pub(crate) mod lane;
 pub(crate) mod link;
 pub(crate) mod locate;
 pub(crate) mod rescue;
+pub(crate) mod retention;
 pub(crate) mod round_trip;
 pub(crate) mod settings;

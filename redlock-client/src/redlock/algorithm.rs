@@ -30,6 +30,7 @@ pub(crate) async fn redlock(
     attempt.ask_all_nodes();
 
     // 3. The lock needs a majority. Wait until it has granted, or no longer can.
+    //    A node that may have lost its locks within the last TTL counts only if all nodes grant.
     let mut step = attempt.count_answers().await;
 
     // Fencing: a majority must accept the greatest of its tokens. Later holders then get a greater one.

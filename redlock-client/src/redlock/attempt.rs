@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::base::{BootInstant, Error, Guarantee, Ttl};
-use crate::net::protocol::{Answer, Outcomes, Verb};
+use crate::net::protocol::{Answer, Outcome, Outcomes, Verb};
 use crate::redlock::across;
 use crate::redlock::ballot::{Ballot, Step};
 use crate::redlock::held::{Grant, Held};
@@ -21,7 +21,8 @@ pub(crate) struct Terms {
     pub(crate) ttl: Ttl,
     /// The TTL as the caller wrote it, for errors.
     pub(crate) ttl_asked: Duration,
-    pub(crate) require: Option<Guarantee>,
+    /// The weakest guarantee that will do.
+    pub(crate) require: Guarantee,
 }
 
 /// One attempt in progress.
@@ -51,8 +52,9 @@ impl Attempt {
     ) -> Result<Self, Error> {
         let nodes = held.nodes();
         let mut ballot = Ballot::new(&nodes.dialects(), held.claim().quorum(), terms.require)
-            .with_forgetful(nodes.forgetful());
+            .with_standings(nodes.standings(terms.ttl));
         if ballot.step() == Step::Failed {
+            nodes.recheck_forgetful();
             return Err(ballot.error(&nodes.labels()));
         }
         let (outcomes, answers) = mpsc::unbounded_channel();
@@ -99,7 +101,7 @@ impl Attempt {
                 return step;
             }
             let mut by = self.deadline;
-            if self.hedge_at.is_none() && self.ballot.tally.is_explained() {
+            if self.hedge_at.is_none() && self.ballot.is_split() {
                 // A quorum has answered, but not alike. The others may be dead, and must not cost
                 // all the time that the TTL allows.
                 by = by.min(self.asked_at + self.held.nodes().timeout());
@@ -110,13 +112,19 @@ impl Attempt {
                     // Boxed, so that the futures of all other attempts stay small.
                     let outcome = Box::pin(across::take(&self.held, self.held.ttl(), by)).await;
                     self.answers.count(&outcome);
-                    self.ballot.record(node, outcome);
+                    self.record(node, outcome);
                 }
-                Some((node, outcome)) => self.ballot.record(node, outcome),
+                Some((node, outcome)) => self.record(node, outcome),
                 None if hedge_at.is_some() => self.ballot.raise(),
                 None => self.ballot.time_is_up(),
             }
         }
+    }
+
+    fn record(&mut self, node: usize, outcome: Outcome) {
+        // The answer may come from a server that has restarted since the attempt began.
+        self.ballot.set_standing(node, self.held.nodes().standing(node, self.held.ttl()));
+        self.ballot.record(node, outcome);
     }
 
     pub(crate) fn note_round_trip(&self, elapsed: Duration) {
@@ -125,7 +133,8 @@ impl Attempt {
 
     pub(crate) fn grant(self, token: Option<u64>, ends_at: BootInstant) -> Grant {
         let guarantee = match token {
-            None => self.ballot.lease_guarantee(),
+            _ if !self.ballot.is_exclusive() => Guarantee::BestEffort,
+            None => Guarantee::Lease,
             Some(_) if self.held.nodes().is_cluster() => Guarantee::Linearizable,
             Some(_) => Guarantee::FencedQuorum,
         };
@@ -137,7 +146,7 @@ impl Attempt {
     pub(crate) async fn explain_failure(&mut self) -> Error {
         while !self.ballot.tally.is_explained() {
             match self.answers.next(self.deadline).await {
-                Some((node, outcome)) => self.ballot.record(node, outcome),
+                Some((node, outcome)) => self.record(node, outcome),
                 None => self.ballot.time_is_up(),
             }
         }

@@ -9,11 +9,14 @@
 //! so the later one has the greater token.
 //!
 //! Nodes without tokens (Redis, Valkey) count only for a plain RedLock, which is a lease without a
-//! token.
+//! token. Before either, the grants must [exclude](super::standing) every other holder.
+
+use std::time::Duration;
 
 use crate::base::{Error, Guarantee, quorum};
 use crate::net::protocol::{Answer, Cause, Dialect, Outcome};
 use crate::redlock::round::Tally;
+use crate::redlock::standing::{Standing, is_exclusive};
 
 /// What to do next.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,11 +46,12 @@ pub(crate) struct Ballot {
     phases: Vec<Phase>,
     /// Nodes known to have no tokens.
     plain: Vec<bool>,
-    /// Nodes on which a replica that lacks the lock can take over.
-    forgetful: Vec<bool>,
+    standings: Vec<Standing>,
+    /// Whether the grants have excluded every other holder. A fence that fails does not undo that.
+    is_exclusive: bool,
     /// Number of nodes that must fence.
     fences: usize,
-    require: Option<Guarantee>,
+    require: Guarantee,
     token: Option<u64>,
 }
 
@@ -57,31 +61,46 @@ impl Ballot {
     pub(crate) fn new(
         dialects: &[Option<Dialect>],
         quorum_size: usize,
-        require: Option<Guarantee>,
+        require: Guarantee,
     ) -> Self {
         let nodes = dialects.len();
         Self {
             tally: Tally::new(nodes, quorum_size),
             phases: vec![Phase::None; nodes],
             plain: dialects.iter().map(|d| *d == Some(Dialect::Plain)).collect(),
-            forgetful: vec![false; nodes],
+            standings: vec![Standing::Reliable; nodes],
+            is_exclusive: false,
             fences: quorum_size.max(quorum(nodes)),
             require,
             token: None,
         }
     }
 
-    /// Records on which nodes a replica that lacks the lock can take over.
-    pub(crate) fn with_forgetful(mut self, forgetful: Vec<bool>) -> Self {
-        self.forgetful = forgetful;
+    pub(crate) fn with_standings(mut self, standings: Vec<Standing>) -> Self {
+        self.standings = standings;
         self
     }
 
-    /// What a lock without a token guarantees after these answers.
-    pub(crate) fn lease_guarantee(&self) -> Guarantee {
-        let is_reliable = |node: &usize| self.holds(*node) && !self.forgetful[*node];
-        let reliable = (0..self.phases.len()).filter(is_reliable).count();
-        if reliable >= self.tally.quorum() { Guarantee::Lease } else { Guarantee::BestEffort }
+    pub(crate) fn set_standing(&mut self, node: usize, standing: Standing) {
+        self.standings[node] = standing;
+    }
+
+    pub(crate) fn is_exclusive(&self) -> bool {
+        self.is_exclusive
+    }
+
+    /// Whether a quorum has granted, but too few of its nodes count.
+    fn has_doubtful_quorum(&self) -> bool {
+        !self.is_exclusive && self.tally.done() >= self.tally.quorum()
+    }
+
+    /// Whether a quorum has answered, and not alike.
+    pub(crate) fn is_split(&self) -> bool {
+        self.tally.is_explained() && !self.has_doubtful_quorum()
+    }
+
+    fn is_open(&self, node: usize) -> bool {
+        self.tally.outcomes()[node].is_none()
     }
 
     fn holds(&self, node: usize) -> bool {
@@ -132,6 +151,19 @@ impl Ballot {
 
     /// Decides the next step from all answers so far. Marks the nodes of [`Step::Fence`] as asked.
     pub(crate) fn step(&mut self) -> Step {
+        let quorum = self.tally.quorum();
+        self.is_exclusive |= is_exclusive(&self.standings, |node| self.holds(node), quorum);
+        if self.is_exclusive || self.require == Guarantee::BestEffort {
+            return self.step_towards_token();
+        }
+        // No token is chosen yet, so that it exceeds that of the one node which may remember.
+        let may_grant = |node| self.holds(node) || self.is_open(node);
+        let is_possible = is_exclusive(&self.standings, may_grant, quorum)
+            && (!self.needs_token() || self.fences_possible() >= self.fences);
+        if is_possible { Step::Wait } else { Step::Failed }
+    }
+
+    fn step_towards_token(&mut self) -> Step {
         if self.token.is_none() && self.tokens().count() >= self.fences {
             self.token = self.tokens().max();
         }
@@ -171,11 +203,13 @@ impl Ballot {
         let lease_will_do = !self.needs_token();
         let mixed = self.plain.contains(&true);
         if lease_will_do && mixed {
-            let counts =
-                |node: &usize| self.require != Some(Guarantee::Lease) || !self.forgetful[*node];
+            let counts = |node: &usize| {
+                self.require == Guarantee::BestEffort
+                    || self.standings[*node] != Standing::Forgetful
+            };
             let nodes = || (0..self.phases.len()).filter(counts);
             let held = nodes().filter(|node| self.holds(*node)).count();
-            let open = nodes().filter(|node| self.tally.outcomes()[*node].is_none()).count();
+            let open = nodes().filter(|node| self.is_open(*node)).count();
             if held >= self.tally.quorum() {
                 return Step::Won(None);
             }
@@ -187,31 +221,58 @@ impl Ballot {
     }
 
     fn needs_token(&self) -> bool {
-        matches!(self.require, Some(Guarantee::FencedQuorum | Guarantee::Linearizable))
+        self.require >= Guarantee::FencedQuorum
     }
 
     /// Explains why the ballot failed.
     pub(crate) fn error(&self, labels: &[&str]) -> Error {
         let without_tokens = self.plain.iter().filter(|plain| **plain).count();
-        if let Some(wanted) = self.require.filter(|_| self.needs_token())
-            && self.plain.len() - without_tokens < self.fences
-        {
+        if self.needs_token() && self.plain.len() - without_tokens < self.fences {
             let nodes = labels.iter().zip(&self.plain).filter(|(_, plain)| **plain);
             let nodes = nodes.map(|(label, _)| (*label).to_owned()).collect();
+            let wanted = self.require;
             return Error::GuaranteeUnavailable { wanted, best: Guarantee::Lease, nodes };
         }
-        let forgetful = self.forgetful.iter().filter(|forgetful| **forgetful).count();
-        if self.require == Some(Guarantee::Lease)
-            && self.plain.len() - forgetful < self.tally.quorum()
-        {
-            let nodes = labels.iter().zip(&self.forgetful).filter(|(_, forgetful)| **forgetful);
+        if self.require == Guarantee::BestEffort {
+            return self.tally.acquire_error(labels);
+        }
+        if !is_exclusive(&self.standings, |_| true, self.tally.quorum()) {
+            let nodes = labels.iter().zip(&self.standings);
+            let forgetful = nodes.filter(|(_, standing)| **standing == Standing::Forgetful);
             return Error::GuaranteeUnavailable {
-                wanted: Guarantee::Lease,
+                wanted: self.require,
                 best: Guarantee::BestEffort,
-                nodes: nodes.map(|(label, _)| (*label).to_owned()).collect(),
+                nodes: forgetful.map(|(label, _)| (*label).to_owned()).collect(),
             };
         }
+        if self.has_doubtful_quorum() {
+            return self.doubt_error(labels);
+        }
         self.tally.acquire_error(labels)
+    }
+
+    /// Explains why a quorum of grants was not enough.
+    fn doubt_error(&self, labels: &[&str]) -> Error {
+        let outcomes = self.tally.outcomes();
+        let held = outcomes.iter().filter(|it| **it == Some(Ok(Answer::Foreign))).count();
+        if held > 0 {
+            return Error::Contended { granted: self.tally.done(), held, quorum: outcomes.len() };
+        }
+        let mut tally = self.tally.clone();
+        for node in (0..outcomes.len()).filter(|node| self.holds(*node)) {
+            match self.standings[node] {
+                Standing::Reliable => {}
+                Standing::Young(left) => {
+                    let left_ms = u64::try_from(left.as_millis() + 1).unwrap_or(u64::MAX);
+                    tally.record(node, Ok(Answer::Quarantined(Duration::from_millis(left_ms))));
+                }
+                Standing::Forgetful => {
+                    let why = "it can drop a held lock, and counts only with best_effort";
+                    tally.record(node, Err(Cause::Refused(why.to_owned())));
+                }
+            }
+        }
+        tally.acquire_error(labels)
     }
 
     /// The tokens under which nodes now hold the lock.
@@ -250,7 +311,7 @@ mod tests {
     }
 
     fn ballot(nodes: usize) -> Ballot {
-        Ballot::new(&vec![None; nodes], quorum(nodes), None)
+        Ballot::new(&vec![None; nodes], quorum(nodes), Guarantee::Lease)
     }
 
     fn after(ballot: &mut Ballot, outcomes: &[(usize, Outcome)]) -> Step {
@@ -320,8 +381,7 @@ mod tests {
         after(&mut mixed, &four);
         assert_eq!(after(&mut mixed, &[(4, grant(4))]), Step::Fence(4, vec![2, 3]));
 
-        let strict = Some(Guarantee::FencedQuorum);
-        let mut strict = Ballot::new(&[None; 3], 2, strict);
+        let mut strict = Ballot::new(&[None; 3], 2, Guarantee::FencedQuorum);
         assert_eq!(after(&mut strict, &[(0, OK), (1, OK)]), Step::Failed);
         let error = strict.error(&["a", "b", "c"]);
         assert!(
@@ -329,6 +389,26 @@ mod tests {
             "{error}"
         );
         assert!(!error.is_transient());
+    }
+
+    #[test]
+    fn young_nodes_need_the_grant_and_the_token_of_the_one_that_remembers() {
+        let young = |ms| Standing::Young(Duration::from_millis(ms));
+        let restarted = || {
+            let mut three =
+                ballot(3).with_standings(vec![young(399), young(899), Standing::Reliable]);
+            assert_eq!(after(&mut three, &[(0, grant(1)), (1, grant(1))]), Step::Wait);
+            three
+        };
+        assert_eq!(after(&mut restarted(), &[(2, grant(9))]), Step::Fence(9, vec![0, 1]));
+        let error = |outcome| {
+            let mut three = restarted();
+            assert_eq!(after(&mut three, &[(2, outcome)]), Step::Failed);
+            three.error(&["a", "b", "c"])
+        };
+        assert!(matches!(error(HELD), Error::Contended { granted: 2, held: 1, quorum: 3 }));
+        let Error::Quarantined { retry_after } = error(DOWN) else { panic!("no time is named") };
+        assert_eq!(retry_after.as_millis(), 900);
     }
 
     #[test]

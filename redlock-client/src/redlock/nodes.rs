@@ -9,13 +9,15 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout_at};
 
-use crate::base::{Counters, Error, Owner, Ttl, quorum};
+use crate::base::{BootInstant, Counters, Error, Owner, Ttl, quorum};
 use crate::net::address::{NodeKind, Peers};
+use crate::net::connection::retention::Known;
 use crate::net::connection::round_trip::RoundTrip;
 use crate::net::connection::settings::Reached;
 use crate::net::node::Node;
 use crate::net::protocol::{Claim, Dialect, Outcomes, Request, Verb};
 use crate::redlock::round::{Round, Tally};
+use crate::redlock::standing::Standing;
 use crate::redlock::timeout::NodeTimeout;
 use crate::redlock::window::Window;
 
@@ -25,6 +27,8 @@ const STRAGGLER_PATIENCE: Duration = Duration::from_millis(50);
 /// Lower limit of the time within which the nodes should have noticed the same event. Timers are no
 /// more precise than that.
 const SPREAD_MIN: Duration = Duration::from_millis(2);
+/// A program whose every lock is refused opens a connection at most this often.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The nodes, with what all locks of one client share.
 pub(crate) struct Nodes {
@@ -37,7 +41,7 @@ pub(crate) struct Nodes {
     /// How long attempts take until they are decided.
     pub(crate) round_trip: RoundTrip,
     majority_window: Arc<Window>,
-    /// For semaphores that need more than a majority. One silent node stalls them, and that must
+    /// For attempts that need more than a majority. One silent node stalls them, and that must
     /// not hold up other locks.
     supermajority_window: Arc<Window>,
     /// Held from WATCH to EXEC, because all tasks share the connection and so its watched keys.
@@ -322,9 +326,43 @@ impl Nodes {
         self.list[0].config().is_classic
     }
 
-    /// Whether each node can lose its latest locks when a replica takes over.
-    pub(crate) fn forgetful(&self) -> Vec<bool> {
-        self.list.iter().map(|node| node.config().kind.may_forget()).collect()
+    /// What a grant for `ttl` is worth now. A node that has never answered may turn out reliable.
+    pub(crate) fn standing(&self, node: usize, ttl: Ttl) -> Standing {
+        let Some(known) = self.list[node].config().retention.get() else {
+            return Standing::Reliable;
+        };
+        let left = ttl.as_duration().saturating_sub(known.age(BootInstant::now()));
+        match left {
+            _ if known.may_drop => Standing::Forgetful,
+            Duration::ZERO => Standing::Reliable,
+            _ => Standing::Young(left),
+        }
+    }
+
+    pub(crate) fn standings(&self, ttl: Ttl) -> Vec<Standing> {
+        (0..self.count()).map(|node| self.standing(node, ttl)).collect()
+    }
+
+    /// How many nodes must grant a lock: its `quorum`, or all while too few are reliable.
+    pub(crate) fn needed(&self, quorum: usize, ttl: Ttl) -> usize {
+        let is_reliable = |node: &usize| self.standing(*node, ttl) == Standing::Reliable;
+        if (0..self.count()).filter(is_reliable).count() < quorum { self.count() } else { quorum }
+    }
+
+    /// Reads the settings of the forgetful nodes again, which an operator may have changed.
+    pub(crate) fn recheck_forgetful(&self) {
+        let is_due = |known: Known| {
+            known.may_drop && BootInstant::now().since(known.seen_at) > RECHECK_INTERVAL
+        };
+        for (place, node) in self.list.iter().enumerate() {
+            if node.config().retention.get().is_some_and(is_due) {
+                self.peers.challenge(place);
+            }
+        }
+    }
+
+    pub(crate) fn are_all_connected(&self) -> bool {
+        self.list.iter().all(|node| node.config().reach.get() == Reached::Open)
     }
 
     /// The dialect that each node spoke on its latest connection.

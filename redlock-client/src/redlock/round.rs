@@ -20,6 +20,7 @@ pub(crate) enum Verdict {
 }
 
 /// The outcome of each node.
+#[derive(Clone)]
 pub(crate) struct Tally {
     outcomes: Vec<Option<Outcome>>,
     quorum: usize,

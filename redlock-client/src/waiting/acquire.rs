@@ -68,6 +68,10 @@ fn check_at(contender: &Contender<'_>) -> Option<Instant> {
 async fn contend(contender: &mut Contender<'_>, retry: Retry) -> Result<Acquired, Error> {
     let call = contender.call;
     call.nodes.connect(call.quorum(), call.deadline).await?;
+    // Only nodes that have answered can show that they are young.
+    if call.needed() > call.quorum() {
+        call.nodes.connect(call.needed(), call.deadline).await?;
+    }
     let mut retrying = Retrying::new(retry);
     let mut queueing = Queueing::enter(contender, retry).await?;
     let mut gathering = None;

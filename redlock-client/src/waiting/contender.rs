@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
-use crate::base::{Error, Event, Owner};
+use crate::base::{Error, Event, Guarantee, Owner};
 use crate::net::protocol::{Cause, Claim, Mode};
 use crate::redlock::{Grant, Held, NoSlot, Nodes, Slot, Tally, Terms, redlock};
 use crate::waiting::local_queue::LocalQueue;
@@ -44,6 +44,14 @@ pub(crate) struct Call<'a> {
 impl Call<'_> {
     pub(crate) fn quorum(&self) -> usize {
         self.wanted.mode.quorum(self.nodes.count())
+    }
+
+    /// How many nodes an attempt must wait for.
+    pub(crate) fn needed(&self) -> usize {
+        match self.terms.require {
+            Guarantee::BestEffort => self.quorum(),
+            _ => self.nodes.needed(self.quorum(), self.terms.ttl),
+        }
     }
 
     /// Creates a claim with a new owner token.
@@ -133,8 +141,8 @@ impl<'a> Contender<'a> {
             ticket.note_attempt();
         }
         let attempted = self.attempt(held, Some(slot)).await;
-        if let Err(error @ Error::Unreachable { .. }) = &attempted {
-            call.nodes.window(call.quorum()).explain(error.clone());
+        if let Err(error @ (Error::Unreachable { .. } | Error::Quarantined { .. })) = &attempted {
+            call.nodes.window(call.needed()).explain(error.clone());
         }
         attempted.map_err(|error| call.counted(error))
     }
@@ -149,9 +157,9 @@ impl<'a> Contender<'a> {
     /// Waits until the nodes have room for another attempt of this client.
     async fn wait_for_slot(&mut self) -> Result<Slot, Error> {
         let call = self.call;
-        let (quorum, timeout) = (call.quorum(), call.nodes.timeout_for(call.terms.ttl));
+        let (needed, timeout) = (call.needed(), call.nodes.timeout_for(call.terms.ttl));
         self.asked_at = Instant::now();
-        let slot = match call.nodes.window(quorum).enter(quorum, timeout, call.deadline).await {
+        let slot = match call.nodes.window(needed).enter(needed, timeout, call.deadline).await {
             Ok(slot) => Ok(slot),
             Err(NoSlot::Deadline) => Err(call.unanswered(&Cause::Overloaded)),
             Err(NoSlot::Stalled(why)) => {

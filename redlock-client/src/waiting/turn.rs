@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::base::{BootInstant, Error, Guarantee, Ttl, random_fraction};
 use crate::net::connection::settings::Reached;
 use crate::net::protocol::{Answer, Dialect};
-use crate::redlock::{Grant, Held};
+use crate::redlock::{Grant, Held, is_exclusive};
 use crate::waiting::presence::Presence;
 use crate::waiting::wait::{self, Patience};
 
@@ -95,7 +95,7 @@ pub(crate) enum NoTurn {
     Deaf(Error),
 }
 
-/// Waits until a majority has granted the claim, or `spread` after the first grant.
+/// Waits until enough nodes have granted the claim, or `spread` after the first grant.
 ///
 /// Unless the turn has a token, the caller must then ask all nodes with the same claim. `explain`
 /// is called now and then with the reason for the wait.
@@ -126,20 +126,25 @@ pub(crate) async fn wait_for_turn(
     }
     drop(outcomes);
     let mut granted = vec![false; count];
-    let mut tokens = Vec::new();
+    let mut tokens = vec![None; count];
     let mut presence = Presence::new(&claim, &nodes, patience.until);
     let mut lanes_by = Some(Instant::now() + LANE_PATIENCE + nodes.allowance() * 2);
     let mut settled_by: Option<Instant> = None;
     loop {
         let now = Instant::now();
-        let grants = granted.iter().filter(|granted| **granted).count();
-        if grants >= quorum || settled_by.is_some_and(|by| by <= now) {
+        let standings = nodes.standings(patience.ttl);
+        let is_enough = is_exclusive(&standings, |node| granted[node], quorum);
+        if is_enough || settled_by.is_some_and(|by| by <= now) {
             let is_covered = |node: usize| {
                 (queues[node] && claim.waits(node) > earlier_waits[node])
                     || nodes.node(node).config().reach.get() != Reached::Open
             };
-            let is_agreed = tokens.len() >= quorum && tokens.iter().all(|own| *own == tokens[0]);
-            let token = (is_agreed && (0..count).all(is_covered)).then(|| tokens[0]);
+            // A grant without a token may come from another server than the one whose age is known.
+            let is_confirmed = |node: usize| tokens[node].is_some();
+            let token = tokens.iter().flatten().next().copied();
+            let is_agreed = is_exclusive(&standings, is_confirmed, quorum)
+                && tokens.iter().flatten().all(|own| Some(*own) == token);
+            let token = if is_agreed && (0..count).all(is_covered) { token } else { None };
             return Ok(Turn { token, asked_at });
         }
         if patience.until.is_some_and(|until| until <= now) {
@@ -164,7 +169,7 @@ pub(crate) async fn wait_for_turn(
             answer = answers.recv() => match answer {
                 Some((node, Ok(grant @ (Answer::Granted(_) | Answer::Done)))) => {
                     if let Answer::Granted(token) = grant {
-                        tokens.push(token);
+                        tokens[node] = Some(token);
                     }
                     granted[node] = true;
                     settled_by.get_or_insert_with(|| Instant::now() + spread);

@@ -99,6 +99,16 @@ async fn a_classic_key_is_a_string_without_a_token() {
 }
 
 #[tokio::test]
+async fn a_lock_that_can_be_evicted_needs_an_option() {
+    let evicting = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"];
+    let servers = [Server::start(&our_binary(), &evicting).await];
+    let (code, _, errors) = output(&servers, &["--classic", "job", "--", "true"]).await;
+    assert!(code == Some(69) && errors.contains("--best-effort"), "{errors}");
+    let args = ["--classic", "--best-effort", "job", "--", "true"];
+    assert_eq!(output(&servers, &args).await.0, Some(0));
+}
+
+#[tokio::test]
 async fn a_wait_that_arrives_after_the_program_has_ended_leaves_no_lock() {
     let server = ours(1).await.remove(0);
     server.call("LOCK.ACQUIRE job other 600000").await;

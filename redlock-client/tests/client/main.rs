@@ -29,6 +29,7 @@ mod exit;
 mod failover;
 mod fence;
 mod fenced;
+mod forgetting;
 mod groups;
 mod hand_over;
 mod languages;

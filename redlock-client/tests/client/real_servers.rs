@@ -196,7 +196,9 @@ async fn contenders_exclude_one_another_while_a_server_is_killed() {
 async fn a_stopped_process_neither_slows_nor_keeps_a_lock() {
     for (_, binary) in binaries() {
         let servers = Server::many(&binary, 3).await;
-        let redlock = client(&servers).silence_timeout(Duration::from_millis(500)).build().unwrap();
+        // Redis would have to run for the long TTL before a majority is enough.
+        let builder = client(&servers).best_effort();
+        let redlock = builder.silence_timeout(Duration::from_millis(500)).build().unwrap();
         redlock.lock("k", LONG).acquire().await.unwrap().release().await.unwrap();
         nowhere(&servers, "k").await;
         servers[0].signal("STOP");
@@ -279,7 +281,9 @@ async fn p99_us(redlock: &RedLock) -> u128 {
 async fn one_blackholed_node_of_five_at_most_doubles_p99() {
     for (name, binary) in binaries() {
         let servers = Server::many(&binary, 5).await;
-        let redlock = RedLock::builder().nodes(servers.iter().map(Server::url)).build().unwrap();
+        // Redis would have to run for the long TTL before a majority is enough.
+        let builder = RedLock::builder().nodes(servers.iter().map(Server::url)).best_effort();
+        let redlock = builder.build().unwrap();
         p99_us(&redlock).await;
         let healthy = p99_us(&redlock).await;
         servers[0].signal("STOP");

@@ -20,7 +20,8 @@ fn redis() -> Vec<PathBuf> {
 }
 
 fn client(url: &str) -> Builder {
-    RedLock::builder().node(url).node_timeout(Duration::from_secs(1)).retry(Retry::none())
+    let builder = RedLock::builder().node(url).best_effort();
+    builder.node_timeout(Duration::from_secs(1)).retry(Retry::none())
 }
 
 /// Starts a Sentinel that watches `master`. It is killed with the returned value.
@@ -63,7 +64,8 @@ async fn the_master_that_sentinels_name_is_one_node() {
         assert!(master.holds("k").await);
         guard.release().await.unwrap();
 
-        let error = lock.clone().require(Guarantee::Lease).acquire().await.unwrap_err();
+        let by_default = RedLock::builder().node(&url).build().unwrap();
+        let error = by_default.lock("k", LONG).acquire().await.unwrap_err();
         assert!(matches!(error, Error::GuaranteeUnavailable { .. }), "{error}");
         assert!(error.to_string().contains("main by redis://127.0.0.1"), "{error}");
         let unknown = client(&url.replace("main", "other")).build().unwrap();
@@ -140,6 +142,9 @@ async fn a_redis_cluster_is_one_node() {
             guard.release().await.unwrap();
             let latch = redlock.latch("l", 1, LONG);
             latch.meet("x").await.unwrap();
+            let by_default = RedLock::builder().node(&url).build().unwrap();
+            let error = by_default.lock("a", LONG).acquire().await.unwrap_err();
+            assert!(matches!(error, Error::GuaranteeUnavailable { .. }), "{error}");
         }
 
         // The slot moves to the other server.

@@ -13,6 +13,7 @@ end
 __holdfast_lock_option --long-option nodes --require-parameter --description 'URLs of the servers, separated by commas'
 __holdfast_lock_option --long-option cluster --description 'The servers are members of one Raft cluster'
 __holdfast_lock_option --long-option classic --description 'Take the key with SET NX PX on Holdfast too'
+__holdfast_lock_option --long-option best-effort --description 'Accept a lock that the servers can drop while it is held'
 __holdfast_lock_option --long-option ttl --require-parameter --description 'How long the lock stays if this program dies'
 __holdfast_lock_option --long-option wait --require-parameter --description 'How long to wait for the lock; 0 tries once'
 __holdfast_lock_option --long-option at-least --require-parameter --description 'Leave the lock taken until this long after its grant'

@@ -119,6 +119,9 @@ async fn run(options: &Options, signals: &mut Signals) -> Result<u8, Failure> {
     if options.classic {
         builder = builder.classic();
     }
+    if options.best_effort {
+        builder = builder.best_effort();
+    }
     if let Some(timeout) = options.node_timeout {
         builder = builder.node_timeout(timeout);
     }

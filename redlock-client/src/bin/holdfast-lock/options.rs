@@ -56,6 +56,11 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with_all = ["shared", "permits", "require_token"])]
     pub(crate) classic: bool,
 
+    /// Accept a lock that the servers can drop while it is held: in a failover behind Sentinel or
+    /// Redis Cluster, by eviction, or in a restart
+    #[arg(long, conflicts_with = "require_token")]
+    pub(crate) best_effort: bool,
+
     /// How long the lock stays if this program dies: 500ms, 10s, 2m
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     pub(crate) ttl: Duration,

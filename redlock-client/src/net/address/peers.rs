@@ -106,7 +106,7 @@ impl Peers {
         nodes[place].is_refused = rival.is_some();
         self.doubled.store(nodes.iter().any(|node| node.is_refused), Ordering::SeqCst);
         let Some((rival, why)) = rival else { return Ok(()) };
-        self.challenges[rival].notify_one();
+        self.challenge(rival);
         Err(why)
     }
 
@@ -132,6 +132,11 @@ impl Peers {
 
     pub(crate) fn is_refused(&self, place: usize) -> bool {
         locked(&self.nodes)[place].is_refused
+    }
+
+    /// Makes node `place` connect anew once it is idle.
+    pub(crate) fn challenge(&self, place: usize) {
+        self.challenges[place].notify_one();
     }
 
     /// Waits until node `place` should connect anew, to see where its name leads now.

@@ -71,7 +71,7 @@ enum End {
     Silent,
     /// Another connection to the cluster has answered while this one was stalled.
     Overtaken(Box<Link>),
-    /// Another node's name leads to this server too.
+    /// Another node's name leads to this server too, or its settings have ruled a lock out.
     Challenged,
     /// A look-up has shown that the node's name no longer leads to this server.
     Outdated,
@@ -171,7 +171,7 @@ impl Actor {
                 End::NotHere(why) => self.leave(why),
                 End::Silent => self.leave(&format!("silent for {:?}", self.config.silence_timeout)),
                 End::Overtaken(_) => self.leave("the member has stopped serving"),
-                End::Challenged => self.leave("another name leads to the same server"),
+                End::Challenged => self.leave("its handshake must be repeated"),
                 End::Outdated => self.leave("its name has another address now"),
             }
             let End::Overtaken(next) = end else { return end };
@@ -538,6 +538,8 @@ impl Actor {
 /// Opens a main connection, unless it leads to a server that counts as another node.
 async fn connect(config: &NodeConfig) -> Result<Link, LinkError> {
     let link = locate::connect(config).await.inspect_err(|_| config.peers.miss(config.place))?;
+    // This comes first, because the grants of the server's other connections count once it is met.
+    config.retention.note(config.kind, link.dialect, link.identity, link.report);
     config.peers.meet(config.place, link.identity)?;
     Ok(link)
 }

@@ -31,7 +31,7 @@ impl From<Failure> for LinkError {
     }
 }
 
-/// Connects, logs in, selects the database, asks for the lock commands and the server's identity,
+/// Connects, logs in, selects the database, asks for the lock commands and the server's identity and age,
 /// and waits for the reply to a PING.
 ///
 /// The PING detects a server that accepts connections but does not answer. Requests written to it
@@ -102,8 +102,8 @@ async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> 
             }
             ("COMMAND", Reply::Error(_)) => knows_dialect = false,
             // A server that does not say who it is cannot be compared with the others.
-            ("INFO", Reply::Error(_)) => {}
-            ("INFO", Reply::Text(info)) => link.identity.read(&String::from_utf8_lossy(&info)),
+            ("INFO" | "RAFT.CLUSTER", Reply::Error(_)) => {}
+            ("INFO" | "RAFT.CLUSTER", Reply::Text(fields)) => read_fields(link, &fields),
             // A refused PING is still an answer.
             ("PING", Reply::Error(text)) if text.starts_with("NOPERM") => {}
             (_, Reply::Error(text)) => {
@@ -125,28 +125,22 @@ async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> 
     if !knows_dialect {
         link.dialect = probe_dialect(link).await.map_err(Failure::Closed)?;
     }
-    let is_asked = questions == Questions::DialectAndIdentity && link.dialect == Dialect::Native;
-    if is_asked && link.identity.server.is_none() {
-        identify(link).await.map_err(Failure::Closed)?;
-    }
     Ok(())
 }
 
-/// Asks Holdfast who it is, in the one way that is open to every user. Redis answers with an error,
-/// and stays unknown.
-async fn identify(link: &mut Link) -> Result<(), LinkError> {
-    if let Reply::Text(fields) = link.ask(&[b"RAFT.CLUSTER", b"IDENTIFY"]).await? {
-        link.identity.read(&String::from_utf8_lossy(&fields));
-    }
-    Ok(())
+fn read_fields(link: &mut Link, fields: &[u8]) {
+    let fields = String::from_utf8_lossy(fields);
+    link.identity.read(&fields);
+    link.report.read(&fields);
 }
 
 /// The state of a server that has refused the set-up, and still owes `unread` replies.
 async fn state_after(link: &mut Link, unread: usize) -> Option<RaftState> {
     for _ in 0..unread {
-        link.reply().await.ok()?;
+        if let Reply::Text(fields) = link.reply().await.ok()? {
+            read_fields(link, &fields);
+        }
     }
-    identify(link).await.ok()?;
     link.identity.state
 }
 
@@ -197,10 +191,12 @@ fn greeting(address: &Address, questions: Questions, out: &mut BytesMut) -> Vec<
         encode(out, &[b"SELECT", address.database.to_string().as_bytes()]);
     }
     if questions == Questions::DialectAndIdentity {
-        names.extend(["COMMAND", "INFO", "INFO"]);
+        names.extend(["COMMAND", "INFO", "INFO", "RAFT.CLUSTER"]);
         encode(out, &[b"COMMAND", b"INFO", b"LOCK.ACQUIRE"]);
         encode(out, &[b"INFO", b"server"]);
-        encode(out, &[b"INFO", b"raft"]);
+        encode(out, &[b"INFO", b"memory"]);
+        // Holdfast answers this to every user.
+        encode(out, &[b"RAFT.CLUSTER", b"IDENTIFY"]);
     }
     names.push("PING");
     encode(out, &[b"PING"]);

@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::net::address::{Identity, NodeKind, Route};
+use crate::net::connection::retention::Report;
 use crate::net::denial::LinkError;
 use crate::net::protocol::{Dialect, Form, Reply, Request, decode, encode};
 use crate::net::transport::{Closing, Stream, Tls, stream, tls};
@@ -21,6 +22,7 @@ pub(crate) struct Link {
     pub(crate) dialect: Dialect,
     pub(crate) route: Route,
     pub(crate) identity: Identity,
+    pub(crate) report: Report,
     /// Whether a proxy is at the other end, which may keep each key on another server.
     pub(crate) is_proxy: bool,
     /// How long the answers of the handshake took.
@@ -53,6 +55,7 @@ impl Link {
             dialect: Dialect::Native,
             route: route.clone(),
             identity: Identity::default(),
+            report: Report::default(),
             is_proxy: false,
             round_trip: Duration::ZERO,
             closing: Closing::Deliver,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::base::Counters;
 use crate::net::address::{Address, Membership, Names, NodeKind, Peers, Routes, Service};
+use crate::net::connection::retention::Retention;
 use crate::net::connection::round_trip::RoundTrip;
 use crate::net::protocol::{Dialect, Memory};
 use crate::net::transport::Tls;
@@ -30,6 +31,7 @@ pub(crate) struct NodeConfig {
     pub(crate) is_classic: bool,
     pub(crate) dialect: LastDialect,
     pub(crate) reach: Reach,
+    pub(crate) retention: Retention,
     /// Measured on the main connection, from its handshake on.
     pub(crate) round_trip: RoundTrip,
     /// Stands in for the server in tests of other programs.

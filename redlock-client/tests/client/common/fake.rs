@@ -13,6 +13,9 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
+/// A node is this old, so that it counts whatever the TTL.
+const YEAR_S: u64 = 365 * 24 * 3600;
+
 /// What to do with a command.
 #[derive(Clone, Debug)]
 pub enum Act {
@@ -73,7 +76,7 @@ impl FakeNode {
                 native: false,
                 counter: 0,
                 tokens: HashMap::new(),
-                info: format!("run_id:{port:x}\r\n"),
+                info: format!("run_id:{port:x}\r\nuptime_in_seconds:{YEAR_S}\r\n"),
                 unblocked: HashSet::new(),
             })),
             tasks: Mutex::new(None),
@@ -235,7 +238,7 @@ impl FakeNode {
 
 /// Whether the command belongs to the set-up of a connection.
 pub fn sets_up(name: &str) -> bool {
-    matches!(name, "PING" | "COMMAND" | "INFO" | "CLIENT")
+    matches!(name, "PING" | "COMMAND" | "INFO" | "RAFT.CLUSTER" | "CLIENT")
 }
 
 async fn connection(stream: TcpStream, id: usize, state: Arc<Mutex<State>>) {

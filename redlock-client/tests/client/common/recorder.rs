@@ -94,9 +94,20 @@ async fn pass_replies(
 ) {
     let mut buffer = vec![0; 65_536];
     while let Ok(len @ 1..) = from.read(&mut buffer).await {
+        make_old(&mut buffer[..len]);
         let is_open = gate.wait_for(|is_open| *is_open).await.is_ok();
         if !is_open || to.write_all(&buffer[..len]).await.is_err() {
             return;
         }
+    }
+}
+
+/// Gives a server a long uptime in its reply to INFO, without changing the reply's length.
+fn make_old(replies: &mut [u8]) {
+    const FIELD: &[u8] = b"uptime_in_seconds:";
+    const OLD: &[u8] = b"uptime_in_seconds:99999999\r\n";
+    // This overwrites the beginning of the next field, `uptime_in_days`.
+    if let Some(at) = replies.windows(OLD.len()).position(|text| text.starts_with(FIELD)) {
+        replies[at..at + OLD.len()].copy_from_slice(OLD);
     }
 }

@@ -108,7 +108,18 @@ impl Server {
         spawn_blocking(start).await.unwrap()
     }
 
+    /// Starts independent servers. Those of Holdfast count at once, as if they had run for long.
     pub async fn many(binary: &Path, count: usize) -> Vec<Self> {
+        let servers = Self::young(binary, count).await;
+        for server in servers.iter().filter(|_| binary == our_binary()) {
+            operate(server, "CONFIG SET lock-quarantine no").await;
+            operate(server, "CONFIG SET lock-quarantine auto").await;
+        }
+        servers
+    }
+
+    /// Starts independent servers that count only together, until they are older than the TTL.
+    pub async fn young(binary: &Path, count: usize) -> Vec<Self> {
         let mut servers = Vec::new();
         for _ in 0..count {
             servers.push(Self::start(binary, &[]).await);

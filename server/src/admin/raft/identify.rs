@@ -2,25 +2,41 @@
 //!
 //! Invariant: a client that has not logged in learns only the state.
 
+use std::time::Duration;
+
 use holdfast_cluster::LocalGroup;
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 
+use crate::node::{Node, steady_us};
 use crate::route::{Answer, At, Call, ServerCommand};
 
-/// `RAFT.CLUSTER IDENTIFY`: `raft_state`, and after a login `run_id` and `raft_cluster_id`, in the
-/// format of INFO.
+/// `RAFT.CLUSTER IDENTIFY`: `raft_state`, and after a login `run_id`, `raft_cluster_id` and the ages,
+/// in the format of INFO.
 fn identify(call: &mut Call<'_>) -> Answer {
     let raft = call.node.replica.raft();
     let mut text = format!("raft_state:{}\r\n", raft.map_or("off", |raft| state_of(raft)));
     if call.session.authenticated || !call.node.acl.asks_password() {
         text += &format!("run_id:{}\r\n", call.node.run_id);
+        text += &ages(call.node);
         if let Some(raft) = raft.filter(|raft| raft.running().is_some()) {
             text += &format!("raft_cluster_id:{:016x}\r\n", raft.monitor.status().cluster);
         }
     }
     Reply::Verbatim(text.into()).into()
+}
+
+/// For how long the node has forgotten no native lock, and no key of `SET NX`, without a quarantine.
+fn ages(node: &Node) -> String {
+    let uptime = Duration::from_micros(node.clock.monotonic_us());
+    let (native, classic) = match node.quarantine.age(steady_us()) {
+        Some(age) if node.settings.lock_quarantine_all() => (age.covered, age.covered),
+        Some(age) => (age.covered, age.journaled),
+        None => (uptime, uptime),
+    };
+    let ms = |age: Duration| i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+    format!("native_locks_age_ms:{}\r\nclassic_locks_age_ms:{}\r\n", ms(native), ms(classic))
 }
 
 /// Only a node that is `serving` is sure to know the cluster's users.

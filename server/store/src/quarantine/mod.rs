@@ -10,6 +10,7 @@
 //! A long lock must not keep that bound high. So the held locks are scanned soon after such a grant,
 //! and the file then names the long ones, whose quarantine concerns no other lock.
 
+mod age;
 mod bounds;
 mod file;
 mod forgotten;
@@ -19,7 +20,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::{Acquire, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+pub use age::Age;
 pub use bounds::HeldLocks;
 use bounds::{LONG_MS, Window, rounded_up};
 use file::{Names, State, Stop};
@@ -87,6 +90,8 @@ pub struct Quarantine {
     forgotten: OnceLock<Forgotten>,
     /// Whether `forgotten` no longer counts: its locks have expired, or an operator has said so.
     is_over: AtomicBool,
+    /// The directory's age, and the time in µs at which it had that age.
+    age: Mutex<Option<(Age, u64)>>,
     /// Whether the server is shutting down.
     is_closing: AtomicBool,
     /// Whether the final snapshot, after which nothing changes, contains every lock.
@@ -149,6 +154,14 @@ impl Quarantine {
     ) -> io::Result<(i64, u64)> {
         let state = file::read(dir).map_err(files::naming(&file::path(dir)))?;
         let (existed, tokens) = (state.is_some(), state.as_ref().map_or(0, |state| state.tokens));
+        let age = match policy {
+            Policy::No => Age::UNLIMITED,
+            _ if existed || recovery == Recovery::Complete => {
+                Age::of(dir, self.journaled.load(Acquire).then_some(recovery))
+            }
+            _ => Age::default(),
+        };
+        *self.age.lock() = Some((age, now_us));
         let (any_ms, names) = match (policy, recovery, state) {
             (Policy::No, ..) | (Policy::Auto, _, None) => (0, Names::new()),
             (Policy::Millis(ms), ..) => (ms, Names::new()),
@@ -239,9 +252,17 @@ impl Quarantine {
         self.forgotten().map_or(0, |locks| locks.any_left_ms(now_us))
     }
 
-    /// Ends the quarantine.
+    /// The age that clients compare with their TTL. `None` on a member of a cluster.
+    #[must_use]
+    pub fn age(&self, now_us: u64) -> Option<Age> {
+        let (age, at_us) = (*self.age.lock())?;
+        Some(age.after(Duration::from_micros(now_us.saturating_sub(at_us))))
+    }
+
+    /// Ends the quarantine, and the clients' distrust of a new directory.
     pub fn end(&self) {
         self.is_over.store(true, Release);
+        *self.age.lock() = Some((Age::UNLIMITED, 0));
     }
 
     /// Checks that a lock may be granted. Before it returns, the lifetime and the token are covered
@@ -367,7 +388,7 @@ impl Quarantine {
         let mut names = self.forgotten().map(|locks| locks.names_left(now_us)).unwrap_or_default();
         names.values_mut().for_each(|ms| *ms = rounded_up(*ms));
         if names.is_empty() {
-            self.end();
+            self.is_over.store(true, Release);
         }
         let mut writer = self.writer.lock();
         let is_current = writer.has_written && writer.forgotten == names;
