@@ -2,11 +2,12 @@
 //!
 //! Starts N servers and M worker processes. The workers increment a counter in a file: they read it
 //! and write it back, which loses increments unless a lock keeps them apart. Meanwhile two servers
-//! are killed. They restart empty, but only after the longest TTL, because they have forgotten all
-//! locks. In the end the counter must hold every increment that a worker logged. Exit status 0 if
-//! so.
+//! are killed. Later a majority restarts at once, without its data, while the lock is held. In the end
+//! the counter must hold every increment that a worker logged. Exit status 0 if so.
 #![allow(clippy::print_stdout, reason = "a demonstration talks to people")]
 
+#[path = "demo/amnesia.rs"]
+mod amnesia;
 #[path = "demo/options.rs"]
 mod options;
 #[path = "demo/proof.rs"]
@@ -30,8 +31,9 @@ use servers::Servers;
 
 type Failure = Box<dyn std::error::Error>;
 
-/// Added to the TTL before a restart, for clock differences and requests still on their way.
-const RESTART_MARGIN: Duration = Duration::from_millis(500);
+/// Added to the TTL before the first kill. New servers count only together, and Redis tells its age in
+/// whole seconds.
+const AGE_MARGIN: Duration = Duration::from_millis(1500);
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -85,8 +87,7 @@ async fn contend(options: &Options) -> Result<(), Failure> {
     }
 
     let start = Instant::now();
-    let down_for = options.ttl + RESTART_MARGIN;
-    let mut plan = Plan::new(options, down_for);
+    let mut plan = Plan::new(options);
     let mut outage = Outage::default();
     let mut shown = 0;
     let mut second = 0;
@@ -102,9 +103,17 @@ async fn contend(options: &Options) -> Result<(), Failure> {
                 Step::Restart(node) => {
                     servers.restart(node).await?;
                     println!(
-                        "{:6.1}s  restarted server {}, empty: {down_for:?} have passed, longer than any TTL",
+                        "{:6.1}s  restarted server {}, empty",
                         elapsed.as_secs_f64(),
                         node + 1
+                    );
+                }
+                Step::RestartMajority => {
+                    let count = amnesia::restart_majority(options, &mut servers).await?;
+                    println!(
+                        "{:6.1}s  restarted {count} servers at once, empty, under a holder: nobody \
+                         else got its lock",
+                        elapsed.as_secs_f64()
                     );
                 }
             }
@@ -168,6 +177,7 @@ fn start_worker(options: &Options, servers: &Servers, id: usize) -> Result<Child
 enum Step {
     Kill(usize),
     Restart(usize),
+    RestartMajority,
 }
 
 /// When to kill and restart which server; earliest first.
@@ -176,21 +186,16 @@ struct Plan {
 }
 
 impl Plan {
-    /// Of five servers two may be down at once; of three only one at a time.
-    fn new(options: &Options, down_for: Duration) -> Self {
-        let first = options.duration / 5;
-        let second = if options.nodes >= servers::NODES_FOR_OUTAGE {
-            first + down_for / 4
-        } else {
-            first + down_for + Duration::from_secs(1)
-        };
-        let mut steps = vec![
-            (first, Step::Kill(0)),
-            (second, Step::Kill(1)),
-            (first + down_for, Step::Restart(0)),
-            (second + down_for, Step::Restart(1)),
-        ];
-        steps.sort_by_key(|(at, _)| *at);
+    /// Of five servers two may be down at once; of three only one.
+    fn new(options: &Options) -> Self {
+        let kill_at = (options.duration / 5).max(options.ttl + AGE_MARGIN);
+        let restart_at = kill_at + options.ttl / 2;
+        let down = if options.nodes >= servers::NODES_FOR_OUTAGE { 0..2 } else { 0..1 };
+        let mut steps: Vec<_> = down.clone().map(|node| (kill_at, Step::Kill(node))).collect();
+        steps.extend(down.map(|node| (restart_at, Step::Restart(node))));
+        if options.mode != "without-lock" {
+            steps.push((options.duration * 3 / 5, Step::RestartMajority));
+        }
         Self { steps }
     }
 

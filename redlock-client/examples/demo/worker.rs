@@ -5,11 +5,12 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use redlock_client::{Error, RedLock, Retry};
+use redlock_client::{Error, Lock, RedLock, Retry};
 use tokio::io::AsyncReadExt;
 
 use crate::Failure;
 
+pub(crate) const KEY: &str = "demo:counter";
 /// Mean delay between attempts: a few times as long as the work under the lock.
 const RETRY_DELAY: Duration = Duration::from_millis(8);
 /// Longest wait for the lock before checking whether to stop.
@@ -26,10 +27,7 @@ pub(crate) async fn main(args: &[String]) -> Result<(), Failure> {
     };
     let counter = Path::new(counter);
     let ttl = Duration::from_millis(ttl_ms.parse()?);
-    let builder = RedLock::builder().nodes(urls).node_timeout(ttl / 10);
-    let builder = if mode == "classic" { builder.classic() } else { builder };
-    let redlock = builder.retry(Retry::forever(RETRY_DELAY)).build()?;
-    let lock = redlock.lock("demo:counter", ttl);
+    let lock = lock(mode, urls, ttl)?;
     let mut log = OpenOptions::new().create(true).append(true).open(log)?;
     let stopped = tokio::spawn(async { tokio::io::stdin().read_to_end(&mut Vec::new()).await });
 
@@ -49,11 +47,19 @@ pub(crate) async fn main(args: &[String]) -> Result<(), Failure> {
         // token would refuse the late write.
         increment(counter, &mut log, waited, || guard.remaining() > ttl / 4).await?;
         match guard.release().await {
-            Ok(()) | Err(Error::Unreachable { .. }) => {}
+            // Servers that have restarted meanwhile no longer know the lock.
+            Ok(()) | Err(Error::Unreachable { .. } | Error::Lost) => {}
             Err(error) => return Err(format!("after an increment: {error}").into()),
         }
     }
     Ok(())
+}
+
+/// The counter's lock, with a client of its own.
+pub(crate) fn lock(mode: &str, urls: &[String], ttl: Duration) -> Result<Lock, Error> {
+    let builder = RedLock::builder().nodes(urls).node_timeout(ttl / 10);
+    let builder = if mode == "classic" { builder.classic() } else { builder };
+    Ok(builder.retry(Retry::forever(RETRY_DELAY)).build()?.lock(KEY, ttl))
 }
 
 /// Reads the counter, waits 1 ms, and if `may` still allows it, writes it back incremented and logs
@@ -74,7 +80,7 @@ async fn increment(
     Ok(())
 }
 
-fn read(counter: &Path) -> Result<u64, Failure> {
+pub(crate) fn read(counter: &Path) -> Result<u64, Failure> {
     Ok(fs::read_to_string(counter)?.trim().parse()?)
 }
 
