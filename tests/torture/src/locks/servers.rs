@@ -90,6 +90,11 @@ impl Settings {
             self.token_floor = Some(token_max + UNSEEN_TOKENS_MAX);
         }
     }
+
+    /// Lets the server grant at once after the loss of its disk, as it does if no operator is there.
+    pub(super) fn skip_quarantine(&mut self) {
+        self.quarantine_until = Instant::now();
+    }
 }
 
 /// Starts the servers. Members of a cluster have no [`Settings`].

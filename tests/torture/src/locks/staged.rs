@@ -29,6 +29,7 @@ pub(super) fn run(run: &mut Leases<'_>) {
             pause_holders(run);
             if run.options.servers != Storage::Raft {
                 empty_servers(run);
+                under_a_holder(run, "fenced:unattended", empty_majority_unattended);
             }
             if run.machines.allows.contains(&Needs::WallClocks) {
                 // The locks in their journals must not look expired.
@@ -78,6 +79,19 @@ fn empty_servers(run: &mut Leases<'_>) {
         run.lose_disks(all);
         run.heal();
     });
+}
+
+/// Only the clients' distrust of new directories keeps a second holder out.
+fn empty_majority_unattended(run: &mut Leases<'_>, all: &[usize]) {
+    // A lock that no server remembers is beyond that rule.
+    let remembers = |at: &usize| {
+        run.machines.cluster.nodes[*at].client().line("EXISTS fenced:unattended").int() == 1
+    };
+    let Some(survivor) = all.iter().copied().find(remembers) else { return };
+    let others: Vec<_> = all.iter().copied().filter(|at| *at != survivor).collect();
+    run.lose_disks(&others);
+    others.iter().for_each(|at| run.settings[*at].skip_quarantine());
+    run.heal();
 }
 
 /// Disturbs all servers while one client holds a lock, and then lets another client take it.

@@ -38,6 +38,7 @@ const FAULTS: &[Fault] = &[
     Fault { name: "the holder's link is cut", ttl: SHORT_TTL, inflict: cut_link },
     Fault { name: "SIGTERM to holdfast-lock", ttl: SHORT_TTL, inflict: terminate },
     Fault { name: "kill -9 of holdfast-lock", ttl: SHORT_TTL, inflict: kill },
+    Fault { name: "SIGSTOP of holdfast-lock", ttl: SHORT_TTL, inflict: stop },
     Fault { name: "the command ends before its workers", ttl: SHORT_TTL, inflict: end_command },
     Fault { name: "failover after kill -9 of a server", ttl: DEFAULT_TTL, inflict: kill_server },
     Fault { name: "failover after SIGSTOP of a server", ttl: DEFAULT_TTL, inflict: stop_server },
@@ -95,6 +96,11 @@ fn terminate(_: &mut Zones, job: &mut Job) -> Result<(), String> {
 fn kill(_: &mut Zones, job: &mut Job) -> Result<(), String> {
     job.signal("KILL");
     Ok(())
+}
+
+fn stop(_: &mut Zones, job: &mut Job) -> Result<(), String> {
+    job.signal("STOP");
+    job.wait_for_sigterm()
 }
 
 fn end_command(_: &mut Zones, job: &mut Job) -> Result<(), String> {
