@@ -170,8 +170,8 @@ impl Lock {
         self
     }
 
-    /// Also passes the warnings about unreachable nodes to `warn`. For bindings to languages whose
-    /// programs do not see `tracing`.
+    /// Also passes the warnings about unreachable nodes to `warn`. For the bindings and
+    /// `holdfast-lock`, which do not see `tracing`.
     #[doc(hidden)]
     pub fn on_warning(mut self, warn: impl Fn(String) + Send + Sync + 'static) -> Self {
         self.wanted.warn = Some(Arc::new(warn));

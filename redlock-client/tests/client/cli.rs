@@ -248,6 +248,17 @@ async fn servers_that_do_not_answer_are_waited_for() {
     assert_eq!((status.code(), &stdout[..]), (Some(0), &b"ran\n"[..]));
 }
 
+#[tokio::test]
+async fn a_wait_for_young_servers_says_how_long_it_lasts() {
+    let mut servers = Server::young(&our_binary(), 3).await;
+    servers[2].kill();
+    let mut waiting = holdfast_lock(&servers, &["--ttl", "10m", "job", "--", "true"]);
+    let mut waiting = waiting.stderr(Stdio::piped()).spawn().unwrap();
+    let mut errors = BufReader::new(waiting.stderr.take().unwrap()).lines();
+    let warning = tokio::time::timeout(BOUND, errors.next_line()).await.unwrap().unwrap().unwrap();
+    assert!(warning.contains("do not count for another 5"), "{warning}");
+}
+
 /// The resource that the paused client writes to, with or without a check of the token.
 #[derive(Default)]
 struct Register {

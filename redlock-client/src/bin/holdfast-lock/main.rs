@@ -18,12 +18,11 @@ mod supervise;
 mod tls;
 mod watcher;
 
-use std::convert::Infallible;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser as _;
-use redlock_client::{Election, Error, Guarantee, RedLock, Retry};
+use redlock_client::{Error, Guarantee, RedLock, Retry};
 use rustix::process::Signal;
 
 use grace::Grace;
@@ -37,8 +36,6 @@ use signature::Signature;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Time for the tasks of the runtime to send the release of an unanswered attempt.
 const CLEAN_UP_TIME: Duration = Duration::from_millis(100);
-/// How often a program that waits for the lock checks that the servers answer.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 const STRAY_URL: &str =
     "a URL is out of place: give all of them to --nodes, as one quoted argument";
 
@@ -130,6 +127,8 @@ async fn run(options: &Options, signals: &mut Signals) -> Result<u8, Failure> {
     }
     let redlock = builder.build().map_err(|error| failed(name, &error))?;
     let mut lock = redlock.lock(name.as_str(), options.ttl).describe(options.description());
+    // Otherwise a program that waits without a limit would not show that a URL is wrong.
+    lock = lock.on_warning(|text| warn(&text));
     if options.shared {
         lock = lock.shared();
     }
@@ -168,7 +167,6 @@ async fn run(options: &Options, signals: &mut Signals) -> Result<u8, Failure> {
     };
     let acquired = tokio::select! {
         acquired = acquiring => acquired,
-        never = report_outages(name, &holder) => match never {},
         received = signals.next() => {
             tokio::time::sleep(CLEAN_UP_TIME).await;
             return Err((format!("stopped while waiting for {name:?}"), signalled(received.signal.as_raw())));
@@ -184,21 +182,4 @@ async fn run(options: &Options, signals: &mut Signals) -> Result<u8, Failure> {
         say(&format!("{name:?} held, token {token}, {:?}", kept.guarantee()));
     }
     supervise::run(options, &holder, kept, signals).await
-}
-
-/// Reports when too few servers answer to have the lock, once per outage. Without this, a program
-/// that waits without a limit would not show that a URL is wrong.
-async fn report_outages(name: &str, holder: &Election) -> Infallible {
-    let mut reported = false;
-    loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
-        match holder.leader().await {
-            Ok(_) => reported = false,
-            Err(error) if !reported => {
-                warn(&format!("still waiting for {name:?}: {error}"));
-                reported = true;
-            }
-            Err(_) => {}
-        }
-    }
 }
