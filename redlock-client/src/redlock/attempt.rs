@@ -93,12 +93,17 @@ impl Attempt {
         self.held.nodes().tell(node, verb, self.held.claim(), self.deadline, outcomes);
     }
 
-    /// Waits until the answers call for another step than [`Step::Wait`].
+    /// Waits until the answers call for a fence, or decide the attempt.
     pub(crate) async fn count_answers(&mut self) -> Step {
         loop {
-            let step = self.ballot.step();
-            if step != Step::Wait {
-                return step;
+            match self.ballot.step() {
+                Step::Wait => {}
+                Step::Repeat(nodes) => {
+                    for node in nodes {
+                        self.tell(node, Verb::Acquire(self.held.ttl()));
+                    }
+                }
+                step => return step,
             }
             let mut by = self.deadline;
             if self.hedge_at.is_none() && self.ballot.is_split() {

@@ -18,10 +18,16 @@ use crate::net::protocol::{Answer, Cause, Dialect, Outcome};
 use crate::redlock::round::Tally;
 use crate::redlock::standing::{Standing, is_exclusive};
 
+/// How often a client with a quorum of young nodes asks the others again. Its rivals have lost, and
+/// release their share within a round trip or two. Otherwise every split vote would have no winner.
+const REPEATS_MAX: u8 = 4;
+
 /// What to do next.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     Wait,
+    /// Ask these nodes for the lock again.
+    Repeat(Vec<usize>),
     /// Ask these nodes to fence this token.
     Fence(u64, Vec<usize>),
     /// The lock is held, under this fencing token if it has one.
@@ -47,6 +53,8 @@ pub(crate) struct Ballot {
     /// Nodes known to have no tokens.
     plain: Vec<bool>,
     standings: Vec<Standing>,
+    /// How often each node was asked again.
+    repeats: Vec<u8>,
     /// Whether the grants have excluded every other holder. A fence that fails does not undo that.
     is_exclusive: bool,
     /// Number of nodes that must fence.
@@ -69,6 +77,7 @@ impl Ballot {
             phases: vec![Phase::None; nodes],
             plain: dialects.iter().map(|d| *d == Some(Dialect::Plain)).collect(),
             standings: vec![Standing::Reliable; nodes],
+            repeats: vec![0; nodes],
             is_exclusive: false,
             fences: quorum_size.max(quorum(nodes)),
             require,
@@ -149,7 +158,7 @@ impl Ballot {
         }
     }
 
-    /// Decides the next step from all answers so far. Marks the nodes of [`Step::Fence`] as asked.
+    /// Decides the next step from all answers so far. Marks the nodes that it names as asked.
     pub(crate) fn step(&mut self) -> Step {
         let quorum = self.tally.quorum();
         self.is_exclusive |= is_exclusive(&self.standings, |node| self.holds(node), quorum);
@@ -157,10 +166,27 @@ impl Ballot {
             return self.step_towards_token();
         }
         // No token is chosen yet, so that it exceeds that of the one node which may remember.
+        let nodes = 0..self.phases.len();
         let may_grant = |node| self.holds(node) || self.is_open(node);
-        let is_possible = is_exclusive(&self.standings, may_grant, quorum)
+        let may_yield = |node: usize| {
+            self.tally.outcomes()[node] == Some(Ok(Answer::Foreign))
+                && self.repeats[node] < REPEATS_MAX
+        };
+        let is_possible = nodes.clone().filter(|node| may_grant(*node)).count() >= quorum
+            && is_exclusive(&self.standings, |node| may_grant(node) || may_yield(node), quorum)
             && (!self.needs_token() || self.fences_possible() >= self.fences);
-        if is_possible { Step::Wait } else { Step::Failed }
+        if !is_possible {
+            return Step::Failed;
+        }
+        let again: Vec<usize> = nodes.filter(|node| may_yield(*node)).collect();
+        if again.is_empty() || !self.has_doubtful_quorum() {
+            return Step::Wait;
+        }
+        for node in &again {
+            self.repeats[*node] += 1;
+            self.tally.reopen(*node);
+        }
+        Step::Repeat(again)
     }
 
     fn step_towards_token(&mut self) -> Step {
@@ -401,13 +427,17 @@ mod tests {
             three
         };
         assert_eq!(after(&mut restarted(), &[(2, grant(9))]), Step::Fence(9, vec![0, 1]));
-        let error = |outcome| {
-            let mut three = restarted();
-            assert_eq!(after(&mut three, &[(2, outcome)]), Step::Failed);
-            three.error(&["a", "b", "c"])
-        };
-        assert!(matches!(error(HELD), Error::Contended { granted: 2, held: 1, quorum: 3 }));
-        let Error::Quarantined { retry_after } = error(DOWN) else { panic!("no time is named") };
+        let mut three = restarted();
+        for _ in 0..REPEATS_MAX {
+            assert_eq!(after(&mut three, &[(2, HELD)]), Step::Repeat(vec![2]));
+        }
+        assert_eq!(after(&mut three, &[(2, HELD)]), Step::Failed);
+        let error = three.error(&["a", "b", "c"]);
+        assert!(matches!(error, Error::Contended { granted: 2, held: 1, quorum: 3 }), "{error}");
+        let mut three = restarted();
+        assert_eq!(after(&mut three, &[(2, DOWN)]), Step::Failed);
+        let error = three.error(&["a", "b", "c"]);
+        let Error::Quarantined { retry_after } = error else { panic!("{error}") };
         assert_eq!(retry_after.as_millis(), 900);
     }
 

@@ -10,9 +10,6 @@ use crate::net::protocol::{Claim, Verb};
 use crate::redlock::nodes::Nodes;
 use crate::redlock::round::{Round, Verdict};
 
-/// How long a release waits for the nodes beyond its quorum, while the next holder needs them too.
-const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
-
 /// A claim that a quorum has granted in time.
 pub(crate) struct Grant {
     pub(crate) held: Held,
@@ -88,17 +85,7 @@ impl Held {
             // Unlike other requests, a release stays queued after its deadline.
             round.resume_for(self.nodes.connect_time().min(left.saturating_sub(began.elapsed())));
         }
-        let verdict = round.decide().await;
-        let quorum = self.claim.quorum();
-        if verdict == Verdict::Reached
-            && self.nodes.needed(quorum, self.ttl) > quorum
-            && self.nodes.are_all_connected()
-        {
-            // Otherwise a client that asks right after this release could still be refused.
-            round.deadline = round.deadline.min(Instant::now() + STRAGGLER_TIMEOUT);
-            round.complete().await;
-        }
-        verdict
+        round.decide().await
     }
 }
 

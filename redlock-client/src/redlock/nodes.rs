@@ -361,10 +361,6 @@ impl Nodes {
         }
     }
 
-    pub(crate) fn are_all_connected(&self) -> bool {
-        self.list.iter().all(|node| node.config().reach.get() == Reached::Open)
-    }
-
     /// The dialect that each node spoke on its latest connection.
     pub(crate) fn dialects(&self) -> Vec<Option<Dialect>> {
         self.list.iter().map(|node| node.config().dialect.get()).collect()

@@ -43,6 +43,11 @@ impl Tally {
         self.outcomes[node] = Some(outcome);
     }
 
+    /// Forgets the outcome of a node that is asked again.
+    pub(crate) fn reopen(&mut self, node: usize) {
+        self.outcomes[node] = None;
+    }
+
     /// Number of nodes that did what was asked.
     pub(crate) fn done(&self) -> usize {
         let is_done =

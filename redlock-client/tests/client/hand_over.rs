@@ -13,20 +13,21 @@ use crate::crowd::figure;
 const CLIENTS: usize = 8;
 const GRANTS: usize = 400;
 /// Long enough for a busy machine, and short enough for Redis to become older.
-const TTL: Duration = Duration::from_secs(6);
+const REDIS_TTL: Duration = Duration::from_secs(6);
 
 #[tokio::test]
 async fn eight_clients_take_turns_with_few_commands() {
     for (name, binary) in binaries() {
         let servers = Server::many(&binary, 5).await;
-        if name != "holdfast-server" {
-            // Until then every server must grant, so more attempts fail.
-            tokio::time::sleep(TTL + Duration::from_secs(2)).await;
+        let ttl = if name == "holdfast-server" { LONG } else { REDIS_TTL };
+        if ttl == REDIS_TTL {
+            // Until then every server must grant, which takes more requests.
+            tokio::time::sleep(ttl + Duration::from_secs(2)).await;
         }
         let grants = Arc::new(Mutex::new(Vec::new()));
         let mut running = JoinSet::new();
         for client in 0..CLIENTS {
-            let lock = defaults(&servers).node_timeout(BOUND).build().unwrap().lock("k", TTL);
+            let lock = defaults(&servers).node_timeout(BOUND).build().unwrap().lock("k", ttl);
             let grants = Arc::clone(&grants);
             running.spawn(async move {
                 while grants.lock().unwrap().len() < GRANTS {

@@ -7,7 +7,6 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use super::Recovery;
 use crate::claim::DATA_LOCK;
 
 /// For how long no lock has been forgotten without a quarantine.
@@ -23,15 +22,13 @@ impl Age {
     /// The age after an operator has said that no forgotten lock is held.
     pub(super) const UNLIMITED: Self = Self { covered: Duration::MAX, journaled: Duration::MAX };
 
-    /// The age of a directory that earlier runs have used. `journal` is that of this run, if it is synced.
+    /// The age of a directory that earlier runs have used.
     ///
     /// The directory's lock file is created once and never replaced, and a copy of it is new. On a file
     /// system that does not record creation times, each run begins anew.
-    pub(super) fn of(dir: &Path, journal: Option<Recovery>) -> Self {
+    pub(super) fn of_directory(dir: &Path) -> Duration {
         let created = created(&dir.join(DATA_LOCK)).ok();
-        let covered = created.and_then(|time| time.elapsed().ok()).unwrap_or_default();
-        let journaled = if journal == Some(Recovery::Complete) { covered } else { Duration::ZERO };
-        Self { covered, journaled }
+        created.and_then(|time| time.elapsed().ok()).unwrap_or_default()
     }
 
     pub(super) fn after(self, time: Duration) -> Self {

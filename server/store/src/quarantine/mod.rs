@@ -157,7 +157,9 @@ impl Quarantine {
         let age = match policy {
             Policy::No => Age::UNLIMITED,
             _ if existed || recovery == Recovery::Complete => {
-                Age::of(dir, self.journaled.load(Acquire).then_some(recovery))
+                let covered = Age::of_directory(dir);
+                let has_all_keys = recovery == Recovery::Complete && self.journaled.load(Acquire);
+                Age { covered, journaled: if has_all_keys { covered } else { Duration::ZERO } }
             }
             _ => Age::default(),
         };
