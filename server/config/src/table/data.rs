@@ -105,8 +105,9 @@ pub(super) const LOCKS: &[Directive] = &[
         .about(
             "How long locks are refused after a start that may have forgotten some. 'auto' \
              waits for the locks that the data directory records, 'no' never waits, and \
-             a number waits that many milliseconds at every start, which a server with a \
-             replaced disk needs. Setting 'no' also ends a running quarantine; other values \
+             a number waits that many milliseconds at every start, which a lone server with a \
+             replaced disk needs. Setting 'no' also ends a running quarantine, and lets our lock \
+             libraries count a new directory at once; other values \
              apply from the next start.",
         ),
     Directive::one_of("lock-quarantine-scope", LOCK_SCOPES, "native")
