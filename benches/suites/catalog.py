@@ -1,6 +1,7 @@
 """All suites, by name."""
 
-from .comparisons import builds, default_run, etcd, feed, fixed_rate, locks, loopback, migration, mixed, server, zones
+from .comparisons import (
+    builds, default_run, durable, etcd, feed, fixed_rate, locks, loopback, migration, mixed, server, zones)
 from .costs import fragmentation, groups, month, restarts, sizing, soak, stalls
 from .counts import instructions, round_trips
 from .jobs import suite as jobs
@@ -8,4 +9,4 @@ from .overload import suite as overload
 
 SUITES = {module.SUITE.name: module.SUITE for module in (
     zones, mixed, loopback, fixed_rate, overload, jobs, round_trips, instructions, server, etcd, feed, groups, locks, migration,
-    stalls, default_run, restarts, fragmentation, sizing, month, soak, builds)}
+    stalls, default_run, durable, restarts, fragmentation, sizing, month, soak, builds)}
