@@ -11,6 +11,7 @@ use holdfast_engine::value::glob::{Case, glob_matches};
 
 use super::config::{Config, Hook};
 use super::directive::{Change, Class};
+use super::durability;
 use super::load::default_of;
 use super::settings::Origin;
 use super::table::{find, rows};
@@ -79,8 +80,12 @@ pub fn set(config: &Config, args: &[&[u8]], client: Origin) -> CommandResult {
     let (pairs, []) = args.as_chunks::<2>() else {
         return Err(CommandError::SYNTAX);
     };
-    let pairs = named(config, pairs, client)?;
+    let mut pairs = named(config, pairs, client)?;
     let _changing = config.changing.lock();
+    if durability::implies_rules(config, pairs.iter().map(|pair| (&*pair.name, pair.value))) {
+        let index = durability::index_of("save");
+        pairs.push(Pair { name: "save".to_owned(), index, value: durability::REDIS_SAVE_RULES });
+    }
     let before = config.values.read().clone();
     let mut after = before.clone();
     for pair in &pairs {
@@ -132,15 +137,10 @@ pub fn split(config: &Config, args: &[&[u8]], client: Origin) -> Result<Split, C
     let values = config.values.read().clone();
     let mut split = Split::default();
     for pair in named(config, pairs, client)? {
-        let (row, value) = (rows()[pair.index], read(&pair, &values[pair.index])?);
-        let side = if row.shared { &mut split.shared } else { &mut split.own };
+        read(&pair, &values[pair.index])?;
+        let side = if rows()[pair.index].shared { &mut split.shared } else { &mut split.own };
         side.push(pair.name.into_bytes());
-        // A member of an earlier release knows no units.
-        side.push(if row.shared && row.unit.is_some() {
-            row.print(&value)
-        } else {
-            pair.value.to_vec()
-        });
+        side.push(pair.value.to_vec());
     }
     Ok(split)
 }

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::{Mutex, RwLock};
 
@@ -31,6 +32,8 @@ pub struct Config {
     path: Option<PathBuf>,
     /// For each directive, whether a line or an option has set it.
     given: Vec<bool>,
+    /// Whether a CONFIG SET has named `save`.
+    pub(super) has_set_save: AtomicBool,
     renamed: Vec<Renaming>,
     users: Vec<Vec<Vec<u8>>>,
     warnings: Vec<String>,
@@ -69,6 +72,7 @@ impl Config {
             changing: Mutex::new(()),
             path,
             given: draft.lines.iter().map(Option::is_some).collect(),
+            has_set_save: AtomicBool::new(false),
             renamed: draft.renamed,
             users: draft.users.into_iter().map(|(_, words)| words).collect(),
             warnings,

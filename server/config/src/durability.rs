@@ -2,14 +2,16 @@
 //!
 //! A server that is told nothing keeps a journal. One that is told either directive does what Redis does.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use super::config::Config;
 use super::load::Draft;
 use super::table::{find, rows};
 use super::value::{Lines, Value};
 
-const REDIS_SAVE_RULES: [&[u8]; 6] = [b"3600", b"1", b"300", b"100", b"60", b"10000"];
+pub(super) const REDIS_SAVE_RULES: &[u8] = b"3600 1 300 100 60 10000";
 
-fn index_of(name: &str) -> usize {
+pub(super) fn index_of(name: &str) -> usize {
     find(name.as_bytes()).unwrap_or_else(|| unreachable!("Invariant: '{name}' is a directive"))
 }
 
@@ -22,10 +24,28 @@ pub(super) fn imply(draft: &mut Draft) {
         draft.values[journal] = Value::Flag(!is_member && !has_save_line);
     }
     if !is_member && !has_save_line && draft.values[journal] == Value::Flag(false) {
+        let words: Vec<_> = REDIS_SAVE_RULES.split(|byte| *byte == b' ').collect();
         draft.values[save] = rows()[save]
-            .read(&REDIS_SAVE_RULES, &draft.values[save], Lines::Replace)
+            .read(&words, &draft.values[save], Lines::Replace)
             .unwrap_or_else(|_| unreachable!("Invariant: Redis's save rules are valid"));
     }
+}
+
+/// For a CONFIG SET of these names and values: whether it turns the journal off on a server that was never told
+/// anything of `save`. Redis's rules then apply, as they would at a start.
+pub(super) fn implies_rules<'a>(
+    config: &Config,
+    pairs: impl Iterator<Item = (&'a str, &'a [u8])>,
+) -> bool {
+    let mut ends_journal = false;
+    for (name, value) in pairs {
+        if name == "save" {
+            config.has_set_save.store(true, Relaxed);
+        }
+        ends_journal |= name == "appendonly" && value.eq_ignore_ascii_case(b"no");
+    }
+    let is_told = config.is_given("save") || config.has_set_save.load(Relaxed);
+    ends_journal && !is_told && !config.settings().raft()
 }
 
 /// For CONFIG REWRITE: whether a file without a line for this directive needs one, so that the next start
@@ -74,6 +94,18 @@ mod tests {
             (&["--raft", "yes", "--appendonly", "no"], "no", ""),
         ] {
             assert_eq!(kept(&config_of(args)), [journal, "always", rules], "{args:?}");
+        }
+    }
+
+    #[test]
+    fn ending_the_journal_brings_the_rules_of_redis_unless_save_was_set() {
+        for (first, rules) in [(["hz", "11"], REDIS), (["save", ""], "")] {
+            let config = config_of(&[]);
+            config.on_change(&["appendonly"], |_| Ok(()));
+            for change in [first, ["appendonly", "no"]] {
+                set(&config, &change.map(str::as_bytes), Origin::Local).unwrap();
+            }
+            assert_eq!(kept(&config), ["no", "always", rules]);
         }
     }
 

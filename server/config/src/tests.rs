@@ -542,7 +542,7 @@ proptest! {
 }
 
 #[test]
-fn durations_take_units_and_members_get_bare_numbers() {
+fn durations_take_units() {
     for (name, typed, count) in [
         ("backup-retention", "7d", "604800"),
         ("backup-retention", "7s", "7"),
@@ -561,8 +561,6 @@ fn durations_take_units_and_members_get_bare_numbers() {
     for typed in ["1M", "1.5h", "d", "1h30", "-1d", "1500ms", "99999999w", ""] {
         assert!(set_text(&config, &["backup-retention", typed]).contains("seconds"), "{typed}");
     }
-    let split = commands::split(&config, &[b"backup-lag", b"1m"], Origin::Remote).expect("valid");
-    assert_eq!(split.shared[1], b"60");
 }
 
 #[test]

@@ -20,11 +20,11 @@ use holdfast_store::rdb::{Expired, ReadOptions};
 use super::raft::later;
 use super::server::timeout;
 use crate::backup;
-use crate::lifecycle::limits;
 use crate::lifecycle::saves::{
     After, DeletedJournal, in_background, kept_by_raft, lacks_journal, on_failure, prepare_end,
     save_now, save_once, wait_for_place,
 };
+use crate::lifecycle::{limits, replicas};
 use crate::node::Node;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, WantedCopies, deliver};
 
@@ -183,10 +183,13 @@ fn shutdown(call: &mut Call<'_>) -> Answer {
     }
     let flags = ShutdownFlags { save, nosave, now, force };
     let journal = if nosave { DeletedJournal::GivenUp } else { DeletedJournal::Replaced };
+    // Whoever sends this may start the server again once the connection closes, so a long wait comes before that.
+    let catch_up = replicas::let_catch_up(call.node, replicas::deadline(call.node));
+    let skips_wait = now || !run_long(|| tokio::runtime::Handle::current().block_on(catch_up));
     if !run_long(|| prepare_end(call.node, flags, journal)) {
         return CommandError::known("ERR Errors trying to SHUTDOWN. Check logs.").into();
     }
-    call.node.backlog.skips_wait.store(now, Relaxed);
+    call.node.backlog.skips_wait.store(skips_wait, Relaxed);
     call.session.closing = true;
     call.node.begin_shutdown();
     Answer::Many(Vec::new())

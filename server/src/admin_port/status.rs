@@ -69,7 +69,7 @@ pub(super) async fn of(node: &Node) -> Value {
     })
 }
 
-/// How many clients each member has. Members that are silent, or of an earlier release, are left out.
+/// How many clients each member has. Members that are silent are left out.
 async fn client_counts(node: &Node) -> BTreeMap<NodeId, usize> {
     let Some(raft) = node.replica.raft() else { return BTreeMap::new() };
     let status = raft.monitor.status();

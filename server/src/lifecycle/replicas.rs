@@ -1,6 +1,5 @@
 //! Lets the Redis replicas of a server that stops get its last changes, as Redis does.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use crate::node::Node;
@@ -9,12 +8,15 @@ use crate::node::backlog::Replica;
 /// How often their offsets are looked at.
 const STEP: Duration = Duration::from_millis(5);
 
-/// Waits until they have applied everything, or until `until`. No client may write any more.
-pub async fn let_catch_up(node: &Node, until: Instant) {
-    if node.backlog.skips_wait.load(Relaxed) {
-        return;
-    }
-    let Some(end) = node.backlog.status().map(|status| status.end.offset) else { return };
+/// The time until which a stop that begins now may wait.
+#[must_use]
+pub fn deadline(node: &Node) -> Instant {
+    Instant::now() + Duration::from_secs(node.settings.shutdown_timeout_s().into())
+}
+
+/// Waits until they have applied the changes so far, or until `until`. Returns whether they have.
+pub async fn let_catch_up(node: &Node, until: Instant) -> bool {
+    let Some(end) = node.backlog.status().map(|status| status.end.offset) else { return true };
     node.backlog.ask_for_offsets();
     let behind = || {
         let Some(status) = node.backlog.status() else { return 0 };
@@ -25,11 +27,10 @@ pub async fn let_catch_up(node: &Node, until: Instant) {
     };
     while behind() > 0 {
         if Instant::now() >= until {
-            return tracing::warn!(
-                "{} replicas have not caught up within shutdown-timeout",
-                behind()
-            );
+            tracing::warn!("{} replicas have not caught up within shutdown-timeout", behind());
+            return false;
         }
         tokio::time::sleep(STEP).await;
     }
+    true
 }

@@ -118,7 +118,7 @@ impl Ring {
 /// The changes, and the replicas that are fed with them.
 #[derive(Debug)]
 pub struct Backlog {
-    /// Whether the process ends without waiting for the replicas: SHUTDOWN NOW.
+    /// Whether the process ends without waiting for the replicas: it was told so, or has waited in vain.
     pub skips_wait: AtomicBool,
     settings: Arc<Settings>,
     ring: Mutex<Ring>,

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_config::Config;
 use holdfast_config::settings::ShutdownFlags;
@@ -175,9 +175,11 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     raft::hand_over_before_end(&node).await;
     let term = raft::term(&node);
     node.begin_shutdown();
-    let until = Instant::now() + Duration::from_secs(node.settings.shutdown_timeout_s().into());
+    let until = lifecycle::replicas::deadline(&node);
     lifecycle::drain::close_clients(&node).await;
-    lifecycle::replicas::let_catch_up(&node, until).await;
+    if !node.backlog.skips_wait.load(Relaxed) {
+        lifecycle::replicas::let_catch_up(&node, until).await;
+    }
     backup::finish(&node).await;
     if raft::term(&node) != term {
         // A transfer to this node may have crossed the signal.

@@ -1,7 +1,7 @@
 //! Decides what a start loads from a directory that may hold a journal, a dump and Redis's append-only file.
 //!
-//! The newest data wins. The date of a file alone never overrules the settings, because a copy has a new one:
-//! where the two disagree and nothing else tells, the start is refused unless both have the same data.
+//! The newest data wins. That a file looks new proves nothing, because a copy does too. So where nothing else
+//! tells, the settings decide if they name the file, and otherwise the start is refused unless both have the same data.
 
 /// Our journal in the directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,8 +87,8 @@ pub fn choose(found: Found, journaling: Journaling) -> Result<Source, Conflict> 
             _ => Err(Conflict(Source::RedisAof)),
         },
         (Journal::Missing, Dump::Missing) => Ok(Source::Empty),
-        // Whoever deletes the dump of a server without a journal wants it empty.
-        (Journal::Superseded, Dump::Missing) if journaling == Journaling::Off => Ok(Source::Empty),
+        // Whoever deletes the dump that has taken over wants an empty server, unless they ask for the journal.
+        (Journal::Superseded, Dump::Missing) if !is_asked => Ok(Source::Empty),
         (_, Dump::Missing) => Ok(Source::Journal),
         (Journal::Missing | Journal::Blank | Journal::Superseded, _) => Ok(Source::Dump),
         (Journal::Current, Dump::Older) => Ok(Source::Journal),
@@ -130,7 +130,7 @@ mod tests {
             (Current, Dump::Newer, any, any, [DUMP; 3]),
             (Current, Dump::Unknown, any, any, [JOURNAL_OR_DUMP; 3]),
             (Superseded, Dump::Unknown, any, any, [DUMP; 3]),
-            (Superseded, Dump::Missing, any, any, [JOURNAL, JOURNAL, EMPTY]),
+            (Superseded, Dump::Missing, any, any, [JOURNAL, EMPTY, EMPTY]),
             (Unlisted, Dump::Missing, any, any, [JOURNAL; 3]),
             (Unlisted, Dump::Unknown, any, yes, [JOURNAL, DUMP, DUMP]),
             (Unlisted, Dump::Unknown, any, no, [JOURNAL, JOURNAL_OR_DUMP, JOURNAL_OR_DUMP]),

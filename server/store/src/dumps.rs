@@ -1,14 +1,15 @@
 //! The dumps that a journal knows, so that a start can tell which of the two is newer.
 //!
-//! A text file beside the manifest lists them. Invariant: a dump is in that list before it has its name.
+//! A text file beside the manifest lists them. Invariant: the list never says that the journal has what it lacks.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
-use super::journal::Location;
+use super::journal::{Location, Origin};
 use super::{aside, files};
 
 const HEAD: &str = "holdfast-dumps 1";
@@ -16,21 +17,35 @@ const SUPERSEDED: &str = "superseded";
 /// Of this many bytes at each end of a dump. They include the time of its creation, and its checksum.
 const SAMPLE_LEN: u64 = 4096;
 
-/// Tells one dump from another without reading all of it. A copy has the same.
+/// Tells one dump from another, and from a copy of it, without reading all of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Fingerprint {
     len: u64,
     head_crc: u32,
     tail_crc: u32,
+    inode: u64,
+    changed_ns: i128,
 }
 
 impl Fingerprint {
     pub(crate) fn of(file: &File) -> io::Result<Self> {
-        let len = file.metadata()?.len();
+        let metadata = file.metadata()?;
+        let len = metadata.len();
         let mut sample = vec![0; len.min(SAMPLE_LEN) as usize];
         let mut crc_at =
             |offset| file.read_exact_at(&mut sample, offset).map(|()| crc32fast::hash(&sample));
-        Ok(Self { len, head_crc: crc_at(0)?, tail_crc: crc_at(len.saturating_sub(SAMPLE_LEN))? })
+        Ok(Self {
+            len,
+            head_crc: crc_at(0)?,
+            tail_crc: crc_at(len.saturating_sub(SAMPLE_LEN))?,
+            inode: metadata.ino(),
+            changed_ns: i128::from(metadata.mtime()) * 1_000_000_000
+                + i128::from(metadata.mtime_nsec()),
+        })
+    }
+
+    fn has_content_of(self, other: Self) -> bool {
+        self == Self { inode: self.inode, changed_ns: self.changed_ns, ..other }
     }
 
     /// `None` if no file is there.
@@ -92,12 +107,16 @@ impl DumpList {
         for line in text.strip_prefix(HEAD)?.strip_prefix('\n')?.lines() {
             match line.split(' ').collect::<Vec<_>>()[..] {
                 [SUPERSEDED] => list.is_superseded = true,
-                [word, len, head, tail] => {
+                [word, len, head_crc, tail_crc, inode, changed_ns] => {
                     let relation = Relation::ALL.into_iter().find(|known| known.word() == word)?;
-                    let head_crc = u32::from_str_radix(head, 16).ok()?;
-                    let tail_crc = u32::from_str_radix(tail, 16).ok()?;
-                    let len = len.parse().ok()?;
-                    list.dumps.push((relation, Fingerprint { len, head_crc, tail_crc }));
+                    let fingerprint = Fingerprint {
+                        len: len.parse().ok()?,
+                        head_crc: u32::from_str_radix(head_crc, 16).ok()?,
+                        tail_crc: u32::from_str_radix(tail_crc, 16).ok()?,
+                        inode: inode.parse().ok()?,
+                        changed_ns: changed_ns.parse().ok()?,
+                    };
+                    list.dumps.push((relation, fingerprint));
                 }
                 _ => return None,
             }
@@ -107,8 +126,12 @@ impl DumpList {
 
     fn text(&self) -> String {
         let mut text = format!("{HEAD}\n");
-        for (relation, Fingerprint { len, head_crc, tail_crc }) in &self.dumps {
-            let _ = writeln!(text, "{} {len} {head_crc:08x} {tail_crc:08x}", relation.word());
+        for (relation, Fingerprint { len, head_crc, tail_crc, inode, changed_ns }) in &self.dumps {
+            let _ = writeln!(
+                text,
+                "{} {len} {head_crc:08x} {tail_crc:08x} {inode} {changed_ns}",
+                relation.word()
+            );
         }
         if self.is_superseded {
             let _ = writeln!(text, "{SUPERSEDED}");
@@ -124,14 +147,30 @@ impl DumpList {
         files::replace(&path, |file| file.write_all(self.text().as_bytes()))
     }
 
-    pub(crate) fn relation_of(&self, dump: Fingerprint) -> Option<Relation> {
-        self.dumps.iter().rfind(|(_, known)| *known == dump).map(|(relation, _)| *relation)
+    /// A dump that was copied in by itself is unknown, because somebody may want to restore it. In a copy of the
+    /// whole directory only its content counts.
+    pub(crate) fn relation_of(&self, dump: Fingerprint, journal: Origin) -> Option<Relation> {
+        let is_same = |known: Fingerprint| match journal {
+            Origin::Original => known == dump,
+            Origin::Copy => known.has_content_of(dump),
+        };
+        self.dumps.iter().rfind(|(_, known)| is_same(*known)).map(|(relation, _)| *relation)
     }
 }
 
 /// Records that a dump or a Raft log has taken over the data of the journal.
 pub(crate) fn supersede(location: &Location) -> io::Result<()> {
     DumpList { dumps: Vec::new(), is_superseded: true }.write(location)
+}
+
+/// A list that cannot be written must not stop a save, which may rescue the data from a full disk. The next start
+/// then finds a dump that the journal does not know, and is careful.
+pub(crate) fn warn_if_unlisted(written: io::Result<()>) {
+    if let Err(error) = written {
+        tracing::warn!(
+            "the journal's list of snapshots cannot be written: {error}. The next start may ask which of the two counts"
+        );
+    }
 }
 
 /// Records that the journal is about to lose changes, which its dumps may have.
@@ -158,6 +197,8 @@ pub(crate) struct KnownFiles {
     dumps: Vec<KnownDump>,
     /// The directory of the journal from which the data descends, under the name that it had then.
     journal_dir: Option<PathBuf>,
+    /// When that journal had last changed, if it was loaded without a claim on the directory.
+    pub(crate) unclaimed_at: Option<SystemTime>,
 }
 
 impl KnownFiles {
@@ -169,6 +210,7 @@ impl KnownFiles {
             dumps: dump.map(known).into_iter().collect(),
             start_dump: Some(name),
             journal_dir: None,
+            unclaimed_at: None,
         }
     }
 
@@ -252,12 +294,12 @@ mod tests {
 
     #[test]
     fn the_text_of_a_list_is_frozen() {
-        let text = "holdfast-dumps 1\ncovered 5 0000000a 000000ff\nignored 6 00000001 00000002\n\
-                    ahead 7 00000003 00000004\nsuperseded\n";
+        let text = "holdfast-dumps 1\ncovered 5 0000000a 000000ff 8 9\nignored 6 00000001 00000002 1 2\n\
+                    ahead 7 00000003 00000004 3 4\nsuperseded\n";
         let list = DumpList::parse(text).unwrap();
         assert_eq!(list.text(), text);
-        let first = Fingerprint { len: 5, head_crc: 10, tail_crc: 255 };
-        assert_eq!(list.relation_of(first), Some(Relation::Covered));
+        let first = Fingerprint { len: 5, head_crc: 10, tail_crc: 255, inode: 8, changed_ns: 9 };
+        assert_eq!(list.relation_of(first, Origin::Original), Some(Relation::Covered));
         assert!(list.is_superseded);
         for wrong in
             ["", "holdfast-dumps 2\n", "holdfast-dumps 10\n", "holdfast-dumps 1\ncovered 5\n"]

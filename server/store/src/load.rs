@@ -49,6 +49,7 @@ pub struct Survey {
     pub found: Found,
     dump: Option<Fingerprint>,
     relation: Option<Relation>,
+    journal_changed: SystemTime,
 }
 
 /// When the last of these files was changed.
@@ -131,7 +132,9 @@ impl Persist {
             }
         };
         let fingerprint = Fingerprint::at(&self.rdb_path())?;
-        let relation = list.zip(fingerprint).and_then(|(list, dump)| list.relation_of(dump));
+        let relation = list
+            .zip(fingerprint)
+            .and_then(|(list, dump)| list.relation_of(dump, Origin::of(&location)));
         let dump = match (fingerprint, relation) {
             (None, _) => choice::Dump::Missing,
             (_, Some(Relation::Covered | Relation::Ignored)) => choice::Dump::Older,
@@ -141,7 +144,22 @@ impl Persist {
         let is_dump_later = last_change_at
             .is_some_and(|changed| self.dump_time(engine).is_some_and(|made| made > changed));
         let found = Found { journal, dump, has_redis_aof: redis_aof.is_some(), is_dump_later };
-        Ok(Survey { found, dump: fingerprint, relation })
+        Ok(Survey { found, dump: fingerprint, relation, journal_changed: self.journal_changed() })
+    }
+
+    /// When any file of the journal was last changed.
+    fn journal_changed(&self) -> SystemTime {
+        let location = self.location();
+        let names = location.files().unwrap_or_default();
+        last_change(names.iter().map(|name| location.dir.join(name))).unwrap_or(UNIX_EPOCH)
+    }
+
+    /// Forgets a journal that another server has continued since this one loaded it. The directory is claimed now.
+    pub(super) fn review_journal(&self) {
+        let mut known = self.known.lock();
+        if known.unclaimed_at.take().is_some_and(|then| then != self.journal_changed()) {
+            known.forget_journal();
+        }
     }
 
     /// The second in which the dump says that it was made.
@@ -177,6 +195,9 @@ impl Persist {
                 }
             }
             _ => known.note_journal(self.journal_name()),
+        }
+        if !self.claims.holds(&self.state_dir()) {
+            known.unclaimed_at = Some(survey.journal_changed);
         }
         Ok(survey.dump.is_some() && relation == Relation::Ignored)
     }

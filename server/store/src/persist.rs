@@ -256,6 +256,7 @@ impl Persist {
     /// When another process holds it; the text names the process.
     pub fn claim_dir(&self) -> io::Result<()> {
         self.claims.take(&self.state_dir())?;
+        self.review_journal();
         if sharing::keeps_data(&self.settings) && !self.loading.is_active() {
             self.claims.tenant().note_owner(&self.dir())?;
         }

@@ -116,16 +116,19 @@ impl Persist {
         let written = self.write_and_then(engine, host, file, at_cut, |dump| {
             let mut known = self.known.lock();
             known.add(&name, file.path, (relation.get(), Fingerprint::of(dump)?))?;
-            own_journal(&known).map_or(Ok(()), |location| known.write_list(&location))
+            if let Some(location) = own_journal(&known) {
+                dumps::warn_if_unlisted(known.write_list(&location));
+            }
+            Ok(())
         })?;
         let mut known = self.known.lock();
         known.forget_replaced(&name);
         if let Some(location) = own_journal(&known) {
             if relation.get() == Relation::Ahead && known.is_start_dump(&name) {
-                dumps::supersede(&location)?;
+                dumps::warn_if_unlisted(dumps::supersede(&location));
                 known.forget_journal();
             } else {
-                known.write_list(&location)?;
+                dumps::warn_if_unlisted(known.write_list(&location));
             }
         }
         Ok(written)

@@ -15,13 +15,15 @@ use holdfast_config::settings::path;
 use holdfast_config::{Config, Settings};
 use parking_lot::Mutex;
 
-use super::claim::{Claims, DATA_LOCK};
+use super::claim::{Claims, DATA_LOCK, is_inner_locked};
 use super::files;
 use super::journal::{Location, Names};
 use super::quarantine::Quarantine;
 
 const OWNER_FILE: &str = "holdfast-owner";
 const OWNER_HEAD: &str = "holdfast-owner 1\n";
+/// A test harness may take a directory over with another port each time.
+const EARLIER_NAMES_MAX: usize = 64;
 /// A server writes its names into the lock file just after it has locked that.
 const NAMING_TIME: Duration = Duration::from_millis(100);
 
@@ -116,19 +118,18 @@ impl Tenant {
         if self.is_named_in(&old) {
             return Ok(());
         }
-        let text = format!("{OWNER_HEAD}{}", self.names());
+        // Earlier owners stay, or one that comes back would begin empty in a folder of its own.
+        let mut earlier: Vec<&str> = old.split_inclusive('\n').skip(1).collect();
+        let names = self.names();
+        earlier.retain(|line| !names.split_inclusive('\n').any(|own| own == *line));
+        let earlier = earlier[earlier.len().saturating_sub(EARLIER_NAMES_MAX)..].concat();
+        let text = format!("{OWNER_HEAD}{earlier}{names}");
         let written =
             files::replace(&state_dir.join(OWNER_FILE), |file| file.write_all(text.as_bytes()));
         match written {
-            // A server finds a directory without an owner again, so a full disk need not stop it.
-            Err(error)
-                if error.kind() == io::ErrorKind::StorageFull
-                    && !self.is_guest()
-                    && old.is_empty() =>
-            {
-                Ok(())
-            }
-            written => written,
+            // The start that has led to this directory will do so again, so a full disk need not stop it.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull && !self.is_guest() => Ok(()),
+            written => written.map_err(files::naming(state_dir)),
         }
     }
 
@@ -215,7 +216,7 @@ pub fn settle(config: &Config, choice: DirChoice) -> io::Result<Claims> {
         }
         if folder.is_none()
             && names_another(&holder, &dump_line(settings))
-            && !(asks_for_journal && has_redis_aof(settings))
+            && !(asks_for_journal && has_own_journal(settings))
         {
             folder = own_folder();
         } else if may_add_port && names_another(&holder, &port_line(settings)) {
@@ -227,9 +228,12 @@ pub fn settle(config: &Config, choice: DirChoice) -> io::Result<Claims> {
     }
 }
 
-/// Whether `dir` has an append-only file of Redis by this server's names, which a guest would not find.
-fn has_redis_aof(settings: &Settings) -> bool {
+/// Whether `dir` has a journal or an append-only file of Redis by this server's names, which no other server is
+/// using. A guest would not find it.
+fn has_own_journal(settings: &Settings) -> bool {
     let names = Names::new(&settings.appendfilename());
     let location = Location { dir: settings.dir().join(path(&settings.appenddirname())), names };
-    location.is_of_redis() || settings.dir().join(path(&settings.appendfilename())).is_file()
+    let has_manifest = location.dir.join(location.names.manifest()).exists();
+    has_manifest && !is_inner_locked(&location.dir)
+        || settings.dir().join(path(&settings.appendfilename())).is_file()
 }

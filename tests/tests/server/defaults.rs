@@ -161,6 +161,21 @@ fn a_chosen_directory_keeps_its_data_when_the_port_changes() {
 }
 
 #[test]
+fn an_earlier_owner_is_refused_rather_than_started_empty() {
+    let dir = Process::new("the data directory");
+    let args = |name| ["--appendonly", "yes", "--dbfilename", name, "--appendfilename", name];
+    let mut first = Bare::spawn(dir.dir(), &args("a"));
+    assert!(first.client().line("SET k v").is_ok());
+    first.process.kill();
+    let second = Bare::spawn(dir.dir(), &args("b"));
+    second.client();
+    first.process.spawn(&mut first.command);
+    first.process.wait_logged("another server uses this directory");
+    drop(second);
+    assert_eq!(first.start_again().line("GET k").text(), "v");
+}
+
+#[test]
 fn a_rewritten_configuration_finds_the_same_data() {
     let dir = Process::new("the working directory");
     let files = ["owner.conf", "guest.conf"];

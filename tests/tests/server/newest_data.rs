@@ -128,6 +128,30 @@ fn a_backup_that_was_copied_in_is_neither_ignored_nor_overwritten() {
 }
 
 #[test]
+fn the_latest_backup_is_noticed_too_but_a_copy_of_the_whole_directory_starts() {
+    let mut server = Server::start(Kind::Ours, JOURNAL);
+    run(&server, &["SET n 1", "SAVE", "SET n 2"]);
+    server.crash();
+    shell(&server, "mkdir old; mv dump.rdb appendonlydir old; cp -r old/* .");
+    assert_eq!(n_after_start(&mut server, JOURNAL), "2");
+    shell(&server, "cp old/dump.rdb .");
+    assert!(refused(&mut server, JOURNAL).contains(UNDECIDED));
+}
+
+#[test]
+fn a_cache_does_not_replace_a_journal_that_has_gone_on_since_it_was_loaded() {
+    let mut server = Server::start(Kind::Ours, JOURNAL);
+    run(&server, &["SET n 1"]);
+    server.crash();
+    let cache = Server::start(Kind::Ours, &["--dir", server.dir().to_str().unwrap()]);
+    server.start_again(JOURNAL).unwrap();
+    run(&server, &["SET n later"]);
+    server.crash();
+    run(&cache, &["BGREWRITEAOF"]);
+    shell(&server, "grep -q later appendonlydir.set-aside/*.log");
+}
+
+#[test]
 fn a_dump_is_loaded_if_the_journal_has_never_had_a_change() {
     let mut server = Server::start(Kind::Ours, &[]);
     run(&server, &["SET n 1", "SAVE"]);

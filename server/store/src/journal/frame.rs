@@ -8,7 +8,8 @@
 //! What follows the last good frame is the first of these that fits:
 //! 1. unused room: all zeros, and the file's length is a multiple of [`ROOM_STEP`];
 //! 2. a torn append: fewer bytes than a frame, or one that ends in zeros instead of its mark;
-//! 3. a frame with a hole of zeros, behind which there is no later frame. In a copy there may be (see `origin`);
+//! 3. a frame with a hole of zeros, behind which there is no later frame. In a copy there may be one, if the
+//!    hole covers an end of the frame (see `origin`);
 //! 4. damage, which is never dropped silently.
 
 use std::io::{self, Read};
@@ -229,14 +230,10 @@ impl<R: Read> FrameReader<R> {
         // Either only the beginning was written, or any subset of the sectors.
         let torn = begun < FRAME_HEADER_LEN as u64
             || rest.end < begun
-            || match self.origin {
-                Origin::Original => {
-                    !rest.has_later_frame
-                        && rest.end <= frame_len_max
-                        && has_hole(broken, self.offset, SECTOR_LEN)
-                }
-                Origin::Copy => has_hole(broken, self.offset, CACHE_LINE_LEN),
-            };
+            || !rest.has_later_frame
+                && rest.end <= frame_len_max
+                && has_zero_sector(broken, self.offset)
+            || self.origin == Origin::Copy && is_half_copied(&tail[..begun as usize], self.offset);
         Err(if torn { Fault::Torn { good: self.offset } } else { damaged(self.offset, reason) })
     }
 }
@@ -275,12 +272,19 @@ impl Rest {
     }
 }
 
-/// Whether the share of `bytes` in some aligned unit is all zeros. `bytes` begin at `offset` in the file.
-fn has_hole(bytes: &[u8], offset: u64, unit_len: u64) -> bool {
-    let first = bytes.len().min((unit_len - offset % unit_len) as usize);
+/// Whether some sector's share of `bytes` is all zeros. `bytes` begin at `offset` in the file.
+fn has_zero_sector(bytes: &[u8], offset: u64) -> bool {
+    let first = bytes.len().min((SECTOR_LEN - offset % SECTOR_LEN) as usize);
     let (head, rest) = bytes.split_at(first);
-    let is_zero = |unit: &[u8]| unit.iter().all(|byte| *byte == 0);
-    !head.is_empty() && is_zero(head) || rest.chunks(unit_len as usize).any(is_zero)
+    let is_zero = |sector: &[u8]| sector.iter().all(|byte| *byte == 0);
+    !head.is_empty() && is_zero(head) || rest.chunks(SECTOR_LEN as usize).any(is_zero)
+}
+
+/// Whether a copy has read the beginning or the end of a frame before that was written. Zeros elsewhere may be
+/// a user's data. `frame` is only the header if that is broken.
+fn is_half_copied(frame: &[u8], offset: u64) -> bool {
+    let first = frame.len().min((CACHE_LINE_LEN - offset % CACHE_LINE_LEN) as usize);
+    frame[..first].iter().all(|byte| *byte == 0) || frame.last() == Some(&0)
 }
 
 /// The records of a payload; `None` for one that is cut.
@@ -381,6 +385,15 @@ mod tests {
         bytes.resize(2 * ROOM_STEP as usize - 10, 0);
         push_frame(9, b"later", &mut bytes);
         assert!(matches!(read(&bytes), (2, Err(Fault::Damaged { .. }))));
+    }
+
+    #[test]
+    fn zeros_in_the_data_of_a_copy_hide_no_damage() {
+        let mut bytes = file(&[&[0; 2000], b"later"]);
+        bytes[1000] = 1;
+        let reader = FrameReader::new(&bytes[..], bytes.len() as u64, 7).expect("a header");
+        let found = reader.of_origin(Origin::Copy).next_frame(&mut Vec::new());
+        assert!(matches!(found, Err(Fault::Damaged { .. })));
     }
 
     #[test]

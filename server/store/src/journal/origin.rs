@@ -31,7 +31,7 @@ fn read(location: &Location) -> Option<Origin> {
 }
 
 impl Origin {
-    pub(super) fn of(location: &Location) -> Self {
+    pub(crate) fn of(location: &Location) -> Self {
         read(location).unwrap_or(Self::Original)
     }
 

@@ -274,7 +274,7 @@ fn report_torn(path: &std::path::Path, good: u64, truncate: bool) -> io::Result<
     }
     tracing::warn!(
         "{} ends in an incomplete record: {} bytes from byte {good} on are \
-         dropped. They were not acknowledged under 'appendfsync always'",
+         dropped. Unless this is a copy, they were not acknowledged under 'appendfsync always'",
         path.display(),
         len - good
     );
