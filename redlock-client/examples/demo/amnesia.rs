@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use redlock_client::RedLock;
-use tokio::time::sleep;
+use redlock_client::{Guard, RedLock};
 
 use crate::options::Options;
 use crate::servers::Servers;
 use crate::{Failure, worker};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Takes the workers' lock, restarts a majority of the servers empty, and checks that the counter
 /// stands still while the lock lasts. Returns the number of these servers.
@@ -19,17 +17,11 @@ pub(crate) async fn restart_majority(
     servers: &mut Servers<'_>,
 ) -> Result<usize, Failure> {
     let urls = servers.urls();
-    let mut guard = worker::lock(&options.mode, &urls, options.ttl)?.acquire_for(TIMEOUT).await?;
-    // One of the servers that go on must have the lock. An extension gives it to those that lack it.
-    let survivor = RedLock::builder().node(&urls[urls.len() - 1]).node_timeout(TIMEOUT).build()?;
-    while survivor.holder(worker::KEY).await?.is_none_or(|one| one.owner != guard.owner().as_str())
-    {
-        sleep(POLL_INTERVAL).await;
-        guard.extend(options.ttl).await?;
-    }
+    let guard = worker::lock(&options.mode, &urls, options.ttl)?.acquire_for(TIMEOUT).await?;
+    let survivor = find_server_with(&guard, &urls).await?;
     let before = worker::read(&options.counter())?;
     let majority = urls.len() / 2 + 1;
-    for node in 0..majority {
+    for node in (0..urls.len()).filter(|node| *node != survivor).take(majority) {
         servers.kill(node).await?;
         servers.restart(node).await?;
     }
@@ -38,4 +30,16 @@ pub(crate) async fn restart_majority(
         return Err("a worker got the lock while it was held".into());
     }
     Ok(majority)
+}
+
+/// One server must remember the lock. No client can know of a lock that all have forgotten.
+async fn find_server_with(guard: &Guard, urls: &[String]) -> Result<usize, Failure> {
+    for (node, url) in urls.iter().enumerate().rev() {
+        let server = RedLock::builder().node(url).node_timeout(TIMEOUT).build()?;
+        if server.holder(worker::KEY).await?.is_some_and(|one| one.owner == guard.owner().as_str())
+        {
+            return Ok(node);
+        }
+    }
+    Err("no server has the lock that a majority has granted".into())
 }
