@@ -280,7 +280,12 @@ impl Ballot {
     /// Explains why a quorum of grants was not enough.
     fn doubt_error(&self, labels: &[&str]) -> Error {
         let outcomes = self.tally.outcomes();
-        let held = outcomes.iter().filter(|it| **it == Some(Ok(Answer::Foreign))).count();
+        // A refusal stands if time was up before the node answered again.
+        let has_refused = |node: &usize| {
+            let is_repeated = self.repeats[*node] > 0 && !self.holds(*node);
+            is_repeated || outcomes[*node] == Some(Ok(Answer::Foreign))
+        };
+        let held = (0..outcomes.len()).filter(has_refused).count();
         if held > 0 {
             return Error::Contended { granted: self.tally.done(), held, quorum: outcomes.len() };
         }
@@ -434,6 +439,9 @@ mod tests {
         assert_eq!(after(&mut three, &[(2, HELD)]), Step::Failed);
         let error = three.error(&["a", "b", "c"]);
         assert!(matches!(error, Error::Contended { granted: 2, held: 1, quorum: 3 }), "{error}");
+        let mut three = restarted();
+        assert_eq!(after(&mut three, &[(2, HELD), (2, DOWN)]), Step::Failed);
+        assert!(matches!(three.error(&["a", "b", "c"]), Error::Contended { .. }));
         let mut three = restarted();
         assert_eq!(after(&mut three, &[(2, DOWN)]), Step::Failed);
         let error = three.error(&["a", "b", "c"]);

@@ -180,7 +180,7 @@ impl<'a> Contender<'a> {
     pub(crate) fn is_cut_short(&self, error: &Error) -> bool {
         self.call.deadline.is_some_and(|deadline| Instant::now() >= deadline)
             && self.asked_at.elapsed() < self.call.nodes.timeout()
-            && matches!(error, Error::Unreachable { .. })
+            && matches!(error, Error::Unreachable { .. } | Error::Quarantined { .. })
     }
 
     pub(crate) fn count_queued(&mut self) {

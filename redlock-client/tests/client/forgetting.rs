@@ -166,3 +166,12 @@ async fn native_locks_are_not_evicted() {
     let guard = client(defaults(&servers)).lock("k", LONG).acquire().await.unwrap();
     assert_eq!(guard.guarantee(), Guarantee::FencedQuorum);
 }
+
+#[tokio::test]
+async fn a_raft_cluster_that_answers_as_sentinels_do_drops_no_lock() {
+    let server = Server::start(&our_binary(), &["--raft", "yes", "--sentinel", "yes"]).await;
+    operate(&server, "RAFT.CLUSTER INIT").await;
+    let url = format!("redis+sentinel://127.0.0.1:{}/mymaster", server.port);
+    let lock = client(RedLock::builder().node(url)).lock("k", LONG);
+    assert_eq!(lock.acquire_for(BOUND).await.unwrap().guarantee(), Guarantee::Lease);
+}
