@@ -170,6 +170,7 @@ impl Server {
             let port = free_port();
             let mut process = Process::new(&format!("{name} {port}"));
             process.enables_debug = is_usual;
+            process.counts_tokens_from_one = kind == Kind::Ours;
             process.environment.clone_from(environment);
             for (name, bytes) in files {
                 fs::write(process.dir().join(name), bytes).expect("writing a file for the server");

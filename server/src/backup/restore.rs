@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use holdfast_backup::{Archive, Restore, Store, Time};
 use holdfast_cluster::archive::Passes;
 use holdfast_cluster::digest::Digest;
-use holdfast_cluster::membership::disaster::TOKEN_GAP;
 use holdfast_config::{BackupTask, Config, Request, Target};
 use holdfast_engine::context::Context;
 use holdfast_engine::dump::Sink;
@@ -19,7 +18,6 @@ use holdfast_engine::dump::journal::Reader;
 use holdfast_engine::dump::record::Detail;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::host::Alone;
-use holdfast_engine::keyspace::locks::TOKEN_MAX;
 use holdfast_engine::keyspace::{Keyspace, Locks};
 use holdfast_engine::time::UnixMillis;
 use holdfast_store::claim::Claims;
@@ -31,7 +29,7 @@ use parking_lot::Mutex;
 use super::format::{About, Origin, Position, Records};
 use super::upload::{key, location};
 use crate::lifecycle::{node_with_seed, profile, recovery};
-use crate::node::Node;
+use crate::node::{Node, tokens};
 use crate::route::cluster::groups::NodeFactory;
 use crate::route::cluster::member::Member;
 
@@ -170,11 +168,9 @@ fn write_rdb(loader: &mut Loader<'_>, node: &Node, out: &mut File) -> Done<()> {
             Ok(file.put(piece).map_err(failed)?)
         })
     })?;
-    // One more for each microsecond since, so that a second restore also passes the tokens after the first.
-    // Not since the end of the backup, which moves on while its source runs.
-    let passed_us =
-        node.clock.now_ms().saturating_sub(loader.restore.begins.0.unsigned_abs()) * 1000;
-    file.raise_token(token.saturating_add(TOKEN_GAP + passed_us).min(TOKEN_MAX)).map_err(failed)?;
+    // Not the end of the backup, which moves on while its source runs.
+    let since_ms = loader.restore.begins.0.unsigned_abs();
+    file.raise_token(tokens::after_loss(token, since_ms, node.clock.now_ms())).map_err(failed)?;
     file.end().map_err(failed)?;
     Ok(())
 }

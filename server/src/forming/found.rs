@@ -9,7 +9,7 @@ use holdfast_store::quarantine::HOW_TO_END;
 use super::predecessor::Lookup;
 use crate::lifecycle::shared_settings::{Entering, enrollment, enter};
 use crate::lifecycle::{deleted_files, placement, profile};
-use crate::node::{Node, steady_us};
+use crate::node::{Node, steady_us, tokens};
 
 /// `local` is an address at which this node was reached. Returns the id of the cluster, or the error for a client.
 pub(crate) async fn found(
@@ -32,6 +32,12 @@ pub(crate) async fn found(
         profile::begin_founding(node).map_err(|error| format!("ERR {error}"))?;
     }
     let id = enter(node, Entering::Founds, enrollment(node)?.init(local)).await?;
+    // A leader begins a counter at its first grant, but not in a command that spans groups, which every member runs.
+    if let Some((cluster, token)) = node.groups.get().zip(tokens::beginning(node))
+        && !cluster.multi.settings.raise_tokens(token).await
+    {
+        tracing::warn!("the counter of fencing tokens is left to begin at the first lock");
+    }
     placement::share(node).await.map_err(|text| {
         format!("UNKNOWN the cluster exists, but lacks its colocated prefixes: {text}")
     })?;
@@ -59,8 +65,8 @@ async fn pass_old_tokens(node: &Node) {
             );
         }
         Err(why) => tracing::warn!(
-            "backup-url cannot be read: {why}. If an earlier cluster has granted locks, CONFIG SET \
-             lock-token-floor above their tokens"
+            "backup-url cannot be read: {why}. If an earlier cluster had tokens above the time in \
+             microseconds, CONFIG SET lock-token-floor above them"
         ),
     }
 }

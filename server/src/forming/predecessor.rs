@@ -6,14 +6,13 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use holdfast_backup::{Error, Time};
-use holdfast_cluster::membership::disaster::TOKEN_GAP;
 use holdfast_config::Settings;
-use holdfast_engine::keyspace::locks::TOKEN_MAX;
 use holdfast_raft::runtime::notices;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::backup;
+use crate::node::tokens;
 
 /// How long a caller waits for the store, and for how long an answer is used.
 const LOOKUP_PERIOD: Duration = Duration::from_secs(5);
@@ -48,8 +47,7 @@ impl Predecessor {
 
     /// A token above all of its own, and above those of earlier restores and foundings, as in a restore.
     pub(super) fn token_floor(self, now_ms: u64) -> u64 {
-        let passed_us = now_ms.saturating_sub(self.begins.0.unsigned_abs()) * 1000;
-        self.last_token.saturating_add(TOKEN_GAP + passed_us).min(TOKEN_MAX)
+        tokens::after_loss(self.last_token, self.begins.0.unsigned_abs(), now_ms)
     }
 }
 

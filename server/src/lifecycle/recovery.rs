@@ -6,10 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use holdfast_cluster::marks;
-use holdfast_cluster::membership::disaster::{self, TOKEN_GAP};
+use holdfast_cluster::membership::disaster;
 use holdfast_config::Config;
 use holdfast_engine::dump::record::Detail;
-use holdfast_engine::keyspace::locks::TOKEN_MAX;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_store::claim::{Claims, lock_inner};
@@ -19,12 +18,12 @@ use holdfast_store::save::{Checksum, SnapshotPath};
 
 use super::raft::raft_dir;
 use super::{profile, rescue, start};
-use crate::node::Node;
+use crate::node::{Node, tokens};
 use crate::route::live::Live;
 
 /// `--restore FILE`: loads a backup, and writes it to the data directory as the file from which the
-/// next start loads its data. The next lock gets a token that is [`TOKEN_GAP`] above the backup's
-/// last. Returns a text for the operator. In place of a file, it takes a folder with the files that members have
+/// next start loads its data. The next lock gets a token above those that have followed the
+/// backup. Returns a text for the operator. In place of a file, it takes a folder with the files that members have
 /// rescued.
 ///
 /// # Errors
@@ -73,7 +72,8 @@ fn restore_file(node: &Arc<Node>, file: &Path, source: &Path) -> Result<String, 
         None => "\nthe file has no users and no settings".to_owned(),
     };
     let locks = engine.keyspace().locks();
-    locks.raise_token(locks.token().saturating_add(TOKEN_GAP).min(TOKEN_MAX));
+    let now_ms = node.clock.now_ms();
+    locks.raise_token(tokens::after_loss(locks.token(), now_ms, now_ms));
     let written = if is_copied {
         let body = BufReader::new(open()?.take(loaded.body_len));
         files::replace(&target, |out| {

@@ -18,7 +18,7 @@ use super::table::{Runner, table};
 use super::track::track_reads;
 use super::{from_script, rights, tally};
 use crate::acl::User;
-use crate::node::{Node, scripts, steady_us};
+use crate::node::{Node, scripts, steady_us, tokens};
 use crate::session::tracking::{Reads, Tracked};
 use crate::session::{Caller, Sender};
 
@@ -159,6 +159,17 @@ impl Host for Live<'_> {
         if grant.kind == GrantKind::Plain && !self.node.settings.lock_quarantine_all() {
             return Ok(());
         }
+        let locks = self.node.replica.engine.keyspace().locks();
+        // Only a token that is drawn tells the journal and the other members where the counter is.
+        let draws_token = grant.kind == GrantKind::Native && grant.token > locks.token();
+        if draws_token && let Some(token) = tokens::beginning(self.node) {
+            locks.raise_token(token);
+        }
+        if self.node.replica.raft().is_some_and(|raft| raft.running().is_some()) {
+            // A restart forgets nothing, because the log contains all earlier grants.
+            return Ok(());
+        }
+        let grant = Grant { token: grant.token.max(locks.token()), ..grant };
         self.node.quarantine.may_grant(grant, steady_us)
     }
 

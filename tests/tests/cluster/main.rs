@@ -19,3 +19,4 @@ mod progress;
 mod requests;
 mod scripting;
 mod storage;
+mod tokens;

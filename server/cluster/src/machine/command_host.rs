@@ -132,9 +132,8 @@ impl Host for CommandHost<'_> {
         self.server()?.lock_holder(db, key, token)
     }
 
-    fn may_grant(&self, _grant: Grant<'_>) -> Result<(), CommandError> {
-        // Never in quarantine: the log contains all earlier grants.
-        Ok(())
+    fn may_grant(&self, grant: Grant<'_>) -> Result<(), CommandError> {
+        self.server().map_or(Ok(()), |server| server.may_grant(grant))
     }
 
     fn clock(&self) -> Option<UnixMillis> {

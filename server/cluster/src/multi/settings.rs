@@ -78,6 +78,13 @@ impl SettingsSync {
         })
     }
 
+    /// Makes all later tokens of group 0 greater than `token`. Returns whether that is known to be committed.
+    pub fn raise_tokens(&self, token: u64) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            self.dispatcher.act(0, &Action::Adjust { limits: Vec::new(), token }).await.is_some()
+        })
+    }
+
     async fn adjust(&self, group: GroupId) {
         if let Some(action) = self.adjustment(group) {
             self.dispatcher.act(group, &action).await;
