@@ -15,6 +15,7 @@ pub mod replica;
 pub mod scripts;
 pub mod sentinel;
 pub mod source;
+pub mod tokens;
 pub mod warning;
 
 use std::collections::BTreeMap;

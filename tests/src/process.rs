@@ -31,6 +31,8 @@ pub struct Process {
     pub(crate) environment: Environment,
     /// Whether a server gets `enable-debug-command`, which Redis 6 does not know.
     pub(crate) enables_debug: bool,
+    /// Whether a server gets `lock-token-floor 0`, so that its tokens are 1, 2, 3 and do not begin at the clock.
+    pub counts_tokens_from_one: bool,
     child: Option<Child>,
 }
 
@@ -49,6 +51,7 @@ impl Process {
             environment: Environment::new(),
             child: None,
             enables_debug: true,
+            counts_tokens_from_one: true,
         }
     }
 
@@ -67,6 +70,9 @@ impl Process {
             .args(["--save", ""]);
         if self.enables_debug {
             command.args(["--enable-debug-command", "yes"]);
+        }
+        if self.counts_tokens_from_one {
+            command.args(["--lock-token-floor", "0"]);
         }
         self.spawn(command.args(args));
     }

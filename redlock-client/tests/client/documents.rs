@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::common::fake::FakeNode;
-use crate::common::server::ours;
+use crate::common::server::{Server, our_binary, ours};
 use crate::common::{BOUND, LONG, eventually_async, patient};
 
 const README: &str = include_str!("../../README.md");
@@ -189,7 +189,7 @@ async fn the_reply_of_lock_info_has_the_fields_of_the_table() {
 
 #[tokio::test]
 async fn conversation() {
-    let servers = ours(1).await;
+    let servers = [Server::start(&our_binary(), &["--lock-token-floor", "0"]).await];
     let section = between(PROTOCOL, "\n### Conversation\n", "\n#");
     let mut clients = HashMap::new();
     for client in ["A", "B", "C"] {

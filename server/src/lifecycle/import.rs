@@ -27,8 +27,8 @@ use holdfast_store::rdb::{self, Expired, Loaded, Pick, ReadOptions};
 use tokio::runtime::Handle;
 
 use super::{agreement, shared_settings};
-use crate::node::Node;
 use crate::node::import::{DONE, LOADING, SETTING};
+use crate::node::{Node, tokens};
 use crate::route::cluster::shared;
 
 /// Exists while the RDB file beside it has keys that the cluster lacks.
@@ -101,7 +101,7 @@ pub(super) fn load_core(node: &Node) -> io::Result<()> {
         return Ok(());
     }
     // Its peers must see that this node brings data, even if it has loaded no key.
-    engine.keyspace().locks().raise_token(1);
+    engine.keyspace().locks().raise_token(tokens::beginning(node).unwrap_or(1));
     files::replace(&node.settings.dir().join(MARK), |_| Ok(()))?;
     shared_settings::set(node, &[SETTING.as_bytes(), LOADING], Origin::Local)
         .map_err(io::Error::other)?;

@@ -112,10 +112,9 @@ pub(super) const LOCKS: &[Directive] = &[
         ),
     Directive::one_of("lock-quarantine-scope", LOCK_SCOPES, "native")
         .about("Which locks the quarantine covers. 'all' includes SET NX PX."),
-    // Operators raise it after restoring an old backup, whose token counter is behind.
     Directive::int("lock-token-floor", "0", 0, 1 << 52).decides_results().about(
-        "Lower bound for fencing tokens. Raise it after restoring an old backup or \
-             replacing a disk.",
+        "Lower bound for fencing tokens. A new counter begins at the time in microseconds, \
+             unless this is given: then it begins here, even at 0.",
     ),
 ];
 
