@@ -24,7 +24,7 @@ pub fn succeeded(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Starts a server on what `--restore` with these arguments writes.
+/// Starts a server on what `--restore` with these arguments writes. It grants locks at once.
 ///
 /// # Panics
 /// If either fails.
@@ -34,6 +34,6 @@ pub fn restored(args: &[&str]) -> Server {
     server.kill();
     let dir = server.dir().display().to_string();
     succeeded(&run(&[&["--dir", &dir, "--restore"], args].concat()));
-    server.start_again(&[]).expect("starting on the restored data");
+    server.start_again(&["--lock-quarantine", "no"]).expect("starting on the restored data");
     server
 }

@@ -39,6 +39,8 @@ pub struct Restore<'a> {
     pub last_token: u64,
     /// The time of its oldest snapshot.
     pub begins: Time,
+    /// The latest time that it covers.
+    pub ends: Time,
     /// The names of the objects that were read. Each pass of a restore reads the segments again.
     read: RefCell<BTreeSet<String>>,
 }
@@ -146,6 +148,7 @@ impl Archive {
             manifest,
             last_token,
             begins,
+            ends: end.time.max(newest.time),
             read: RefCell::default(),
         })
     }

@@ -16,7 +16,7 @@ use self::Writer::{Plain, WithSizes};
 use super::sentinel::is_on_own_port;
 use super::sizes;
 use crate::acl::User;
-use crate::node::{Node, steady_us};
+use crate::node::{Node, lost_locks};
 use crate::observe::{CommandId, Counter, supervise};
 use crate::route::cluster::groups;
 use crate::route::{Answer, At, Call, ServerCommand, table};
@@ -448,7 +448,7 @@ fn locks(node: &Node, out: &mut String) {
         "locks_average_wait_ms": format_args!("{:.3}", waited_us as f64 / 1000.0 / served.max(1) as f64),
         "locks_last_token": groups::last_token(node),
         "leases": locks.lease_count(),
-        "locks_quarantine_left_ms": node.quarantine.left_ms(steady_us()),
+        "locks_quarantine_left_ms": lost_locks::quarantine_left_ms(node),
     );
 }
 

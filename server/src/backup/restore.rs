@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 
 use super::format::{About, Origin, Position, Records};
 use super::upload::{key, location};
-use crate::lifecycle::{node_with_seed, profile, recovery};
+use crate::lifecycle::{lost_locks, node_with_seed, profile, recovery};
 use crate::node::{Node, tokens};
 use crate::route::cluster::groups::NodeFactory;
 use crate::route::cluster::member::Member;
@@ -139,12 +139,14 @@ pub fn verify(archive: &Archive, until: Option<Time>) -> Done<String> {
 fn restore(archive: &Archive, until: Option<Time>, node: &Node) -> Done<String> {
     let mut loader = Loader::new(archive, until)?;
     let dir = node.settings.dir();
-    let users = files::replace(&node.persist.rdb_path(), |file| {
+    let notes = files::replace(&node.persist.rdb_path(), |file| {
         write_rdb(&mut loader, node, file).map_err(|error| io::Error::other(error.to_string()))?;
-        profile::write(&dir, &loader.profile)
+        // The end of the backup counts, also if an earlier moment is restored.
+        let wait = lost_locks::note_restore(node, loader.restore.ends.0.unsigned_abs())?;
+        Ok(wait + &profile::write(&dir, &loader.profile)?)
     })?;
     Ok(format!(
-        "restored {} keys as of {}{users}{}. Give it a new backup-url",
+        "restored {} keys as of {}{notes}{}. Give it a new backup-url",
         loader.keys,
         loader.time,
         recovery::next_step(&dir)

@@ -1,9 +1,10 @@
 //! Work on the files of a server that does not run: `--restore` and `--force-new-cluster`.
 
 use std::fs::File;
-use std::io::{BufReader, Read};
+use std::io::{self, BufReader, Read};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use holdfast_cluster::marks;
 use holdfast_cluster::membership::disaster;
@@ -17,7 +18,7 @@ use holdfast_store::rdb::{self, Expired, Joined, Loaded, Pick, ReadOptions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 
 use super::raft::raft_dir;
-use super::{profile, rescue, start};
+use super::{lost_locks, profile, rescue, start};
 use crate::node::{Node, tokens};
 use crate::route::live::Live;
 
@@ -71,6 +72,10 @@ fn restore_file(node: &Arc<Node>, file: &Path, source: &Path) -> Result<String, 
         }
         None => "\nthe file has no users and no settings".to_owned(),
     };
+    // Comes before the data, so that an interrupted restore leaves no data without its wait.
+    let wait = written_ms(&loaded, source)
+        .and_then(|backup_ms| lost_locks::note_restore(node, backup_ms))
+        .map_err(|error| named(error.to_string()))?;
     let locks = engine.keyspace().locks();
     let now_ms = node.clock.now_ms();
     locks.raise_token(tokens::after_loss(locks.token(), now_ms, now_ms));
@@ -101,7 +106,18 @@ fn restore_file(node: &Arc<Node>, file: &Path, source: &Path) -> Result<String, 
     for what in &loaded.lost {
         text += &format!("\nwarning: without {what}");
     }
-    Ok(text + &users + &next_step(&dir))
+    Ok(text + &wait + &users + &next_step(&dir))
+}
+
+/// When the backup was written, as a Unix time. Rescued files do not say, so the time of their folder counts.
+fn written_ms(loaded: &Loaded, source: &Path) -> io::Result<u64> {
+    let number = |name: &[u8]| about(loaded, name)?.parse::<u64>().ok();
+    let told_ms = number(b"ctime").map(|seconds| seconds.saturating_mul(1000));
+    if let Some(ms) = told_ms.or_else(|| number(b"raft-time-ms")) {
+        return Ok(ms);
+    }
+    let modified = source.metadata()?.modified()?;
+    Ok(modified.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
 }
 
 /// A node without data, which has claimed a directory that holds none.

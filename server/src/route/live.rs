@@ -18,7 +18,7 @@ use super::table::{Runner, table};
 use super::track::track_reads;
 use super::{from_script, rights, tally};
 use crate::acl::User;
-use crate::node::{Node, scripts, steady_us, tokens};
+use crate::node::{Node, lost_locks, scripts, steady_us, tokens};
 use crate::session::tracking::{Reads, Tracked};
 use crate::session::{Caller, Sender};
 
@@ -159,11 +159,17 @@ impl Host for Live<'_> {
         if grant.kind == GrantKind::Plain && !self.node.settings.lock_quarantine_all() {
             return Ok(());
         }
+        // A replica must take the keys of its source.
+        if grant.kind == GrantKind::Native || !self.node.source.is_set() {
+            lost_locks::check(self.node)?;
+        }
         let locks = self.node.replica.engine.keyspace().locks();
         // Only a token that is drawn tells the journal and the other members where the counter is.
-        let draws_token = grant.kind == GrantKind::Native && grant.token > locks.token();
-        if draws_token && let Some(token) = tokens::beginning(self.node) {
-            locks.raise_token(token);
+        let floor =
+            lost_locks::token_floor(self.node).max(tokens::beginning(self.node).unwrap_or(0));
+        let last = locks.token();
+        if floor > last && grant.kind == GrantKind::Native && grant.token == last + 1 {
+            locks.raise_token(floor);
         }
         if self.node.replica.raft().is_some_and(|raft| raft.running().is_some()) {
             // A restart forgets nothing, because the log contains all earlier grants.

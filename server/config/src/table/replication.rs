@@ -216,6 +216,10 @@ pub(super) const RAFT: &[Directive] = &[
         .hidden()
         .shared()
         .about("How far the founder is with the keys of its backup. Only the members set it."),
+    Directive::int("lost-locks-end", "0", 0, i64::MAX)
+        .hidden()
+        .shared()
+        .about("When the locks end that a restore or a promotion has lost. Only the server sets it."),
     Directive::yes_no("sentinel", "no").about(
         "Answer SENTINEL, so that Sentinel clients find the leader. Give them the nodes' \
              client ports as their Sentinels.",

@@ -104,6 +104,7 @@ fn lose_all_files(groups: &str) {
     wait_until_whole(&mut cluster);
     let mut client = cluster.nodes[2].client();
     assert_eq!(client.line("DBSIZE").int(), 337 + 1, "the keys and the lock");
+    crate::backup::end_quarantine(&mut client);
     assert!(client.line("LOCK.ACQUIRE next owner 1000").elements()[0].int() > token);
     wait_until("the user is back", || client.line("AUTH ann secret").is_ok());
 }

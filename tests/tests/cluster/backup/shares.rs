@@ -8,7 +8,7 @@ use holdfast_tests::server::Kind;
 use holdfast_tests::wait::{TIME_LIMIT, wait_until, wait_until_within};
 
 use super::continuous::wait_until_backed_up;
-use super::{assert_furnished, furnish, token};
+use super::{assert_furnished, end_quarantine, furnish, token};
 
 const KEYS: usize = 1000;
 const VALUE_LEN: usize = 128 << 10;
@@ -88,6 +88,7 @@ fn no_process_of_a_restore_holds_all_groups() {
     assert_eq!(client.line("STRLEN bulk:7").int(), VALUE_LEN as i64);
     assert_eq!(client.line("PEXPIRETIME ttl").int(), 4_102_444_800_123);
     assert_eq!(client.line("XLEN {f}feed").int(), entries + 1, "only the reset is new");
+    end_quarantine(&mut client);
     assert!(token(&mut client, "next") > last_token);
     assert_furnished(&mut client, lease);
     assert!(nodes.iter().all(|node| peak_of(node).unwrap() < SHARE_MAX));

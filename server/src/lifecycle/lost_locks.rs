@@ -1,0 +1,141 @@
+//! Begins the wait for [lost locks](crate::node::lost_locks) at a restore, keeps it across restarts, and ends it early.
+//!
+//! A file has the end of the wait. A cluster has it in its log, and its founder takes it from that file.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use holdfast_cluster::entry::batch::Items;
+use holdfast_config::settings::Origin;
+use holdfast_engine::CommandError;
+use holdfast_store::files;
+use tokio::runtime::Handle;
+
+use super::shared_settings;
+use crate::node::Node;
+use crate::node::lost_locks::{SETTING, is_waived};
+use crate::route::cluster::shared;
+
+const FILE: &str = "holdfast-lost-locks";
+/// The first line of that file.
+const VERSION: &str = "holdfast-lost-locks 1\n";
+/// A backup does not tell which locks followed it, so a restore waits for those that last up to this long.
+const RESTORE_WAIT_MS: u64 = 60_000;
+/// The writer of a backup is taken to have granted locks for this long after it, or until the restore.
+const BACKUP_LAG_MS: u64 = 60_000;
+
+fn wait_after_restore_ms(backup_ms: u64, now_ms: u64) -> u64 {
+    let last_grant_ms = backup_ms.saturating_add(BACKUP_LAG_MS).min(now_ms);
+    (last_grant_ms + RESTORE_WAIT_MS).saturating_sub(now_ms)
+}
+
+fn write(dir: &Path, end_ms: u64) -> io::Result<()> {
+    let path = dir.join(FILE);
+    files::replace(&path, |file| write!(file, "{VERSION}{end_ms}")).map_err(files::naming(&path))
+}
+
+/// Makes the server that starts on a restored directory wait, if the backup is recent. Returns a line for the
+/// operator, or nothing.
+///
+/// # Errors
+/// If the file cannot be written.
+pub(crate) fn note_restore(node: &Node, backup_ms: u64) -> io::Result<String> {
+    let now_ms = node.clock.now_ms();
+    let wait_ms = wait_after_restore_ms(backup_ms, now_ms);
+    if wait_ms == 0 {
+        return Ok(String::new());
+    }
+    write(&node.persist.state_dir(), now_ms + wait_ms)?;
+    Ok(format!(
+        "\nthe backup is recent, so locks that it lacks may still be held: none is granted for the next {} s",
+        wait_ms.div_ceil(1000)
+    ))
+}
+
+/// Loads the end of the wait, and follows the settings. Called once, at the start, within the runtime.
+///
+/// # Errors
+/// A text for the operator, if the file is damaged or cannot be read.
+pub(super) fn keep(node: &Arc<Node>) -> Result<(), String> {
+    let (weak, runtime) = (Arc::downgrade(node), Handle::current());
+    node.config.on_change(&["lock-quarantine"], move |_| {
+        // A hook must not change settings itself.
+        if let Some(node) = weak.upgrade().filter(|node| is_waived(node)) {
+            runtime.spawn(end_now(node).boxed());
+        }
+        Ok(())
+    });
+    if !node.settings.raft() {
+        let claims = Arc::clone(&node.persist.claims);
+        node.config.on_change(&[SETTING], move |settings| {
+            let dir = claims.tenant().state_dir(&settings.dir());
+            // A server without a writable directory still waits for as long as it runs.
+            if let Err(error) = write(&dir, settings.lost_locks_end_ms()) {
+                tracing::warn!(
+                    "a restart will not wait for the locks that this server lacks: {error}"
+                );
+            }
+            Ok(())
+        });
+    }
+    if node.replica.raft().is_some_and(|raft| raft.running().is_some()) {
+        return Ok(());
+    }
+    let path = node.persist.state_dir().join(FILE);
+    load(node, &path).map_err(|error| {
+        format!("{}: {error}. If no lock is held any more, delete it", path.display())
+    })
+}
+
+fn load(node: &Node, path: &Path) -> io::Result<()> {
+    if files::is_missing(path) {
+        return Ok(());
+    }
+    let end_ms = fs::read_to_string(path)?.strip_prefix(VERSION).and_then(|end| end.parse().ok());
+    let end_ms: u64 = end_ms.ok_or(io::Error::other("it is damaged, or of a later release"))?;
+    let end_ms = if is_waived(node) { end_ms.min(node.clock.now_ms()) } else { end_ms };
+    set_here(node, end_ms).map_err(io::Error::other)
+}
+
+fn set_here(node: &Node, end_ms: u64) -> Result<(), CommandError> {
+    let end = end_ms.to_string();
+    shared_settings::set(node, &[SETTING.as_bytes(), end.as_bytes()], Origin::Local).map(drop)
+}
+
+/// Ends the wait on all members, and for good: the operator may set `lock-quarantine auto` again.
+async fn end_now(node: Arc<Node>) {
+    let now_ms = node.clock.now_ms();
+    if node.settings.lost_locks_end_ms() <= now_ms {
+        return;
+    }
+    let ended = match node.replica.raft().filter(|raft| raft.running().is_some()) {
+        Some(raft) => {
+            let mut items = Items::default();
+            items.settings(&[SETTING.as_bytes(), now_ms.to_string().as_bytes()]);
+            shared::propose(raft, items).await
+        }
+        None => set_here(&node, now_ms),
+    };
+    if let Err(error) = ended {
+        tracing::warn!(
+            "the quarantine may go on: {error}. Set lock-quarantine to auto, and to no again"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_shrinks_with_the_age_of_the_backup() {
+        const NOW_MS: u64 = 1_800_000_000_000;
+        for (age_s, wait_s) in [(-3600, 60), (0, 60), (60, 60), (90, 30), (120, 0), (86_400, 0)] {
+            let backup_ms = NOW_MS.saturating_add_signed(-age_s * 1000);
+            assert_eq!(wait_after_restore_ms(backup_ms, NOW_MS), wait_s * 1000, "{age_s}");
+        }
+    }
+}
