@@ -9,6 +9,7 @@ pub mod backup;
 pub mod eviction;
 pub mod holders;
 pub mod import;
+pub mod lost_locks;
 pub mod memory_limits;
 pub mod monitors;
 pub mod replica;

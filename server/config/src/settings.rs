@@ -363,6 +363,8 @@ settings! {
         lock_quarantine_all: bool = "lock-quarantine-scope",
         /// Lower bound of the tokens given out.
         lock_token_floor: u64 = "lock-token-floor",
+        /// When the last lock ends that a restore or a promotion has lost, as a Unix time; 0 if there was none.
+        lost_locks_end_ms: u64 = "lost-locks-end",
         /// Whether writes go to the journal.
         appendonly: bool = "appendonly",
         /// When the journal is synced.

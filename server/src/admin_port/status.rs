@@ -15,7 +15,7 @@ use crate::admin::autopilot;
 use crate::admin::jobs::JobStats;
 use crate::backup;
 use crate::node::source::Stage;
-use crate::node::{Node, steady_us};
+use crate::node::{Node, lost_locks};
 use crate::observe::panics;
 use crate::replicaof::cluster::shown_link;
 use crate::route::cluster::{agreement, groups, peers};
@@ -109,7 +109,7 @@ fn locks(node: &Node) -> Value {
         "broken": counts.broken.load(Relaxed),
         "leases": locks.lease_count(),
         "last_token": groups::last_token(node),
-        "quarantine_left_ms": node.quarantine.left_ms(steady_us()),
+        "quarantine_left_ms": lost_locks::quarantine_left_ms(node),
     })
 }
 

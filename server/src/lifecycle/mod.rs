@@ -15,6 +15,7 @@ pub(crate) mod last_cut_over;
 pub mod limits;
 pub mod locks;
 pub(crate) mod logins;
+pub(crate) mod lost_locks;
 pub mod placement;
 pub mod profile;
 pub mod raft;

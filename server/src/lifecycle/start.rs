@@ -67,6 +67,7 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
     tokio::runtime::Handle::current().block_on(catch_up(node));
     before_data();
     last_cut_over::keep(node);
+    super::lost_locks::keep(node)?;
     if has_peers && marks::is_returning(&raft::raft_dir(&node.settings)) {
         // Other files are backups, or from before the node's first membership.
         ignored_files::warn_on_member(node);

@@ -6,6 +6,7 @@ mod continuous;
 mod forks;
 mod members;
 mod mock_s3;
+mod recent;
 mod s3;
 mod shares;
 mod stores;
@@ -114,8 +115,21 @@ fn a_backup_founds_a_new_cluster_with_greater_tokens() {
     restored.add(&[]);
     let mut client = restored.client();
     assert_eq!(client.line("GET k").text(), "v");
+    end_quarantine(&mut client);
     assert!(token(&mut client, "after") > last + 1_000_000);
     restored.assert_alike();
+}
+
+/// Ends the wait that follows the restore of a recent backup, as an operator would.
+pub(crate) fn end_quarantine(client: &mut Client) {
+    let is_refused = |client: &mut Client| {
+        let is_refused = client.line("LOCK.ACQUIRE probe owner 1000").is_error("QUARANTINE");
+        client.line("LOCK.RELEASE probe owner");
+        is_refused
+    };
+    assert!(is_refused(client));
+    assert!(client.line("CONFIG SET lock-quarantine no").is_ok());
+    wait_until("the quarantine is over", || !is_refused(client));
 }
 
 /// Takes a lock and returns its token.

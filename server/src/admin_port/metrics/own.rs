@@ -7,7 +7,7 @@ use holdfast_engine::Reply;
 use super::family::{Families, Sample};
 use crate::admin::jobs::JobStats;
 use crate::backup;
-use crate::node::{Node, steady_us};
+use crate::node::{Node, lost_locks};
 use crate::observe::histogram::Histogram;
 use crate::observe::{CommandId, panics};
 use crate::route::cluster::groups;
@@ -168,7 +168,7 @@ fn locks(node: &Node, out: &mut Families) {
     out.gauge(
         "holdfast_lock_quarantine_left_seconds",
         "Time until locks are granted again after a restart",
-        node.quarantine.left_ms(steady_us()) as f64 / 1000.0,
+        lost_locks::quarantine_left_ms(node) as f64 / 1000.0,
     );
 }
 
