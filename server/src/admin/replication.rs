@@ -95,6 +95,9 @@ fn replicaof(call: &mut Call<'_>) -> Answer {
         call.args[1].eq_ignore_ascii_case(b"no") && call.args[2].eq_ignore_ascii_case(b"one");
     if to_none {
         if node.source.is_set() {
+            if let Err(error) = replicaof::promotion::check_messages(node) {
+                return error.into();
+            }
             tracing::warn!("MASTER MODE enabled (user request)");
             return choose(call, None);
         }

@@ -5,7 +5,7 @@
 //! as commands of a session, as those of clients do; in a cluster the leader has the link and
 //! proposes them (`apply`, `cluster`). What INFO shows, and the rule that only one link may change
 //! data, are in [`crate::node::source`]. `promotion` decides whether this server may take
-//! the source's place.
+//! the source's place, and `withheld` notes what it would then lack.
 
 mod apply;
 pub mod bounds;
@@ -18,6 +18,7 @@ mod push;
 mod snapshot;
 mod stream;
 mod wire;
+mod withheld;
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Whether this replica may take the place of its source, when the source's Sentinel or its
+//! Whether this replica may take the place of its source, when an operator, the source's Sentinel or its
 //! FAILOVER asks for that.
 //!
 //! Invariant: a promotion that would cost the source data, or leave it without a master, is
@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use holdfast_engine::CommandError;
 
+use super::withheld::MESSAGES_DUE;
 use crate::node::Node;
 use crate::node::source::Link;
 
@@ -20,8 +21,25 @@ fn objection(node: &Node, link: &Link) -> Option<&'static str> {
         Some("its replica-priority is 0")
     } else if !link.may_take_over {
         Some("it lacks data of its master, or its master is older than Redis 7")
+    } else if node.settings.source_messages_due_ms() > 0 {
+        Some("its master has delayed messages")
     } else {
         None
+    }
+}
+
+/// Checks that `REPLICAOF NO ONE` loses no delayed message.
+///
+/// # Errors
+/// If the source may still have one.
+pub fn check_messages(node: &Node) -> Result<(), CommandError> {
+    match node.settings.source_messages_due_ms() {
+        0 => Ok(()),
+        due_ms => Err(CommandError::new(format!(
+            "ERR the master has delayed messages, which a promotion would lose. The last is due in {} s. \
+             Add no more, and try again once it has arrived. CONFIG SET {MESSAGES_DUE} 0 gives them up",
+            due_ms.saturating_sub(node.clock.now_ms()).div_ceil(1000)
+        ))),
     }
 }
 

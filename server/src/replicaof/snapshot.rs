@@ -24,6 +24,7 @@ use super::handshake::Position;
 use super::kept::Progress;
 use super::push::{Received, push};
 use super::wire::{Failure, Wire};
+use super::withheld;
 use crate::lifecycle::saves::replace_data;
 use crate::node::source::{Address, Stage, Turn};
 use crate::node::{Node, random_hex};
@@ -97,7 +98,11 @@ pub(super) fn sync(
     let (db, time) = (database_of(node, &loaded.aux)?, time_of(&loaded.aux, asked));
     // Redis 5 and 6 cannot read this server's snapshots.
     let is_reversible = time != SourceTime::Relative && loaded.lost.is_empty();
+    let loaded = &loaded;
     with_signs_of_life(wire, move || {
+        let noted =
+            node.source.apply(turn, || withheld::note_snapshot(node, loaded, staged.keyspace()));
+        noted.ok_or(Failure::Replaced)??;
         if let Some(file) = file {
             let snapshot = Received { file, options, staged: &staged };
             let reached = Progress::At(position.clone(), db, time);

@@ -17,6 +17,7 @@ use super::handshake::{Position, REPLCONF};
 use super::kept::{Kept, Progress};
 use super::snapshot::Sequel;
 use super::wire::{Arrived, Failure, Wire};
+use super::withheld;
 use crate::node::Node;
 use crate::node::source::{Address, Stage, Turn};
 use crate::route::cluster::repropose::submit;
@@ -231,6 +232,9 @@ fn apply(
 ) -> Result<(), Failure> {
     if args[0].eq_ignore_ascii_case(REPLCONF) {
         *is_asked |= args.get(1).is_some_and(|what| what.eq_ignore_ascii_case(b"GETACK"));
+        return Ok(());
+    }
+    if withheld::note_command(node, args)? {
         return Ok(());
     }
     applier.run(node, args)

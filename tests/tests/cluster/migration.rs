@@ -6,3 +6,4 @@ mod later_servers;
 mod refusals;
 mod repeats;
 mod replicaof;
+mod withheld;

@@ -46,9 +46,10 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     let sooner = now.0.saturating_add(ttl_ms) < holder.expires_at.0;
     let (is_short, same) = (matches!(lock, Lock::Short(_)), token == holder.token);
     let target = GrantTarget::Key(key);
-    view.host().may_grant(Grant { kind: GrantKind::Native, target, lifetime_ms, token })?;
+    let is_unconfirmed = holder.is_unconfirmed;
+    view.ask_to_grant(Grant { kind: GrantKind::Native, target, lifetime_ms, token })?;
     let expires_at = UnixMillis(now.0.saturating_add(ttl_ms));
-    if holder.is_unconfirmed {
+    if is_unconfirmed {
         confirm(view, key, owner, effects);
     }
     if is_short && same {

@@ -62,7 +62,7 @@ fn grant(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     let ttl_ms = ttl_of(args[1], view.now(), "lease.grant")?;
     let token = view.locks().token() + 1;
     let target = GrantTarget::Lease(token);
-    view.host().may_grant(Grant { kind: GrantKind::Native, target, lifetime_ms: ttl_ms, token })?;
+    view.ask_to_grant(Grant { kind: GrantKind::Native, target, lifetime_ms: ttl_ms, token })?;
     // Ids come from the token counter, because it never returns the same number twice.
     let id = view.draw_token();
     if !view.locks().add_lease(id, ttl_ms, view.now()) {
@@ -104,7 +104,7 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     let token = view.locks().token();
     let target = GrantTarget::Lease(id);
     let grant = Grant { kind: GrantKind::Native, target, lifetime_ms: lease.ttl_ms, token };
-    view.host().may_grant(grant)?;
+    view.ask_to_grant(grant)?;
     let from_now = UnixMillis(now.0.saturating_add(lease.ttl_ms));
     let expires_at = view.host().lease_floor().map_or(from_now, |floor| floor.max(from_now));
     let keys = tied(view, id, lease.keys, lease.expires_at);

@@ -220,6 +220,10 @@ pub(super) const RAFT: &[Directive] = &[
         .hidden()
         .shared()
         .about("When the locks end that a restore or a promotion has lost. Only the server sets it."),
+    Directive::int("source-messages-due", "0", 0, i64::MAX)
+        .hidden()
+        .shared()
+        .about("When the last delayed message of the source is due. 0 allows a promotion."),
     Directive::yes_no("sentinel", "no").about(
         "Answer SENTINEL, so that Sentinel clients find the leader. Give them the nodes' \
              client ports as their Sentinels.",

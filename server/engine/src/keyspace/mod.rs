@@ -39,6 +39,7 @@ mod turns;
 mod unconfirmed;
 mod view;
 mod walk;
+mod withheld;
 
 pub use copies::Copies;
 pub use databases::{DbSize, Keyspace};
@@ -59,3 +60,4 @@ pub use told::{ReplicaSink, Told};
 pub use unconfirmed::{DeliveryId, Jobs, Unconfirmed};
 pub use view::{ANY_RECORD, Edit, LONG_STEPS, Lookups, View};
 pub use walk::Walk;
+pub use withheld::Withheld;

@@ -26,6 +26,13 @@ impl Stream {
         can_add.then(|| UnixMillis(i64::try_from(*due_ms).unwrap_or(i64::MAX)))
     }
 
+    /// When the last delayed message is due.
+    #[must_use]
+    pub fn last_due(&self) -> Option<UnixMillis> {
+        let (due_ms, _) = self.delayed.as_ref()?.messages.last_key_value()?.0;
+        Some(UnixMillis(i64::try_from(*due_ms).unwrap_or(i64::MAX)))
+    }
+
     /// When the server must look into the stream: to add a delayed message, or to forget producers.
     #[inline]
     #[must_use]
