@@ -365,6 +365,8 @@ settings! {
         lock_token_floor: u64 = "lock-token-floor",
         /// When the last lock ends that a restore or a promotion has lost, as a Unix time; 0 if there was none.
         lost_locks_end_ms: u64 = "lost-locks-end",
+        /// When the last delayed message of the source is due, as a Unix time; 0 if it has none.
+        source_messages_due_ms: u64 = "source-messages-due",
         /// Whether writes go to the journal.
         appendonly: bool = "appendonly",
         /// When the journal is synced.

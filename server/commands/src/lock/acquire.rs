@@ -131,10 +131,10 @@ impl<'a> Wish<'a> {
     }
 
     /// Asks the host whether it may grant the lock for `term` with a token up to `token`.
-    fn ask(&self, view: &View<'_>, term: &Term, token: u64) -> Result<(), CommandError> {
+    fn ask(&self, view: &mut View<'_>, term: &Term, token: u64) -> Result<(), CommandError> {
         let lifetime_ms = term.ttl_ms.saturating_add(self.delay_ms.unwrap_or(0));
         let target = GrantTarget::Key(self.key);
-        view.host().may_grant(Grant { kind: GrantKind::Native, target, lifetime_ms, token })
+        view.ask_to_grant(Grant { kind: GrantKind::Native, target, lifetime_ms, token })
     }
 
     /// The reply if the lock is not available. With BLOCK, the effects say that the client waits.
@@ -305,7 +305,8 @@ fn grant(
     first: bool,
     effects: &mut Effects,
 ) -> CommandResult {
-    wish.ask(view, term, view.locks().token() + 1)?;
+    let next = view.locks().token() + 1;
+    wish.ask(view, term, next)?;
     tie(view, wish, term)?;
     let token = view.draw_token();
     let plain = term.lease == 0 && wish.delay_ms.is_none() && wish.data.is_none();
@@ -346,7 +347,8 @@ fn again(
     token: u64,
     effects: &mut Effects,
 ) -> CommandResult {
-    wish.ask(view, term, view.locks().token())?;
+    let last = view.locks().token();
+    wish.ask(view, term, last)?;
     tie(view, wish, term)?;
     purge(view, wish.key, effects);
     let db = view.db();

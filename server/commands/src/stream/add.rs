@@ -5,7 +5,7 @@ use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{integer, is};
 use holdfast_engine::handler::{Command, Retold};
-use holdfast_engine::keyspace::{Edit, Told, View};
+use holdfast_engine::keyspace::{Edit, Told, View, Withheld};
 use holdfast_engine::limits::Limits;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
@@ -371,7 +371,11 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     }
     options.tell(&trimmed, view, key);
     match due_ms {
-        Some(_) => bookkeeping_event(view, "xdelay", key, effects),
+        Some(due_ms) => {
+            let due = UnixMillis(i64::try_from(due_ms).unwrap_or(i64::MAX));
+            view.withhold(Withheld::Message(due));
+            bookkeeping_event(view, "xdelay", key, effects);
+        }
         None => event(view, "xadd", key, effects),
     }
     if trimmed.count() > 0 {

@@ -79,6 +79,10 @@ pub struct Loaded {
     pub body_len: u64,
     /// Number of locks and delayed messages omitted, see [`ReadOptions::is_of_source`].
     pub left_at_source: u64,
+    /// When the last of those locks ends.
+    pub left_locks_end: Option<UnixMillis>,
+    /// When the last of those messages is due.
+    pub left_messages_due: Option<UnixMillis>,
     /// Names and values of the AUX fields about the file itself.
     pub aux: Vec<(Vec<u8>, Vec<u8>)>,
     /// Descriptions of what could not be loaded.
@@ -494,6 +498,7 @@ impl<R: Read> Reader<'_, R> {
         {
             // The source sends the entries of its change feeds, which are ordinary streams here.
             stream.feed = None;
+            self.loaded.left_messages_due = self.loaded.left_messages_due.max(stream.last_due());
             self.loaded.left_at_source += stream.delayed.take().map_or(0, |all| all.len() as u64);
         }
         let record = value.into_record(key, expires_at);
@@ -501,11 +506,12 @@ impl<R: Read> Reader<'_, R> {
     }
 
     fn read_lock(&mut self, told: &[u8]) -> Result<(), Failure> {
+        let (record, version) = read_lock(told)?;
         if self.options.is_of_source {
             self.loaded.left_at_source += 1;
+            self.loaded.left_locks_end = self.loaded.left_locks_end.max(record.expires_at());
             return Ok(());
         }
-        let (record, version) = read_lock(told)?;
         self.key = Some(record.key().to_vec());
         self.take(record, version)
     }

@@ -7,15 +7,18 @@ use std::sync::Arc;
 use holdfast_alloc::buffers::{Buffer, Charge};
 
 use super::View;
+use crate::CommandError;
 use crate::command::Args;
 use crate::context::{Context, Touch};
 use crate::dump::journal::{Act, Call as JournalCall, Changes, Facts, write_single};
 use crate::effects::Effects;
-use crate::host::Log;
+use crate::host::{Grant, Log};
 use crate::keyspace::hooks;
 use crate::keyspace::told::Told;
 use crate::keyspace::unconfirmed::DeliveryId;
+use crate::keyspace::withheld::Withheld;
 use crate::popped::Popped;
+use crate::time::UnixMillis;
 
 impl<'k> View<'k> {
     /// The log that takes this view's changes.
@@ -200,6 +203,23 @@ impl<'k> View<'k> {
         if self.tells() {
             self.told.get_or_insert_default().append(told);
         }
+    }
+
+    /// Tells replicas that they lack something.
+    pub fn withhold(&mut self, withheld: Withheld) {
+        if self.tells() {
+            self.tell(&withheld.told(self.db()));
+        }
+    }
+
+    /// Asks the host for a native lock or a lease, and tells replicas how long it may last.
+    ///
+    /// # Errors
+    /// Those of [`Host::may_grant`](crate::host::Host::may_grant).
+    pub fn ask_to_grant(&mut self, grant: Grant<'_>) -> Result<(), CommandError> {
+        self.host.may_grant(grant)?;
+        self.withhold(Withheld::Lock(UnixMillis(self.now().0.saturating_add(grant.lifetime_ms))));
+        Ok(())
     }
 
     /// Hands what was told to replicas. The shards are still locked.
