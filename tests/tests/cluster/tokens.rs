@@ -48,13 +48,14 @@ fn assert_from_clock(token: i64, since_us: i64) {
 fn a_server_with_a_new_disk_passes_the_tokens_of_the_old_one() {
     let began_us = now_us();
     let mut old = server();
+    old.start_again(&["--appendonly", "yes"]).unwrap();
     let first = token(&mut old.client(), "a");
     assert_from_clock(first, began_us);
     // Lua's numbers hold all digits, and so do the arguments that are made of them.
     let script = "local t = redis.call('LOCK.ACQUIRE', KEYS[1], 'owner', 600000)[1] \
                   redis.call('LOCK.CHECK', KEYS[1], t) return t";
     assert_eq!(old.client().cmd(&["EVAL", script, "1", "b"]).int(), first + 1);
-    old.start_again(&[]).unwrap();
+    old.start_again(&["--appendonly", "yes"]).unwrap();
     assert!(old.client().line(&format!("LOCK.CHECK a {first}")).is_ok());
     assert!(token(&mut old.client(), "c") > first + 1);
     assert!(server().client().line("LEASE.GRANT 1000").int() > first + 1);

@@ -6,7 +6,7 @@ use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::keyspace::Keyspace;
 use holdfast_raft::types::GroupId;
 
-use crate::entry::action::Action;
+use crate::entry::action::{Action, Answer};
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
 use crate::groups::table::Groups;
@@ -81,7 +81,10 @@ impl SettingsSync {
     /// Makes all later tokens of group 0 greater than `token`. Returns whether that is known to be committed.
     pub fn raise_tokens(&self, token: u64) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            self.dispatcher.act(0, &Action::Adjust { limits: Vec::new(), token }).await.is_some()
+            // Not through the dispatcher, which does not know the group right after the founding.
+            let items = Action::Adjust { limits: Vec::new(), token }.items();
+            let executed = self.groups.home().client.write(&items).await;
+            executed.is_ok_and(|executed| executed.outcomes.first().and_then(Answer::of).is_some())
         })
     }
 

@@ -216,11 +216,11 @@ pub(super) const RAFT: &[Directive] = &[
         .hidden()
         .shared()
         .about("How far the founder is with the keys of its backup. Only the members set it."),
-    Directive::int("lost-locks-end", "0", 0, i64::MAX)
+    Directive::int("lost-locks-end", "0", 0, LONG)
         .hidden()
         .shared()
         .about("When the locks end that a restore or a promotion has lost. Only the server sets it."),
-    Directive::int("source-messages-due", "0", 0, i64::MAX)
+    Directive::int("source-messages-due", "0", 0, LONG)
         .hidden()
         .shared()
         .about("When the last delayed message of the source is due. 0 allows a promotion."),

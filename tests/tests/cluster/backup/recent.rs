@@ -43,7 +43,7 @@ fn a_restored_cluster_serves_at_once_and_refuses_locks_under_every_leader() {
     new.client().line("DEL job");
     assert_waits_a_minute_at_most(&mut new.client());
     new.add(&[]);
-    assert!(new.nodes[0].operate("RAFT.TRANSFER_LEADER 2").is_ok());
+    assert!(new.nodes[0].operate("RAFT.TRANSFER_LEADER 2").text().starts_with("OK"));
     wait_until("the new member leads", || new.leader() == 1);
     assert_waits_a_minute_at_most(&mut new.client());
     end_quarantine(&mut new.nodes[0].client());
