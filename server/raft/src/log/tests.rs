@@ -116,7 +116,7 @@ async fn the_length_of_the_last_entries_includes_those_not_written_yet() {
     append(&mut log, (0..3).map(|at| entry(at, 1000)).collect()).await;
     let is_about = |len: u64, expected: u64| (expected..expected + 300).contains(&len);
     assert!(is_about(log.len_after(0), 2000), "{}", log.len_after(0));
-    super::index::locked(&log.index).cache.push(entry(3, 5000));
+    log.index.lock().cache.push(entry(3, 5000));
     assert!(is_about(log.len_after(0), 7000), "{}", log.len_after(0));
     assert!(is_about(log.len_after(2), 5000), "{}", log.len_after(2));
     assert_eq!(log.len_after(3), 0);
@@ -325,7 +325,7 @@ async fn the_disk_has_exactly_the_entries_that_truncations_and_purges_have_left(
             });
             model.extend(new);
             append(log, model[len as usize..].to_vec()).await;
-            super::index::locked(&log.index).shrink_cache(below(5000) as usize);
+            log.index.lock().shrink_cache(below(5000) as usize);
 
             let from = kept_from[nth] + below(model.len() as u64 - kept_from[nth]);
             let end = if from < *first { *first as usize } else { model.len() };
@@ -344,7 +344,7 @@ async fn small_entries_share_their_place_in_the_index_and_are_loaded_together() 
     append(&mut log, (0..50_000).map(|at| entry(at, 100)).collect()).await;
     settle(log);
     let log = LogStore::open(dir.path()).expect("opens again");
-    assert!(super::index::locked(&log.index).extents.from(0).count() < 250);
+    assert!(log.index.lock().extents.from(0).count() < 250);
     let all = log.entries(0..u64::MAX, usize::MAX).expect("read");
     assert!(matches!(&all[49_999].payload, EntryPayload::Normal(batch) if batch.is_unloaded()));
     let ahead = &mut super::ReadAhead::default();
