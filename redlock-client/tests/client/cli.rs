@@ -286,24 +286,17 @@ async fn read(path: &Path) -> String {
     text.trim().to_owned()
 }
 
-/// A client is paused past its TTL, another works under the lock, then the first continues and
-/// writes.
+/// A client is paused past its TTL, another works under the lock, then a write that the first had
+/// sent arrives. Killing the command at the lock's end does not call that write back.
 async fn paused_client(servers: &[Server], is_checked: bool) -> (Register, bool) {
-    let dir = servers[0].dir();
-    let (held, late) = (dir.join("held"), dir.join("late"));
-    for path in [&held, &late] {
-        let _ = std::fs::remove_file(path);
-    }
-    // The command has the lock and is about to write when both it and `holdfast-lock` are stopped.
-    let script = format!(
-        "echo \"$HOLDFAST_TOKEN $$ $PPID\" > {}; kill -STOP $PPID $$; echo \"$HOLDFAST_TOKEN\" > {}",
-        held.display(),
-        late.display()
-    );
+    let held = servers[0].dir().join("held");
+    let _ = std::fs::remove_file(&held);
+    let script =
+        format!("echo \"$HOLDFAST_TOKEN $PPID\" > {}; kill -STOP $PPID $$", held.display());
     let args = ["--ttl", "1s", "register", "--", "sh", "-c", &script];
     let mut paused = holdfast_lock(servers, &args).stderr(Stdio::null()).spawn().unwrap();
     let text = read(&held).await;
-    let words: Vec<&str> = text.split(' ').collect();
+    let (token, program) = text.split_once(' ').unwrap();
 
     let redlock = RedLock::builder()
         .nodes(servers.iter().map(Server::url))
@@ -316,16 +309,8 @@ async fn paused_client(servers: &[Server], is_checked: bool) -> (Register, bool)
     let mut register = Register::default();
     assert!(register.write(guard.token().unwrap(), "successor", is_checked));
 
-    for id in &words[1..] {
-        let status = Command::new("kill").args(["-CONT", id]).status().await.unwrap();
-        assert!(status.success());
-        if *id == words[1] {
-            // Continue the command first, because `holdfast-lock` would end it at once.
-            let token: u64 = read(&late).await.parse().unwrap();
-            assert_eq!(token.to_string(), words[0]);
-        }
-    }
-    let accepted = register.write(words[0].parse().unwrap(), "late", is_checked);
+    let accepted = register.write(token.parse().unwrap(), "late", is_checked);
+    assert!(Command::new("kill").args(["-CONT", program]).status().await.unwrap().success());
     assert_eq!(paused.wait().await.unwrap().code(), Some(74));
     guard.release().await.unwrap();
     (register, accepted)
