@@ -167,8 +167,6 @@ complete --command holdfast-server --long-option raft-lease-reads --exclusive --
 complete --command holdfast-server --long-option raft-replicas --require-parameter --description 'Number of nodes that hold each Raft group'
 complete --command holdfast-server --long-option raft-ordered-pipelines --exclusive --arguments 'yes no' --description 'Let a pipeline take effect in its order across Raft groups'
 complete --command holdfast-server --long-option cross-slot --exclusive --arguments 'yes no' --description 'Allow commands and transactions on keys of several hash slots'
-complete --command holdfast-server --long-option lost-locks-end --require-parameter --description 'When the locks end that a restore or a promotion has lost'
-complete --command holdfast-server --long-option source-messages-due --require-parameter --description 'When the last delayed message of the source is due'
 complete --command holdfast-server --long-option sentinel --exclusive --arguments 'yes no' --description 'Answer SENTINEL, so that Sentinel clients find the leader'
 complete --command holdfast-server --long-option sentinel-port --require-parameter --description 'A further port on which the node says that it is a Sentinel; 0 for none'
 complete --command holdfast-server --long-option sentinel-master-name --require-parameter --description 'Name of the service in SENTINEL replies'

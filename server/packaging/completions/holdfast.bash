@@ -39,14 +39,13 @@ _holdfast_server_options() {
         --raft-secret --raft-secret-alternate --raft-client-mode --raft-outage --raft-tls \
         --raft-announce --raft-election-timeout --raft-wait-timeout --raft-compare-interval \
         --redeliver-keys --raft-snapshot-log-size --raft-stale-reads --raft-lease-reads \
-        --raft-replicas --raft-ordered-pipelines --cross-slot --lost-locks-end \
-        --source-messages-due --sentinel --sentinel-port --sentinel-master-name --tls-port \
-        --tls-replication --tls-cluster --tls-auth-clients --tls-auth-clients-user --tls-cert-file \
-        --tls-key-file --tls-client-cert-file --tls-client-key-file --tls-ca-cert-file \
-        --tls-ca-cert-dir --tls-protocols --tls-ciphersuites --activedefrag \
-        --active-defrag-ignore-bytes --active-defrag-threshold-lower \
-        --active-defrag-threshold-upper --active-defrag-cycle-min --active-defrag-cycle-max \
-        --active-defrag-max-scan-fields
+        --raft-replicas --raft-ordered-pipelines --cross-slot --sentinel --sentinel-port \
+        --sentinel-master-name --tls-port --tls-replication --tls-cluster --tls-auth-clients \
+        --tls-auth-clients-user --tls-cert-file --tls-key-file --tls-client-cert-file \
+        --tls-client-key-file --tls-ca-cert-file --tls-ca-cert-dir --tls-protocols \
+        --tls-ciphersuites --activedefrag --active-defrag-ignore-bytes \
+        --active-defrag-threshold-lower --active-defrag-threshold-upper --active-defrag-cycle-min \
+        --active-defrag-cycle-max --active-defrag-max-scan-fields
 }
 
 _holdfast_server_values() {

@@ -204,5 +204,6 @@ fn a_copy_in_the_place_of_the_files_counts_as_a_deletion() {
     shell(&node, "mv data old");
     restore(&node, "old/raft/rescued");
     node.start();
-    assert_eq!(node.client().line("DBSIZE").int(), 20);
+    assert!(!node.client().line("RAFT.CLUSTER INIT").is_any_error());
+    assert_eq!(node.operate("DBSIZE").int(), 20);
 }

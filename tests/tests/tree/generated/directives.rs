@@ -9,7 +9,14 @@ use holdfast_config::table::{THEMES, rows};
 use super::NOTICE;
 
 /// The members of a cluster set these themselves.
-const INTERNAL: [&str; 4] = ["last-cut-over", "replicaof-state", "replicaof-link", "restore-state"];
+const INTERNAL: [&str; 6] = [
+    "last-cut-over",
+    "replicaof-state",
+    "replicaof-link",
+    "restore-state",
+    "lost-locks-end",
+    "source-messages-due",
+];
 
 /// The lines of the sample that are in force. All others are commented out.
 const ENABLED: &[&str] = &[

@@ -230,7 +230,8 @@ fn restore(program: &mut Command, fixture: Fixture, store: &Process, server: &mu
     program.arg("--dir").arg(server.dir()).args(["--restore", &source]);
     let output = program.output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    server.start_again(&[]).unwrap();
+    // By the server's clock the backup is recent, which would keep its locks from being renewed.
+    server.start_again(&["--lock-quarantine", "no"]).unwrap();
 }
 
 pub(super) fn pack(process: &Process, archive: &Path) {
