@@ -1,4 +1,5 @@
 //! From one Holdfast to another: locks and delayed messages stay at the source, and the promotion regards that.
+#![allow(clippy::unwrap_used)]
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
