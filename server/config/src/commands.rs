@@ -11,12 +11,12 @@ use holdfast_engine::value::glob::{Case, glob_matches};
 
 use super::config::{Config, Hook};
 use super::directive::{Change, Class};
-use super::durability;
 use super::load::default_of;
 use super::settings::Origin;
 use super::table::{find, rows};
 use super::value::{Lines, Value};
 use super::words;
+use super::{durability, implied};
 
 /// `CONFIG GET pattern [pattern …]`: a map of names and values. An alias is returned under its own
 /// name.
@@ -83,8 +83,8 @@ pub fn set(config: &Config, args: &[&[u8]], client: Origin) -> CommandResult {
     let mut pairs = named(config, pairs, client)?;
     let _changing = config.changing.lock();
     if durability::implies_rules(config, pairs.iter().map(|pair| (&*pair.name, pair.value))) {
-        let index = durability::index_of("save");
-        pairs.push(Pair { name: "save".to_owned(), index, value: durability::REDIS_SAVE_RULES });
+        let index = implied::index_of("save");
+        pairs.push(Pair { name: "save".to_owned(), index, value: implied::REDIS_SAVE_RULES });
     }
     let before = config.values.read().clone();
     let mut after = before.clone();

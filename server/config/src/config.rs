@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::{Mutex, RwLock};
 
 use super::directive::Directive;
-use super::durability;
 use super::error::ConfigError;
+use super::implied;
 use super::load::{Draft, Renaming, default_of};
 use super::settings::Settings;
 use super::table::{find, rows};
@@ -55,7 +55,7 @@ impl std::fmt::Debug for Config {
 
 impl Config {
     pub(super) fn from_draft(mut draft: Draft, path: Option<PathBuf>) -> Result<Self, ConfigError> {
-        durability::imply(&mut draft);
+        implied::imply(&mut draft);
         let warnings = draft.judge()?;
         Ok(Self::assemble(draft, path, warnings))
     }

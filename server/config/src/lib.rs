@@ -19,6 +19,7 @@ pub mod duration;
 mod error;
 mod form;
 pub mod help;
+mod implied;
 mod load;
 pub mod migration;
 pub mod plan;

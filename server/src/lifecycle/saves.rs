@@ -439,15 +439,6 @@ pub(crate) fn replace_data(node: &Arc<Node>, staged: &Keyspace) -> io::Result<()
     replaced
 }
 
-/// For a node that has become a member: its journal must not come back if its Raft directory is removed.
-pub(super) fn retire_files(node: &Node) {
-    if let Err(error) = node.persist.retire_files() {
-        tracing::warn!(
-            "the journal from before this node was a member is not marked as old: {error}"
-        );
-    }
-}
-
 /// Saves after a FLUSHALL, as Redis does, or a crash would bring the keys back.
 pub(crate) fn save_flush(node: &Arc<Node>) {
     let has_rules = !node.settings.save_points().is_empty();

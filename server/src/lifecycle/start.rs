@@ -13,8 +13,7 @@ use tokio::time::timeout;
 
 use super::restart::{Files, restart};
 use super::{
-    failure, feeds, groups, ignored_files, import, last_cut_over, limits, logins, raft, saves,
-    stored_data,
+    failure, feeds, groups, ignored_files, import, last_cut_over, limits, logins, raft, stored_data,
 };
 use crate::acl::Catalogue;
 use crate::node::{Node, random_u64};
@@ -77,7 +76,7 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
     if is_member {
         // A member's data is in its Raft log. Other files are from before it joined.
         ignored_files::warn_on_member(node);
-        saves::retire_files(node);
+        node.persist.retire_files();
     } else {
         stored_data::load(node)
             .and_then(|()| feeds::open(node))

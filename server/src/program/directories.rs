@@ -6,7 +6,8 @@ use holdfast_config::settings::{FsyncPolicy, path};
 use holdfast_config::{Config, Settings};
 use holdfast_raft::peers::identity::Identity;
 use holdfast_store::claim::Claims;
-use holdfast_store::sharing::{self, DirChoice, Tenant};
+use holdfast_store::sharing::{self, DirChoice};
+use holdfast_store::tenant::Tenant;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::image;

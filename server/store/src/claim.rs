@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-use super::sharing::Tenant;
+use super::tenant::Tenant;
 use super::{FollowedDir, files};
 
 /// The lock file of a data directory.

@@ -26,6 +26,7 @@ pub mod rdb;
 pub mod rewrite;
 pub mod save;
 pub mod sharing;
+pub mod tenant;
 
 pub use holdfast_os::{FollowedDir, durations, files, reclaim};
 pub use persist::{Job, JobEnd, Loading, Persist, Report, Saving};

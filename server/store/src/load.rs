@@ -202,16 +202,16 @@ impl Persist {
         Ok(survey.dump.is_some() && relation == Relation::Ignored)
     }
 
-    /// Records that the Raft log has taken the data over, so that a journal here is never loaded again.
-    ///
-    /// # Errors
-    /// I/O errors of the operating system.
-    pub fn retire_files(&self) -> io::Result<()> {
+    /// Records that the Raft log has taken the data over, so that a journal here does not come back.
+    pub fn retire_files(&self) {
         *self.known.lock() = KnownFiles::default();
         let location = self.location();
-        match manifest_at(&location) {
-            Ok(Some(_)) => dumps::supersede(&location),
-            _ => Ok(()),
+        if let Ok(Some(_)) = manifest_at(&location)
+            && let Err(error) = dumps::supersede(&location)
+        {
+            tracing::warn!(
+                "the journal from before this node was a member is not marked as old: {error}"
+            );
         }
     }
 

@@ -6,24 +6,17 @@
 //!
 //! Invariant: a server that has served from a folder finds it again, in any mode and whoever else is running.
 
-use std::fs;
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io;
 use std::time::Duration;
 
 use holdfast_config::settings::path;
 use holdfast_config::{Config, Settings};
-use parking_lot::Mutex;
 
 use super::claim::{Claims, DATA_LOCK, is_inner_locked};
-use super::files;
 use super::journal::{Location, Names};
 use super::quarantine::Quarantine;
+use super::tenant::{OWNER_FILE, Tenant, dump_line, folder_of, port_line, port_of, read};
 
-const OWNER_FILE: &str = "holdfast-owner";
-const OWNER_HEAD: &str = "holdfast-owner 1\n";
-/// A test harness may take a directory over with another port each time.
-const EARLIER_NAMES_MAX: usize = 64;
 /// A server writes its names into the lock file just after it has locked that.
 const NAMING_TIME: Duration = Duration::from_millis(100);
 
@@ -31,26 +24,6 @@ const NAMING_TIME: Duration = Duration::from_millis(100);
 #[must_use]
 pub fn keeps_data(settings: &Settings) -> bool {
     !settings.raft() && (settings.appendonly() || !settings.save_points().is_empty())
-}
-
-/// What tells a server's port from others. One without TCP is known by its socket.
-fn port_of(settings: &Settings) -> String {
-    match (settings.port(), settings.tls_port()) {
-        (0, 0) => format!("{:08x}", crc32fast::hash(&settings.unixsocket())),
-        (0, port) | (port, _) => port.to_string(),
-    }
-}
-
-fn port_line(settings: &Settings) -> String {
-    format!("port {}", port_of(settings))
-}
-
-fn dump_line(settings: &Settings) -> String {
-    format!("dbfilename {}", settings.dbfilename().escape_ascii())
-}
-
-fn folder_of(dbfilename: &[u8]) -> PathBuf {
-    path(&[dbfilename, b".d"].concat())
 }
 
 /// `dump-7001.rdb` for `dump.rdb`.
@@ -64,96 +37,6 @@ fn dbfilename_with_port(settings: &Settings) -> Vec<u8> {
 /// Whether the text of a lock or owner file names a server, and not by this line.
 fn names_another(text: &str, line: &str) -> bool {
     text.contains("\nport ") && !text.lines().any(|known| known == line)
-}
-
-fn read(dir: &Path, name: &str) -> String {
-    fs::read_to_string(dir.join(name)).unwrap_or_default()
-}
-
-/// The place of a server in its `dir`.
-#[derive(Debug, Default)]
-pub struct Tenant {
-    /// The folder of a guest.
-    folder: Option<PathBuf>,
-    /// The lines by which the next start recognises this server. Tools have none.
-    names: Mutex<Vec<String>>,
-}
-
-impl Tenant {
-    fn new(settings: &Settings, folder: Option<PathBuf>) -> Self {
-        Self { folder, names: Mutex::new(vec![port_line(settings), dump_line(settings)]) }
-    }
-
-    /// Whether another server owns `dir`.
-    #[must_use]
-    pub fn is_guest(&self) -> bool {
-        self.folder.is_some()
-    }
-
-    /// The directory for all files but the dump.
-    #[must_use]
-    pub fn state_dir(&self, dir: &Path) -> PathBuf {
-        self.folder.as_ref().map_or_else(|| dir.to_owned(), |folder| dir.join(folder))
-    }
-
-    /// The reverse of [`Tenant::state_dir`].
-    pub(crate) fn data_dir(&self, state_dir: PathBuf) -> PathBuf {
-        if self.is_guest() { files::dir_of(&state_dir) } else { state_dir }
-    }
-
-    pub(crate) fn names(&self) -> String {
-        self.names.lock().iter().map(|line| format!("{line}\n")).collect()
-    }
-
-    fn is_named_in(&self, text: &str) -> bool {
-        self.names.lock().iter().all(|line| text.lines().any(|known| known == line))
-    }
-
-    /// Records that the files in `state_dir` are this server's.
-    ///
-    /// # Errors
-    /// I/O errors of the operating system.
-    pub fn note_owner(&self, state_dir: &Path) -> io::Result<()> {
-        let old = read(state_dir, OWNER_FILE);
-        if self.is_named_in(&old) {
-            return Ok(());
-        }
-        // Earlier owners stay, or one that comes back would begin empty in a folder of its own.
-        let mut earlier: Vec<&str> = old.split_inclusive('\n').skip(1).collect();
-        let names = self.names();
-        earlier.retain(|line| !names.split_inclusive('\n').any(|own| own == *line));
-        let earlier = earlier[earlier.len().saturating_sub(EARLIER_NAMES_MAX)..].concat();
-        let text = format!("{OWNER_HEAD}{earlier}{names}");
-        let written =
-            files::replace(&state_dir.join(OWNER_FILE), |file| file.write_all(text.as_bytes()));
-        match written {
-            // The start that has led to this directory will do so again, so a full disk need not stop it.
-            Err(error) if error.kind() == io::ErrorKind::StorageFull && !self.is_guest() => Ok(()),
-            written => written.map_err(files::naming(state_dir)),
-        }
-    }
-
-    /// For CONFIG REWRITE: lets a start with the current port and `dbfilename` find the same files. The caller
-    /// must then claim the directory again.
-    ///
-    /// # Errors
-    /// If a guest's new name is taken.
-    pub fn adopt_names(&self, settings: &Settings) -> io::Result<()> {
-        let link = settings.dir().join(folder_of(&settings.dbfilename()));
-        if let Some(folder) = &self.folder
-            && fs::canonicalize(&link).ok() != fs::canonicalize(settings.dir().join(folder)).ok()
-        {
-            std::os::unix::fs::symlink(folder, &link).map_err(files::naming(&link))?;
-            files::sync_dir(&settings.dir())?;
-        }
-        let mut names = self.names.lock();
-        for line in [port_line(settings), dump_line(settings)] {
-            if !names.contains(&line) {
-                names.push(line);
-            }
-        }
-        Ok(())
-    }
 }
 
 /// Whether the operator has chosen the data directory.

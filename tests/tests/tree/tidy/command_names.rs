@@ -14,6 +14,8 @@ const HANDLERS: &[&str] = &["commands/", "src/admin/"];
 const RECOGNISE: &[&str] = &[
     // The write that gives back what each pop took.
     "engine/src/popped.rs",
+    // The PING in which a source tells its replicas of locks and delayed messages.
+    "engine/src/keyspace/withheld.rs",
     // The commands that the first release refused.
     "cluster/src/entry/first_release.rs",
     // Writes whose long replies stay out of the log.
