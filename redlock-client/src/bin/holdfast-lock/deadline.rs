@@ -13,7 +13,7 @@ use std::{fs, thread};
 use rustix::process::{Signal, getppid, kill_process};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::processes::{Process, Target};
+use crate::processes::{OWN_PATH, Process, Target};
 use crate::signature::{Daemons, Signature};
 
 /// The first argument of the second process.
@@ -38,7 +38,7 @@ pub(crate) struct DeadlineWatcher(Child);
 
 impl DeadlineWatcher {
     pub(crate) fn start(signature: &Signature, deadlines: Deadlines) -> io::Result<Self> {
-        let mut program = Command::new(std::env::current_exe()?);
+        let mut program = Command::new(&*OWN_PATH);
         program.arg0(NAME).arg(OPTION).args(signature.to_args());
         program.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let watcher = Self(program.process_group(0).spawn()?);

@@ -19,6 +19,7 @@ mod tls;
 mod watcher;
 
 use std::process::ExitCode;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::Parser as _;
@@ -40,6 +41,7 @@ const STRAY_URL: &str =
     "a URL is out of place: give all of them to --nodes, as one quoted argument";
 
 fn main() -> ExitCode {
+    LazyLock::force(&processes::OWN_PATH);
     if watch_if_asked() {
         return ExitCode::SUCCESS;
     }

@@ -1,8 +1,15 @@
 //! The table of processes, where the system has Linux's `/proc`.
 
+use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::{fmt, fs};
 
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
+
+/// The path of this program. It must be read at the start: once an upgrade has replaced the file, Linux names a
+/// deleted one.
+pub(crate) static OWN_PATH: LazyLock<PathBuf> =
+    LazyLock::new(|| std::env::current_exe().unwrap_or_default());
 
 /// One process, as it was when the table was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
-use crate::processes::Target;
+use crate::processes::{OWN_PATH, Target};
 use crate::signature::{Daemons, Signature};
 
 /// The first argument with which the shell runs this program.
@@ -26,7 +26,7 @@ impl Watcher {
     pub(crate) fn start(signature: &Signature) -> io::Result<Self> {
         let mut shell = Command::new("/bin/sh");
         // The program is no argument, or `pkill -f holdfast-lock` would end the watcher too.
-        shell.env("PROGRAM", std::env::current_exe().unwrap_or_default());
+        shell.env("PROGRAM", &*OWN_PATH);
         shell.args(["-c", SCRIPT, "sh", OPTION]).args(signature.to_args());
         shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         // A signal to the process group of this program must not end the watcher.
