@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 
 use super::shared_settings;
 use crate::node::Node;
-use crate::node::lost_locks::{SETTING, is_waived};
+use crate::node::lost_locks::{MESSAGES_DUE, SETTING, is_waived};
 use crate::route::cluster::shared;
 
 const FILE: &str = "holdfast-lost-locks";
@@ -32,9 +32,10 @@ fn wait_after_restore_ms(backup_ms: u64, now_ms: u64) -> u64 {
     (last_grant_ms + RESTORE_WAIT_MS).saturating_sub(now_ms)
 }
 
-fn write(dir: &Path, end_ms: u64) -> io::Result<()> {
+fn write(dir: &Path, end_ms: u64, messages_due_ms: u64) -> io::Result<()> {
     let path = dir.join(FILE);
-    files::replace(&path, |file| write!(file, "{VERSION}{end_ms}")).map_err(files::naming(&path))
+    files::replace(&path, |file| write!(file, "{VERSION}{end_ms} {messages_due_ms}"))
+        .map_err(files::naming(&path))
 }
 
 /// Makes the server that starts on a restored directory wait, if the backup is recent. Returns a line for the
@@ -48,7 +49,7 @@ pub(crate) fn note_restore(node: &Node, backup_ms: u64) -> io::Result<String> {
     if wait_ms == 0 {
         return Ok(String::new());
     }
-    write(&node.persist.state_dir(), now_ms + wait_ms)?;
+    write(&node.persist.state_dir(), now_ms + wait_ms, 0)?;
     Ok(format!(
         "\nthe backup is recent, so locks that it lacks may still be held: none is granted for the next {} s",
         wait_ms.div_ceil(1000)
@@ -70,10 +71,12 @@ pub(super) fn keep(node: &Arc<Node>) -> Result<(), String> {
     });
     if !node.settings.raft() {
         let claims = Arc::clone(&node.persist.claims);
-        node.config.on_change(&[SETTING], move |settings| {
+        node.config.on_change(&[SETTING, MESSAGES_DUE], move |settings| {
             let dir = claims.tenant().state_dir(&settings.dir());
             // A server without a writable directory still waits for as long as it runs.
-            if let Err(error) = write(&dir, settings.lost_locks_end_ms()) {
+            if let Err(error) =
+                write(&dir, settings.lost_locks_end_ms(), settings.source_messages_due_ms())
+            {
                 tracing::warn!(
                     "a restart will not wait for the locks that this server lacks: {error}"
                 );
@@ -94,10 +97,15 @@ fn load(node: &Node, path: &Path) -> io::Result<()> {
     if files::is_missing(path) {
         return Ok(());
     }
-    let end_ms = fs::read_to_string(path)?.strip_prefix(VERSION).and_then(|end| end.parse().ok());
-    let end_ms: u64 = end_ms.ok_or(io::Error::other("it is damaged, or of a later release"))?;
+    let text = fs::read_to_string(path)?;
+    let times = text.strip_prefix(VERSION).and_then(|times| times.split_once(' '));
+    let (end_ms, due) = times
+        .and_then(|(end, due)| Some((end.parse::<u64>().ok()?, due)))
+        .ok_or(io::Error::other("it is damaged, or of a later release"))?;
     let end_ms = if is_waived(node) { end_ms.min(node.clock.now_ms()) } else { end_ms };
-    set_here(node, end_ms).map_err(io::Error::other)
+    let end = end_ms.to_string();
+    let pairs = [SETTING, &end, MESSAGES_DUE, due].map(str::as_bytes);
+    shared_settings::set(node, &pairs, Origin::Local).map(drop).map_err(io::Error::other)
 }
 
 fn set_here(node: &Node, end_ms: u64) -> Result<(), CommandError> {

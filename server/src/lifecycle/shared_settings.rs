@@ -90,7 +90,7 @@ pub async fn enter<T>(
         node.persist.stop_journal(&node.replica.engine);
     }
     if started.is_ok() {
-        super::saves::retire_files(node);
+        node.persist.retire_files();
     }
     let early = std::mem::take(&mut *early);
     if how == Entering::Joins || started.is_err() {

@@ -38,12 +38,15 @@ pub(super) fn run(
     }
     let seconds = pause.as_secs();
     match target.order(&["REPLICAOF", "NO", "ONE"]) {
-        Ok(()) => Ok(format!(
-            "{target} accepts writes; they waited {} ms\n\
-             Move your clients now, and stop {names}. The pause there ends in {seconds} s, or at a restart, and \
-             later writes would be lost",
-            began.elapsed().as_millis()
-        )),
+        Ok(()) => {
+            let waited_ms = began.elapsed().as_millis();
+            let quarantine = quarantine_notice(target);
+            Ok(format!(
+                "{target} accepts writes; they waited {waited_ms} ms\n{quarantine}\
+                 Move your clients now, and stop {names}. The pause there ends in {seconds} s, or at a restart, and \
+                 later writes would be lost"
+            ))
+        }
         Err(error @ Refused(_)) if target.info().is_ok_and(|info| info.master().is_some()) => {
             Err(nodes.abort(&error))
         }
@@ -159,5 +162,17 @@ impl SourceNodes {
             ),
         };
         Stopped(format!("{cause}. Nothing was promoted, {state}"))
+    }
+}
+
+/// A line about the locks that a promoted target waits for, or nothing.
+fn quarantine_notice(target: &mut Remote) -> String {
+    match target.info().ok().and_then(|info| info.number("locks_quarantine_left_ms")) {
+        None | Some(0) => String::new(),
+        Some(left_ms) => format!(
+            "It refuses native locks for {} s, because those of the source may still be held. If all holders \
+             have stopped, end that with CONFIG SET lock-quarantine no, and then auto\n",
+            left_ms.div_ceil(1000)
+        ),
     }
 }

@@ -10,6 +10,8 @@ use super::{Node, steady_us, tokens};
 
 /// The name of the setting.
 pub const SETTING: &str = "lost-locks-end";
+/// The setting that has the time at which the last delayed message of the source is due; 0 once it has arrived.
+pub const MESSAGES_DUE: &str = "source-messages-due";
 
 fn left_ms(node: &Node) -> u64 {
     let left_ms = match node.settings.lost_locks_end_ms() {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use holdfast_engine::CommandError;
 
-use super::withheld::MESSAGES_DUE;
 use crate::node::Node;
+use crate::node::lost_locks::MESSAGES_DUE;
 use crate::node::source::Link;
 
 /// Why this replica must not be promoted; `None` if it may be.

@@ -15,11 +15,10 @@ use holdfast_store::rdb::Loaded;
 use tokio::runtime::Handle;
 
 use super::wire::Failure;
+use crate::node::lost_locks::MESSAGES_DUE;
 use crate::node::{Node, lost_locks, tokens};
 use crate::route::cluster::repropose::submit;
 
-/// The setting that has the time at which the last delayed message is due; 0 once it has arrived.
-pub(super) const MESSAGES_DUE: &str = "source-messages-due";
 /// Times are rounded up to this, so that a busy source changes a setting about once a second.
 const STEP_MS: u64 = 1000;
 /// A source sends a message within this time after it is due.
@@ -56,7 +55,9 @@ pub(super) fn note_snapshot(
         return Ok(());
     }
     // Even if no lock is held, the setting makes this server's tokens pass those of the source.
-    set(node, lost_locks::SETTING, loaded.left_locks_end.map_or(0, millis).max(now_ms))?;
+    // The locks of an earlier source may outlast those of this one.
+    let known_ms = node.settings.lost_locks_end_ms().max(now_ms);
+    set(node, lost_locks::SETTING, loaded.left_locks_end.map_or(0, millis).max(known_ms))?;
     if last < tokens::at(now_ms) {
         return Ok(());
     }

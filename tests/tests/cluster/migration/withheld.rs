@@ -57,7 +57,7 @@ fn a_cut_over_waits_for_the_locks_in_the_snapshot_and_passes_their_tokens() {
     // This counter is ahead of the clock.
     assert!(source.client().line("CONFIG SET lock-token-floor 4000000000000000").is_ok());
     let held = token(&mut source.client(), "job", 600_000);
-    run(&cut_over(source.addr(), target.nodes[1].addr()), 0, "accepts writes");
+    run(&cut_over(source.addr(), target.nodes[1].addr()), 0, "It refuses native locks for");
     let mut client = target.nodes[1].client();
     assert!(quarantine_ms(&mut client) > 500_000);
     crate::backup::end_quarantine(&mut client);
@@ -96,7 +96,7 @@ fn a_cut_over_is_refused_until_the_delayed_messages_have_arrived() {
 
 #[test]
 fn only_an_operator_gives_up_the_delayed_messages_of_a_dead_source() {
-    let (mut source, replica) = (source(), Server::start(Kind::Ours, &[]));
+    let (mut source, mut replica) = (source(), Server::start(Kind::Ours, &[]));
     let (mut theirs, mut ours) = (source.client(), replica.client());
     follow(&mut ours, &mut theirs, source.addr().port());
     assert_eq!(ours.info("replication", "slave_priority"), "100");
@@ -104,6 +104,8 @@ fn only_an_operator_gives_up_the_delayed_messages_of_a_dead_source() {
     catch_up(&mut theirs, &mut ours);
     source.kill();
     assert_eq!(ours.info("replication", "slave_priority"), "0");
+    replica.start_again(&["--replicaof", "127.0.0.1", &source.addr().port().to_string()]).unwrap();
+    let mut ours = replica.client();
     assert!(ours.line("REPLICAOF NO ONE").is_error("ERR the master has delayed messages"));
     assert!(ours.line("CONFIG SET source-messages-due 0").is_ok());
     assert!(ours.line("REPLICAOF NO ONE").is_ok());
