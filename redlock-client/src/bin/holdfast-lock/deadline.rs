@@ -27,6 +27,8 @@ const SUSPENDED_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Deadlines {
     pub(crate) terminate_at: Duration,
     pub(crate) kill_at: Duration,
+    /// Until then a program that is not stopped may still report a renewal, or kill the job itself.
+    pub(crate) overdue_at: Duration,
 }
 
 /// Reads a clock that all processes share.
@@ -52,8 +54,9 @@ impl DeadlineWatcher {
 
     /// Replaces the deadlines, and what to signal besides the processes with the signature.
     pub(crate) fn watch(&self, deadlines: Deadlines, target: Target) {
-        let Deadlines { terminate_at, kill_at } = deadlines;
-        let line = format!("{} {} {target}\n", terminate_at.as_millis(), kill_at.as_millis());
+        let times = [deadlines.terminate_at, deadlines.kill_at, deadlines.overdue_at];
+        let [terminate_ms, kill_ms, overdue_ms] = times.map(|time| time.as_millis());
+        let line = format!("{terminate_ms} {kill_ms} {overdue_ms} {target}\n");
         if let Some(mut pipe) = self.0.stdin.as_ref() {
             // An error means that the watcher has ended or is stopped.
             let _ = pipe.write_all(line.as_bytes());
@@ -78,7 +81,7 @@ pub(crate) fn enforce(signature: &Signature) {
 fn parse(line: &str) -> Option<(Deadlines, Target)> {
     let mut words = line.split(' ');
     let mut time = || words.next()?.parse().ok().map(Duration::from_millis);
-    let deadlines = Deadlines { terminate_at: time()?, kill_at: time()? };
+    let deadlines = Deadlines { terminate_at: time()?, kill_at: time()?, overdue_at: time()? };
     Some((deadlines, Target::parse(words.next()?)))
 }
 
@@ -91,20 +94,28 @@ fn enforce_until_next(
 ) -> Option<String> {
     let receive = |until: Duration| lines.recv_timeout(until.saturating_sub(now()));
     let processes = || signature.processes(target.process(), Daemons::Included);
+    let is_stopped = || getppid().and_then(Process::of).is_some_and(|program| program.is_stopped);
     let mut received = receive(deadlines.terminate_at);
     if received == Err(RecvTimeoutError::Timeout) {
         // A program that runs sends SIGTERM itself.
-        if getppid().and_then(Process::of).is_some_and(|program| program.is_stopped) {
+        if is_stopped() {
             for process in processes().iter().filter(|process| !process.is_stopped) {
                 let _ = kill_process(process.pid, Signal::TERM);
             }
         }
         received = receive(deadlines.kill_at);
     }
+    if received == Err(RecvTimeoutError::Timeout) && !is_stopped() {
+        received = receive(deadlines.overdue_at);
+    }
     while received == Err(RecvTimeoutError::Timeout) {
         // After Ctrl-Z the job does no work, and the program kills it when it is continued.
         let found = processes();
         if found.is_empty() || found.iter().any(|process| !process.is_stopped) {
+            // On a busy machine, the lease could end while the processes are listed again.
+            for process in found {
+                let _ = kill_process(process.pid, Signal::KILL);
+            }
             signature.kill(target.process(), Daemons::Included);
             target.send(Signal::KILL);
             return lines.recv().ok();

@@ -31,15 +31,15 @@ impl Grace {
         Self { length: wanted.unwrap_or(DEFAULT).min(longest), kill_margin }
     }
 
-    /// The deadlines for the watcher; `None` if the lease has ended. Its SIGKILL comes a little after
-    /// that of this program.
+    /// The deadlines for the watcher; `None` if the lease has ended.
     pub(crate) fn deadlines(self, lease: &Lease) -> Option<Deadlines> {
         // The clock is read first, so that the deadlines are early rather than late.
         let now = deadline::now();
         let end = now + Some(lease.remaining()).filter(|left| !left.is_zero())?;
         Some(Deadlines {
             terminate_at: end.saturating_sub(self.length + self.kill_margin),
-            kill_at: end.saturating_sub(self.kill_margin / 2),
+            kill_at: end.saturating_sub(self.kill_margin),
+            overdue_at: end.saturating_sub(self.kill_margin / 2),
         })
     }
 
