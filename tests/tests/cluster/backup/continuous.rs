@@ -93,7 +93,8 @@ fn assert_undoes_flushall(client: &mut Client, url: &str, process: &Process) {
 fn one_server_undoes_a_flushall_and_keeps_its_url_to_itself() {
     let store = Process::new("store");
     let url = format!("file://{}/backup", store.dir().display());
-    assert_refused(&run(&["--check", "--backup-url", &url]), "needs 'appendonly yes'");
+    let without_journal = ["--check", "--appendonly", "no", "--backup-url", &url];
+    assert_refused(&run(&without_journal), "needs 'appendonly yes'");
     let args = ["--appendonly", "yes", "--backup-url", &url, "--backup-lag", "1"];
     let mut server = Server::start(Kind::Ours, &args);
     assert!(server.client().line("SET first 1").is_ok());
