@@ -110,10 +110,20 @@ impl Server {
 
     /// Starts independent servers. Those of Holdfast count at once, as if they had run for long.
     pub async fn many(binary: &Path, count: usize) -> Vec<Self> {
-        let servers = Self::young(binary, count).await;
-        for server in servers.iter().filter(|_| binary == our_binary()) {
-            operate(server, "CONFIG SET lock-quarantine no").await;
-            operate(server, "CONFIG SET lock-quarantine auto").await;
+        Self::many_with(binary, count, &[]).await
+    }
+
+    /// Like [`Self::many`], with options for those of Holdfast.
+    pub async fn many_with(binary: &Path, count: usize, our_args: &[&str]) -> Vec<Self> {
+        if binary != our_binary() {
+            return Self::young(binary, count).await;
+        }
+        let mut servers = Vec::new();
+        for _ in 0..count {
+            let server = Self::start(binary, our_args).await;
+            operate(&server, "CONFIG SET lock-quarantine no").await;
+            operate(&server, "CONFIG SET lock-quarantine auto").await;
+            servers.push(server);
         }
         servers
     }

@@ -46,7 +46,9 @@ impl Stage {
         third: Third,
         configure: impl FnOnce(Builder) -> Builder,
     ) -> Self {
-        let mut servers = Server::many(binary, if third == Third::Absent { 2 } else { 3 }).await;
+        let count = if third == Third::Absent { 2 } else { 3 };
+        // Tokens that begin at the clock would differ in each run.
+        let mut servers = Server::many_with(binary, count, &["--lock-token-floor", "0"]).await;
         let mut recorders = Vec::new();
         for server in &servers {
             recorders.push(Recorder::start(server.port).await);
