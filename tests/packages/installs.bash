@@ -75,7 +75,8 @@ use redlock_client::{Error, RedLock, Tls};
 
 fn main() -> Result<(), Error> {
     let time = std::time::Duration::from_secs(20);
-    let builder = RedLock::builder().node_timeout(time).tls(Tls::insecure_without_verification()?);
+    let builder = RedLock::builder().node_timeout(time);
+    let _with_tls = builder.clone().tls(Tls::insecure_without_verification()?);
     ${2:-}
     let lock = builder.node("$url").build()?.lock("orders:42", time);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -101,8 +102,10 @@ install_crate_without_tls() {
     # By path, because cargo hides the warnings of other dependencies. With the versions that are built.
     unpack_crate && cp "$repository/redlock-client/python/Cargo.lock" . &&
         rust_program 'path = "crate", default-features = false' \
-            'let refused = builder.clone().node("rediss://127.0.0.1:1").build().unwrap_err();
-    assert!(refused.to_string().contains("need the feature"), "{refused}");'
+            'for asking in [builder.clone().node("rediss://127.0.0.1:1"), _with_tls.node("redis://127.0.0.1:1")] {
+        let refused = asking.build().unwrap_err();
+        assert!(refused.to_string().contains("need the feature"), "{refused}");
+    }'
 }
 
 cargo_install() { cargo install --quiet --profile "$profile" --root . "$@"; }
