@@ -137,7 +137,8 @@ class Side:
         if not self.case.is_fresh:
             self.prepare(requests)
         while (took_s := requests / (rate := self.turn(requests).rate)) < TRIAL_S:
-            requests = int(requests * min(8, 2 * TRIAL_S / took_s))
+            # Below a millisecond, redis-benchmark reports an infinite rate.
+            requests = int(requests * min(8, 2 * TRIAL_S / max(took_s, 0.001)))
         return rate
 
 
