@@ -4,6 +4,7 @@
 //! node. The leader of a cluster also asks the other members for theirs, because LOCK.INFO runs
 //! there. Invariant: it is asked under a shard's lock and takes no lock but its own.
 
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -35,8 +36,8 @@ type Key = (DbIndex, Box<[u8]>);
 
 #[derive(Debug)]
 enum By {
-    /// A client of this node.
-    Here(Arc<Client>),
+    /// A client of this node, and a hash of the owner that it named.
+    Here(Arc<Client>, u64),
     /// A client of another member: its address and its name. In a box, because most locks have none.
     Elsewhere(Box<(String, Vec<u8>)>),
 }
@@ -80,9 +81,23 @@ impl Holders {
         (db, key): (DbIndex, &[u8]),
         (token, mode): (u64, Mode),
         client: &Arc<Client>,
+        owner: &[u8],
         now: UnixMillis,
     ) {
-        self.add((db, key), (token, mode != Mode::Exclusive), By::Here(Arc::clone(client)), now);
+        let by = By::Here(Arc::clone(client), self.by_lock.hasher().hash_one(owner));
+        self.add((db, key), (token, mode != Mode::Exclusive), by, now);
+    }
+
+    /// Remembers that FENCE has given the hold of `owner` another token.
+    pub fn note_fence(&self, db: DbIndex, key: &[u8], owner: &[u8], token: u64) {
+        let owner = self.by_lock.hasher().hash_one(owner);
+        let is_owners = |hold: &&mut Hold| matches!(hold.by, By::Here(_, known) if known == owner);
+        if let Some(mut holds) = self.by_lock.get_mut(&(db, key.into()))
+            && let Some(hold) = holds.iter_mut().rfind(is_owners)
+        {
+            hold.token = token;
+            hold.number = self.number.fetch_add(1, Relaxed) + 1;
+        }
     }
 
     /// Remembers that a client of another member holds a lock. Does nothing if a later hold is known.
@@ -113,7 +128,7 @@ impl Holders {
             let (db, key) = entry.key();
             let holds = entry.value();
             for hold in holds.iter().filter(|hold| hold.number > seen) {
-                let By::Here(client) = &hold.by else { continue };
+                let By::Here(client, _) = &hold.by else { continue };
                 let held = HeldLock {
                     db: *db,
                     key: Bytes::copy_from_slice(key),
@@ -164,7 +179,7 @@ impl Holders {
         let holds = self.by_lock.get(&place)?;
         let hold = holds.iter().find(|hold| hold.token == token)?;
         Some(match &hold.by {
-            By::Here(client) => holder(hold, &client.addr, client.names().name),
+            By::Here(client, _) => holder(hold, &client.addr, client.names().name),
             By::Elsewhere(client) => holder(hold, &client.0, client.1.clone()),
         })
     }
@@ -177,7 +192,7 @@ impl Holders {
         let (_, mut holds) = self.by_lock.remove_if(&place, |_, holds| holds.len() == 1)?;
         self.len.fetch_sub(1, Relaxed);
         match holds.pop()? {
-            Hold { by: By::Here(client), since, .. } => Some((client, since)),
+            Hold { by: By::Here(client, _), since, .. } => Some((client, since)),
             _ => None,
         }
     }
@@ -214,13 +229,13 @@ mod tests {
     fn a_holder_is_found_by_its_token() {
         let holders = Holders::new(true);
         let (db, key) = (DbIndex(0), &b"k"[..]);
-        holders.note((db, key), (1, Mode::Exclusive), &client(1), UnixMillis(100));
-        holders.note((db, key), (1, Mode::Exclusive), &client(2), UnixMillis(200));
+        holders.note((db, key), (1, Mode::Exclusive), &client(1), b"me", UnixMillis(100));
+        holders.note((db, key), (1, Mode::Exclusive), &client(2), b"me", UnixMillis(200));
         let found = holders.find(db, key, 1).expect("it holds the lock");
         assert_eq!((found.addr.as_str(), found.since), ("10.0.0.2:1", UnixMillis(100)));
-        holders.note((db, key), (2, Mode::Shared), &client(1), UnixMillis(300));
+        holders.note((db, key), (2, Mode::Shared), &client(1), b"me", UnixMillis(300));
         assert!(holders.find(db, key, 1).is_some() && holders.find(db, key, 2).is_some());
-        holders.note((db, key), (3, Mode::Exclusive), &client(1), UnixMillis(400));
+        holders.note((db, key), (3, Mode::Exclusive), &client(1), b"me", UnixMillis(400));
         assert!(holders.find(db, key, 2).is_none() && holders.find(DbIndex(1), key, 3).is_none());
         let ended = holders.end(db, key).map(|(client, since)| (client.id, since));
         assert_eq!(ended, Some((1, UnixMillis(400))));
@@ -231,11 +246,11 @@ mod tests {
     fn another_member_hears_of_each_hold_once() {
         let (here, there) = (Holders::new(true), Holders::new(false));
         let db = DbIndex(0);
-        here.note((db, b"a"), (1, Mode::Exclusive), &client(1), UnixMillis(100));
-        here.note((db, b"b"), (2, Mode::Exclusive), &client(2), UnixMillis(200));
+        here.note((db, b"a"), (1, Mode::Exclusive), &client(1), b"me", UnixMillis(100));
+        here.note((db, b"b"), (2, Mode::Exclusive), &client(2), b"me", UnixMillis(200));
         let (seen, news) = here.news(0);
         assert_eq!(news.len(), 2);
-        there.note((db, b"b"), (3, Mode::Exclusive), &client(3), UnixMillis(300));
+        there.note((db, b"b"), (3, Mode::Exclusive), &client(3), b"me", UnixMillis(300));
         news.into_iter().for_each(|lock| there.note_elsewhere(lock));
         let found = there.find(db, b"a", 1).expect("it was told");
         assert_eq!((found.addr.as_str(), found.since), ("10.0.0.1:1", UnixMillis(100)));
@@ -245,12 +260,12 @@ mod tests {
         // Readers on two members do not replace each other.
         let reader = |token| {
             let readers = Holders::new(true);
-            readers.note((db, b"r"), (token, Mode::Shared), &client(token), UnixMillis(0));
+            readers.note((db, b"r"), (token, Mode::Shared), &client(token), b"me", UnixMillis(0));
             readers.news(0).1.into_iter().for_each(|lock| there.note_elsewhere(lock));
         };
         (7..=8).for_each(reader);
         assert!(there.find(db, b"r", 7).is_some() && there.find(db, b"r", 8).is_some());
-        here.note((db, b"c"), (4, Mode::Exclusive), &client(1), UnixMillis(400));
+        here.note((db, b"c"), (4, Mode::Exclusive), &client(1), b"me", UnixMillis(400));
         let (next, news) = here.news(seen);
         assert_eq!(news.iter().map(|lock| lock.token).collect::<Vec<_>>(), [4]);
         assert!(here.news(next).1.is_empty());
@@ -265,7 +280,13 @@ mod tests {
         let holders = Holders::new(true);
         for token in 0..2000_u64 {
             let key = token.to_le_bytes();
-            holders.note((DbIndex(0), &key), (token, Mode::Exclusive), &client(1), UnixMillis(0));
+            holders.note(
+                (DbIndex(0), &key),
+                (token, Mode::Exclusive),
+                &client(1),
+                b"me",
+                UnixMillis(0),
+            );
         }
         holders.tidy(1, |_, key| key == 7_u64.to_le_bytes());
         assert_eq!((holders.by_lock.len(), holders.len.load(Relaxed)), (1, 1));
@@ -277,12 +298,12 @@ mod tests {
         let (client, now) = (client(1), UnixMillis(0));
         for token in 0..SHOWN_MAX as u64 + 10 {
             let key = token.to_le_bytes();
-            holders.note((DbIndex(0), &key), (token, Mode::Exclusive), &client, now);
+            holders.note((DbIndex(0), &key), (token, Mode::Exclusive), &client, b"me", now);
         }
         assert_eq!(holders.by_lock.len(), SHOWN_MAX);
         // When one ends, there is room for another.
         assert!(holders.end(DbIndex(0), &7_u64.to_le_bytes()).is_some());
-        holders.note((DbIndex(0), b"k"), (1, Mode::Exclusive), &client, now);
+        holders.note((DbIndex(0), b"k"), (1, Mode::Exclusive), &client, b"me", now);
         assert!(holders.find(DbIndex(0), b"k", 1).is_some());
     }
 }

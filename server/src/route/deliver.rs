@@ -9,6 +9,7 @@ use holdfast_blocking::{Attempt, BlockingCommand, Key, Served};
 use holdfast_cluster::host::Changes;
 use holdfast_cluster::protocol::message::Publication;
 use holdfast_commands::lock::acquire::ACQUIRE;
+use holdfast_commands::lock::hold::RENEW;
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::context::Touch;
@@ -263,7 +264,7 @@ pub fn note_uncovered_pop(node: &Node, row: &Command, db: DbIndex, reply: &Reply
     }
 }
 
-/// Remembers which client got a lock, if `reply` says that the command has granted one.
+/// Remembers which client got a lock, if `reply` says that the command has granted or fenced one.
 #[inline]
 pub fn note_grant(
     node: &Node,
@@ -272,11 +273,13 @@ pub fn note_grant(
     db: DbIndex,
     reply: &Reply,
 ) {
-    // No other command replies with a record.
-    if let Reply::Record(fields) = reply
-        && row.is(&ACQUIRE)
-    {
-        note_holder(node, client, args, db, fields);
+    match reply {
+        Reply::Record(fields) if row.is(&ACQUIRE) => note_holder(node, client, args, db, fields),
+        // Only FENCE makes a renewal this long.
+        Reply::Integer(token) if args.len() == 6 && row.is(&RENEW) => {
+            node.holders.note_fence(db, args[1], args[2], token.unsigned_abs());
+        }
+        _ => {}
     }
 }
 
@@ -296,7 +299,7 @@ fn note_holder(
     let token = u64::try_from(*token).unwrap_or(0);
     // The grant may be that of another group, while the log of this one is idle.
     let now = node.replica.raft().map_or_else(|| node.now(), |raft| raft.clock());
-    node.holders.note((db, args[1]), (token, mode), client, now);
+    node.holders.note((db, args[1]), (token, mode), client, args[2], now);
 }
 
 /// Removes expired keys that a read has met. This also publishes their `expired` events.

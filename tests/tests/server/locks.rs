@@ -267,3 +267,18 @@ fn every_event_is_published_once() {
     assert_eq!(count("broken"), Some(5));
     assert_eq!(count("expired"), Some(5));
 }
+
+#[test]
+fn a_fenced_holder_keeps_its_client_and_its_time() {
+    let server = server();
+    let mut client = server.client();
+    assert!(client.line("CLIENT SETNAME worker-7").is_ok());
+    for (key, mode) in [("exclusive", ""), ("shared", " SHARED")] {
+        let granted = token(&client.line(&format!("LOCK.ACQUIRE {key} me 600000{mode}"))).unwrap();
+        server.client().line(&format!("LOCK.ACQUIRE {key} other 600000{mode}"));
+        let fence = granted + 10;
+        assert_eq!(client.line(&format!("LOCK.RENEW {key} me 600000 FENCE {fence}")).int(), fence);
+        let info = format!("{:?}", client.line(&format!("LOCK.INFO {key}")));
+        assert!(info.contains("worker-7") && info.contains("since"), "{info}");
+    }
+}

@@ -123,6 +123,19 @@ fn check(view: &View<'_>, args: Args<'_>) -> CommandResult {
     Err(FENCED)
 }
 
+/// LOCK.RENEW.
+pub const RENEW: Command = Command::write("lock.renew", -4, Group::Lock, renew)
+    .retold(Retold::Never)
+    .keys(LOCK_KEY)
+    .flags(Flags::FAST)
+    .doc(
+        "holdfast 0.1",
+        "O(log(N)) where N is the number of holders.",
+        "key owner ttl-ms [FENCE token]",
+        "Prolongs a hold of a lock, if it is not lost.",
+    )
+    .differs("Holdfast's own.");
+
 /// LOCK.RELEASE. The server also runs it on its own.
 pub const RELEASE: Command = Command::write("lock.release", -3, Group::Lock, release)
     .retold(Retold::Never)
@@ -138,17 +151,7 @@ pub const RELEASE: Command = Command::write("lock.release", -3, Group::Lock, rel
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("lock.renew", -4, Group::Lock, renew)
-        .retold(Retold::Never)
-        .keys(LOCK_KEY)
-        .flags(Flags::FAST)
-        .doc(
-            "holdfast 0.1",
-            "O(log(N)) where N is the number of holders.",
-            "key owner ttl-ms [FENCE token]",
-            "Prolongs a hold of a lock, if it is not lost.",
-        )
-        .differs("Holdfast's own."),
+    RENEW,
     RELEASE,
     Command::read("lock.check", 3, Group::Lock, check)
         .keys(&[KeySpec::one(1, Access::Look)])

@@ -9,6 +9,7 @@ use holdfast_cluster::protocol::message::Publication;
 use holdfast_cluster::{
     Cluster, CommandResult, Completion, Delivery, Queued, Reason, Refusal, liveness,
 };
+use holdfast_commands::lock::hold::RENEW;
 use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::park_while;
@@ -141,7 +142,7 @@ impl Connection {
         if tally::is_slow(node, took_us) {
             tally::note_duration(node, &session.client, entry.row, &command.args(), took_us);
         }
-        if matches!(reply, Reply::Record(_)) {
+        if matches!(reply, Reply::Record(_)) || entry.row.is(&RENEW) {
             deliver::note_grant(node, &session.client, (entry.row, &command.args()), db, reply);
         }
     }
