@@ -4,6 +4,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_engine::time::UnixMillis;
 use holdfast_store::choice::{Conflict, Journaling, Source, choose};
@@ -81,11 +82,23 @@ pub(crate) fn load(node: &Arc<Node>) -> io::Result<()> {
             None => _ = persist.start_journal(engine, &Live::new(node), on_failure(node))?,
         }
         persist.record_limits(engine);
+    } else if let Some(changed) = redis_changed {
+        outlast_second(changed);
     }
     if source != Source::RedisAof {
         ignored_files::warn_on_single_server(node, source);
     }
     Ok(())
+}
+
+/// A dump tells its time in whole seconds. If Redis's files were copied here a moment ago, this waits for the
+/// next second, so that the next start can tell that this server's dumps are newer.
+fn outlast_second(changed: SystemTime) {
+    let since_epoch = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = since_epoch(SystemTime::now());
+    if now.as_secs() == since_epoch(changed).as_secs() {
+        std::thread::sleep(Duration::from_secs(now.as_secs() + 1) - now);
+    }
 }
 
 /// Records what was loaded, and tells the operator where that may surprise.

@@ -201,6 +201,17 @@ fn an_old_append_only_file_loses_against_a_later_dump() {
 }
 
 #[test]
+fn a_dump_is_newer_than_an_append_only_file_that_was_copied_in_a_moment_ago() {
+    for _ in 0..3 {
+        let mut server = stopped();
+        write_aof(&server, "appendonlydir", &[&["SET", "n", "1"]]);
+        server.start_again(RULES).unwrap();
+        run(&server, &["INCR n", "SAVE"]);
+        assert_eq!(n_after_start(&mut server, RULES), "2");
+    }
+}
+
+#[test]
 fn files_with_the_same_data_are_no_conflict() {
     if !is_available(Kind::Oracle) {
         return;
