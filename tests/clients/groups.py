@@ -98,7 +98,7 @@ def operate(node, *words):
 
 
 def form(binary, cleanup):
-    cluster = Cluster(binary, groups=GROUPS, nodes=NODES)
+    cluster = Cluster(binary, "--raft-client-mode", "cluster", groups=GROUPS, nodes=NODES)
     cleanup.callback(cluster.stop)
     nodes = cluster.nodes
     wait_until("all groups serve", lambda: all(node.client.dbsize() == 0 for node in nodes))

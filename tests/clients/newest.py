@@ -60,7 +60,7 @@ def increment_by_redis_py(port: int) -> list[str]:
 
 
 def main(binary: str, directory: str) -> None:
-    cluster = Cluster(binary, "--raft-client-mode", "standalone", "--maxmemory", "1gb",
+    cluster = Cluster(binary, "--maxmemory", "1gb",
                       "--evictable-keys", "cache:*", "--evictable-keys-policy", "allkeys-lru")
     balancer = Balancer([node.port for node in cluster.nodes])
     threading.Thread(target=balancer.serve_forever, daemon=True).start()

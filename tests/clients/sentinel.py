@@ -62,6 +62,7 @@ class RedisPy:
             return repr(error)
 
     def check_followers(self, followers, value):
+        """Without `followers`, the read goes to the master."""
         places = {("127.0.0.1", node.port) for node in followers}
         wait_until("redis-py finds the followers that live",
                    lambda: set(self.sentinel.discover_slaves("mymaster")) == places)
@@ -84,6 +85,11 @@ def installed(peers):
             print(f"!!! SKIPPED: {', '.join(names)} with Sentinel: not installed", file=sys.stderr)
 
 
+def set_client_mode(nodes, mode):
+    for node in nodes:
+        node.client.config_set("raft-client-mode", mode)
+
+
 def all_write(clients, cluster, value):
     """Waits until each client has written `value` at the leader."""
     leader = cluster.leader()
@@ -95,8 +101,11 @@ def all_write(clients, cluster, value):
             time.sleep(0.1)
         if leader.client.get(name) != value.encode():
             sys.exit(f"Sentinel: the write of {name} {value} the kill is missing")
-    followers = [node for node in cluster.nodes if node is not leader and node.process.poll() is None]
-    clients["redis-py"].check_followers(followers, value)
+    clients["redis-py"].check_followers([], value)
+    living = [node for node in cluster.nodes if node.process.poll() is None]
+    set_client_mode(living, "cluster")
+    clients["redis-py"].check_followers([node for node in living if node is not leader], value)
+    set_client_mode(living, "standalone")
 
 
 def main(binary, peers):

@@ -29,7 +29,7 @@ def check_glide(port):
 
 def main(binary, peers):
     with ExitStack() as cleanup:
-        cluster = Cluster(binary, "--raft-client-mode", "standalone")
+        cluster = Cluster(binary)
         cleanup.callback(cluster.stop)
         ports = [node.port for node in cluster.nodes]
         if importlib.util.find_spec("glide_sync"):

@@ -1,6 +1,6 @@
 //! A blocking connection that shows exactly what the server sends.
 //!
-//! It never reconnects, retries or hides a push, because a test must see all of it.
+//! It never retries or hides a push or a close, because a test must see all of it.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -37,6 +37,8 @@ pub enum Received {
 /// One connection to a server.
 pub struct Client {
     stream: Stream,
+    /// `None` over a unix socket.
+    server: Option<SocketAddr>,
     buf: Vec<u8>,
     start: usize,
 }
@@ -49,7 +51,7 @@ impl Client {
     pub fn connect(addr: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&addr, Duration::from_secs(10))?;
         stream.set_nodelay(true)?;
-        Ok(Self::over(Stream::Tcp(stream)))
+        Ok(Self::over(Stream::Tcp(stream), Some(addr)))
     }
 
     /// Connects over a unix socket.
@@ -58,11 +60,11 @@ impl Client {
     /// Those of the operating system.
     #[cfg(unix)]
     pub fn connect_unix(path: &std::path::Path) -> io::Result<Self> {
-        Ok(Self::over(Stream::Unix(UnixStream::connect(path)?)))
+        Ok(Self::over(Stream::Unix(UnixStream::connect(path)?), None))
     }
 
-    fn over(stream: Stream) -> Self {
-        Self { stream, buf: Vec::new(), start: 0 }
+    fn over(stream: Stream, server: Option<SocketAddr>) -> Self {
+        Self { stream, server, buf: Vec::new(), start: 0 }
     }
 
     /// The address of our end, as CLIENT LIST shows it; `None` over a unix socket.
@@ -100,6 +102,32 @@ impl Client {
     /// As [`Client::cmd`].
     pub fn line(&mut self, line: &str) -> Reply {
         self.cmd(&line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    /// Like [`Client::line`], for a member that may be in an outage. If that closes the connection, this
+    /// returns `None` and goes on with a new one, which has a new session.
+    ///
+    /// # Panics
+    /// When no reply comes within [`REPLY_DEADLINE`], or no new connection can be made.
+    pub fn attempt(&mut self, line: &str) -> Option<Reply> {
+        let sent = self.send(&line.split_whitespace().collect::<Vec<_>>());
+        match sent.map(|()| self.receive(REPLY_DEADLINE)) {
+            Ok(Received::Reply(reply)) => Some(reply),
+            Ok(Received::Nothing) => panic!("no reply to {line} within {REPLY_DEADLINE:?}"),
+            Ok(Received::Closed) | Err(_) => {
+                let server = self.server.expect("a connection over TCP");
+                *self = Self::connect(server).expect("connecting again");
+                None
+            }
+        }
+    }
+
+    /// Whether [`Client::attempt`] gets a reply that is no error.
+    ///
+    /// # Panics
+    /// As [`Client::attempt`].
+    pub fn succeeds(&mut self, line: &str) -> bool {
+        self.attempt(line).is_some_and(|reply| !reply.is_any_error())
     }
 
     /// Switches the protocol with HELLO.

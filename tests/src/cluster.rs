@@ -22,6 +22,12 @@ use crate::{clock_rate, power, skip, slow_disk, slow_names, wall_clock};
 /// The secret of clusters made here.
 pub const SECRET: &str = "the secret of the tests";
 
+/// The arguments for nodes whose clients speak the protocol of Redis Cluster.
+pub const CLUSTER_MODE: [&str; 2] = ["--raft-client-mode", "cluster"];
+
+/// The arguments for nodes that answer with an error in an outage, instead of closing the connection.
+pub const OUTAGE_ERRORS: [&str; 2] = ["--raft-outage", "error"];
+
 /// A member's data in its directory, and the copy of [`Node::copy_data`].
 const DATA: &str = "raft";
 const DATA_COPY: &str = "older-copy";
@@ -435,6 +441,18 @@ impl Cluster {
             leader.is_some()
         });
         leader.expect("a leader").1
+    }
+
+    /// Sets a directive, such as [`OUTAGE_ERRORS`], on each running node until its next start.
+    ///
+    /// # Panics
+    /// When a node refuses.
+    pub fn configure(&mut self, [option, value]: [&str; 2]) {
+        for (_, node) in self.running() {
+            let reply =
+                node.client().cmd(&["CONFIG", "SET", option.trim_start_matches('-'), value]);
+            assert!(reply.is_ok(), "{option}: {reply:?}");
+        }
     }
 
     /// The running nodes with their indices.

@@ -65,18 +65,18 @@ pub fn until_parked(cluster: &mut Cluster, count: u64) {
     });
 }
 
-/// Repeats a command until there is a leader. Returns its reply.
+/// Repeats a command, if necessary on a new connection, until there is a leader. Returns its reply.
 ///
 /// # Panics
 /// If no leader answers in time.
 #[track_caller]
 pub fn insist(client: &mut Client, line: &str) -> Reply {
-    let mut reply = Reply::Nil;
+    let mut reply = None;
     wait_until(&format!("a leader answers {line}"), || {
-        reply = client.line(line);
-        !reply.is_error("CLUSTERDOWN")
+        reply = client.attempt(line).filter(|reply| !reply.is_error("CLUSTERDOWN"));
+        reply.is_some()
     });
-    reply
+    reply.expect("a reply")
 }
 
 /// Sends commands with one write.

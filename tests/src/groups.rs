@@ -68,7 +68,8 @@ impl Node {
         self.client().info("raft", "raft_node_id").parse().unwrap_or(0)
     }
 
-    /// Gives an operator's command, and waits for its reply however long it takes.
+    /// Gives an operator's command, and waits for its reply however long it takes. If the node closes the
+    /// connection instead, as in an outage, it returns the error `CLOSED`.
     ///
     /// # Panics
     /// If the node does not answer within two minutes.
@@ -78,7 +79,8 @@ impl Node {
         client.send(&line.split(' ').collect::<Vec<_>>()).expect("sending");
         match client.receive(4 * TIME_LIMIT) {
             Received::Reply(reply) => reply,
-            _ => panic!("no reply to {line}"),
+            Received::Closed => Reply::Error("CLOSED by the node".into()),
+            Received::Nothing => panic!("no reply to {line}"),
         }
     }
 }

@@ -17,7 +17,7 @@ from ..suite import Bench, Row, Suite
 
 MIB = 1 << 20
 SETTINGS = ["--maxmemory", "64mb", "--evictable-keys", "cache:*", "--evictable-keys-policy", "allkeys-lru",
-            "--activedefrag", "yes", "--raft-client-mode", "standalone"]
+            "--activedefrag", "yes"]
 # Fields of INFO that must not change.
 CONSTANT = ("raft_term", "raft_reloads", "raft_differences", "total_error_replies")
 # Snapshots make a sawtooth, so the peaks of the last two quarters are compared. The later one may be higher by a

@@ -9,8 +9,8 @@ x-member: &member
     context: ../../..
     dockerfile: server/packaging/docker/Dockerfile
   image: holdfast
-  command: [--raft, "yes", --raft-peers, "a:6379 b:6379 c:6379", --raft-client-mode, standalone, --admin-port, "9121",
-            --raft-outage, disconnect, --activedefrag, "yes", --active-defrag-cycle-max, "90"]
+  command: [--raft, "yes", --raft-peers, "a:6379 b:6379 c:6379", --admin-port, "9121",
+            --activedefrag, "yes", --active-defrag-cycle-max, "90"]
   environment:
     HOLDFAST_PASSWORD: ${HOLDFAST_PASSWORD:?set a password for the clients}
     HOLDFAST_RAFT_SECRET: ${HOLDFAST_RAFT_SECRET:?set a secret for the members}

@@ -21,9 +21,6 @@ data:
     admin-port 9121
     raft yes
     raft-port 16379
-    # Clients reach any member through the service, so each says that it is one writable Redis.
-    raft-client-mode standalone
-    raft-outage disconnect
     # Below the container's limit: what is above it for snapshots and buffers.
     maxmemory 1536mb
     activedefrag yes

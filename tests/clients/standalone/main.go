@@ -1,4 +1,4 @@
-// rueidis and Centrifuge with their default options, on nodes with `raft-client-mode standalone`.
+// rueidis and Centrifuge with their default options, on nodes that each present themselves as one Redis.
 // Usage: standalone ADDRESS ADDRESS, with two nodes of one cluster.
 package main
 

@@ -219,7 +219,7 @@ fn what_changes_after_the_reply_of_bgsave_is_not_in_the_file() {
         assert!(founding.is_none_or(|line| !node.operate(line).is_any_error()));
         let mut client = node.client();
         for _ in 0..8 {
-            wait_until("it takes writes", || client.line("SET key saved-value").is_ok());
+            wait_until("it takes writes", || client.succeeds("SET key saved-value"));
             assert!(!client.line("BGSAVE").is_any_error());
             assert_eq!(client.line("DEL key").int(), 1);
             wait_until("the file is written", || {

@@ -16,7 +16,7 @@ mod tracking;
 use std::net::SocketAddr;
 
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::cluster::{CLUSTER_MODE, Cluster, Node, OUTAGE_ERRORS, Place};
 use holdfast_tests::wire::Reply;
 use parking_lot::Mutex;
 
@@ -33,9 +33,10 @@ fn form(nodes: usize, groups: usize, args: &[&str]) -> Cluster {
     cluster
 }
 
-/// Three nodes and four groups, of which only the last node holds the last.
+/// Three nodes and four groups, of which only the last node holds the last. While it is down, the nodes tell
+/// which slots have failed, and whether a command has run.
 fn form_with_lone_group() -> Cluster {
-    let mut cluster = form(3, 4, &["--raft-replicas", "1"]);
+    let mut cluster = form(3, 4, &[["--raft-replicas", "1"], CLUSTER_MODE, OUTAGE_ERRORS].concat());
     operate(&cluster.nodes[0], &format!("RAFT.GROUP MOVE 3 FROM 1 TO {}", cluster.nodes[2].id()));
     cluster.groups();
     cluster

@@ -103,7 +103,7 @@ fn every_group_begins_at_the_clock() {
     let (began_us, node) = (now_us(), started(node()));
     assert!(node.operate("RAFT.CLUSTER INIT GROUPS 4").text().starts_with("OK"));
     let mut client = node.client();
-    wait_until("it serves", || !client.line("DBSIZE").is_any_error());
+    wait_until("it serves", || client.succeeds("DBSIZE"));
     let keys = ["a", "b", "c", "d"];
     assert!(client.line("MULTI").is_ok());
     for key in keys {

@@ -503,7 +503,7 @@ fn members_tell_how_far_apart_they_are_and_what_they_pass_on() {
     assert_eq!(metric(&page, "holdfast_raft_forwarded_commands_total"), commands);
     // Without its leader, the follower has nobody to pass a command on to.
     cluster.nodes[leader].kill();
-    assert!(cluster.nodes[follower].client().line("SET k v").is_any_error());
+    assert_eq!(cluster.nodes[follower].client().attempt("SET k v"), None);
     let (_, page) = Admin::at(ports[follower]).get("/metrics", &[]);
     let failed = metric(&page, "holdfast_raft_forwarded_commands_failed_total");
     assert!(failed.is_some_and(|count| count >= 1.0), "{page}");

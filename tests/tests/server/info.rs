@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{CLUSTER_MODE, Cluster};
 use holdfast_tests::server::{Kind, Server, is_available};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
@@ -137,9 +137,14 @@ fn every_field_of_redis_is_there_in_its_order() {
 }
 
 #[test]
-fn members_of_a_cluster_have_every_field_and_a_follower_those_of_a_replica() {
+fn members_of_a_cluster_have_every_field_and_in_cluster_mode_a_follower_those_of_a_replica() {
     let mut cluster = Cluster::new(3, &[]);
     let leader = cluster.leader();
+    for node in &cluster.nodes {
+        let faults = faults(&everything(&mut node.client()), true);
+        assert!(faults.is_empty(), "{faults:#?}");
+    }
+    cluster.configure(CLUSTER_MODE);
     for (at, node) in cluster.nodes.iter().enumerate() {
         let text = everything(&mut node.client());
         let faults = faults(&text, true);

@@ -24,7 +24,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use holdfast_tests::appends::{Appends, Counts};
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{Cluster, Node, OUTAGE_ERRORS};
 use holdfast_tests::progress::Stop;
 use holdfast_tests::random::Random;
 
@@ -208,9 +208,11 @@ pub fn run(plan: &Plan) -> Report {
 
 fn start(plan: &Plan) -> Machines {
     let wanted = [Needs::Disks, Needs::Names, Needs::WallClocks, Needs::ClockRates];
-    let args: &[&str] = if plan.lease_reads { &["--raft-lease-reads", "yes"] } else { &[] };
+    let lease = ["--raft-lease-reads", if plan.lease_reads { "yes" } else { "no" }];
+    // An error tells whether its command has run, and that claim is judged. A closed connection claims nothing.
+    let args = [lease, OUTAGE_ERRORS].concat();
     let mut machines = Machines::start(plan.nodes, 0, &wanted, |places| {
-        Cluster::with_groups(places, plan.groups, args)
+        Cluster::with_groups(places, plan.groups, &args)
     });
     if plan.groups > 1 {
         let _ = machines.cluster.nodes[0].operate("RAFT.CLUSTER REBALANCE");

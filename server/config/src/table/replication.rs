@@ -136,15 +136,15 @@ pub(super) const RAFT: &[Directive] = &[
              members one at a time, three times: with the new secret here, with the two exchanged, \
              and without this line.",
     ),
-    Directive::one_of("raft-client-mode", CLIENT_MODES, "cluster").common().example("standalone").about(
+    Directive::one_of("raft-client-mode", CLIENT_MODES, "standalone").common().about(
         "What a member tells its clients that it is. With 'standalone' it is one writable Redis, \
-             which suits ordinary clients and load balancers. With 'cluster' it is a node of a \
-             Redis Cluster, whose clients go straight to the leader.",
+             which suits ordinary clients and load balancers. Clients of Redis Cluster need \
+             'cluster', and then go straight to the leader.",
     ),
-    Directive::one_of("raft-outage", OUTAGES, "error").example("disconnect").about(
-        "What a client gets if the cluster cannot serve its command. With 'error' it is CLUSTERDOWN, \
-             TRYAGAIN or UNKNOWN. With 'disconnect' the node closes the connection, so that ordinary \
-             clients retry as they do while a Redis is down.",
+    Directive::one_of("raft-outage", OUTAGES, "disconnect").about(
+        "What a client gets if the cluster cannot serve its command. With 'disconnect' the node closes \
+             the connection, so that ordinary clients retry as they do while a Redis is down. With \
+             'error' it is CLUSTERDOWN, TRYAGAIN or UNKNOWN, on which some job workers exit.",
     ),
     Directive::one_of("raft-tls", TLS_MODES, "no").immutable().about(
         "Use TLS between members. 'optional' accepts both, for a cluster that is changing \
@@ -160,8 +160,8 @@ pub(super) const RAFT: &[Directive] = &[
              election. Set it to at least the round trip between members.",
     ),
     Directive::millis("raft-wait-timeout", "5000", 100, 3_600_000).plausible(500, LONG).about(
-        "Milliseconds for which a command waits for a leader and a majority. It then gets \
-             CLUSTERDOWN, or UNKNOWN if it is in the log already.",
+        "Milliseconds for which a command waits for a leader and a majority. It then fails, \
+             in the way that raft-outage chooses.",
     ),
     Directive::seconds("raft-compare-interval", "60", 0, 86_400).about(
         "Seconds between two comparisons of the members' data, if it has changed. They take \

@@ -40,9 +40,6 @@ availability-zone
 raft yes
 raft-peers
 dir /var/lib/holdfast
-# To clients, each node is one plain Redis. Without a majority it disconnects them, so that they retry.
-raft-client-mode standalone
-raft-outage disconnect
 # Faster reads. Assumes that the leader's clock never stops (a paused VM) or runs a tenth slow.
 raft-lease-reads yes
 # A leader in the application's zone saves a round trip.

@@ -46,7 +46,7 @@ fn shell(node: &Node, line: &str) {
 fn write(node: &Node, keys: std::ops::Range<i64>) {
     let mut client = node.client();
     for key in keys {
-        wait_until("the write is acknowledged", || client.line(&format!("SET {key} v")).is_ok());
+        wait_until("the write is acknowledged", || client.succeeds(&format!("SET {key} v")));
     }
 }
 

@@ -64,9 +64,12 @@ fn init_founds_no_second_cluster_and_recover_revives_the_first() {
     lost.iter_mut().for_each(Node::wipe);
     lost[1].start();
     assert_waits_for(&lost[1], &survivor.addr().to_string());
+    assert_answers(&lost[1], "GET k", "CLOSED");
+    assert_answers(&lost[1], "CONFIG SET raft-outage error", "OK");
     for line in ["RAFT.CLUSTER INIT", "GET k"] {
         assert_answers(&lost[1], line, &format!("waits for {}", survivor.addr()));
     }
+    assert_answers(&lost[1], "CONFIG SET raft-outage disconnect", "OK");
     lost[0].start();
     survivor.start();
     assert_answers(&lost[1], "RAFT.CLUSTER INIT", "waits for a majority in cluster");
@@ -94,7 +97,8 @@ fn empty_nodes_do_not_replace_the_cluster_in_their_backup() {
     cluster.start_all();
     for node in &cluster.nodes {
         assert_waits_for(node, "Mount their volumes");
-        assert_answers(node, "GET k", "--restore");
+        assert_waits_for(node, "--restore");
+        assert_answers(node, "GET k", "CLOSED");
     }
     assert_answers(&cluster.nodes[1], "RAFT.CLUSTER INIT", "the backup of an earlier cluster");
     assert_answers(&cluster.nodes[1], "RAFT.CLUSTER INIT FORCE", "OK");

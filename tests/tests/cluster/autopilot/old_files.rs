@@ -28,7 +28,7 @@ fn a_newcomer_with_an_outdated_line_waits_outside_and_names_it() {
         fs::write(format!("{dir}/{name}.key"), name.repeat(20)).unwrap();
     }
     let current = format!(
-        "--maxmemory 1gb --maxmemory-policy volatile-lru --raft-client-mode standalone --admin-token hush1 \
+        "--maxmemory 1gb --maxmemory-policy volatile-lru --admin-token hush1 \
          --metrics-token hush2 --backup-url file://{dir}/new --backup-key-file {dir}/new.key"
     );
     cluster.nodes.iter_mut().for_each(|node| start_with(node, &peers, &current));
@@ -42,7 +42,7 @@ fn a_newcomer_with_an_outdated_line_waits_outside_and_names_it() {
         ),
         ("--maxmemory-policy noeviction", "the members have 'maxmemory-policy volatile-lru'"),
         ("--raft-client-mode cluster", "the members have 'raft-client-mode standalone'"),
-        ("--raft-outage disconnect", "the members have 'raft-outage error'"),
+        ("--raft-outage error", "the members have 'raft-outage disconnect'"),
         ("--raft-lease-reads yes", "the members have 'raft-lease-reads no'"),
         ("--tls-auth-clients no", "the members have 'tls-auth-clients yes'"),
         ("--admin-token hush3", "'admin-token' differs"),
@@ -80,7 +80,7 @@ fn lines_that_the_log_overrides_keep_nobody_out() {
 #[test]
 fn founders_that_differ_form_a_cluster_and_warn() {
     let (mut cluster, peers) = planned(3, &[]);
-    let options = ["--maxmemory 1gb", "--maxmemory 500mb", "--raft-client-mode standalone"];
+    let options = ["--maxmemory 1gb", "--maxmemory 500mb", "--raft-client-mode cluster"];
     for (node, options) in cluster.nodes.iter_mut().zip(options) {
         start_with(node, &peers, options);
     }

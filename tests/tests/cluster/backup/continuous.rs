@@ -206,7 +206,7 @@ fn both_kinds_of_backup_have_the_placement_rules() {
         succeeded(&run(&["--restore", backup, "--dir", node.dir().to_str().unwrap()]));
         node.set_args(&["--raft-peers", &node.addr().to_string(), "--raft-groups", "3"]);
         node.start();
-        wait_until("it is founded", || node.client().line("SET new 1").is_ok());
+        wait_until("it is founded", || node.client().succeeds("SET new 1"));
         assert_eq!(
             node.client().line("RAFT.CLUSTER COLOCATE LIST").elements()[0].texts()[1],
             "bull:"

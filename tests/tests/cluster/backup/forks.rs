@@ -72,7 +72,7 @@ impl Production {
 }
 
 fn set(node: &Node, value: &str) {
-    wait_until("the node serves", || node.client().cmd(&["SET", "k", value]).is_ok());
+    wait_until("the node serves", || node.client().succeeds(&format!("SET k {value}")));
     wait_until_backed_up(&mut node.client());
 }
 

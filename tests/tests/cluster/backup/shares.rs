@@ -83,7 +83,7 @@ fn no_process_of_a_restore_holds_all_groups() {
     nodes[0].set_args(&args);
     nodes[0].start();
     let mut client = nodes[1].client();
-    wait_until_within(4 * TIME_LIMIT, "it serves", || !client.line("DBSIZE").is_any_error());
+    wait_until_within(4 * TIME_LIMIT, "it serves", || client.succeeds("DBSIZE"));
     assert_eq!(client.line("DBSIZE").int(), keys);
     assert_eq!(client.line("STRLEN bulk:7").int(), VALUE_LEN as i64);
     assert_eq!(client.line("PEXPIRETIME ttl").int(), 4_102_444_800_123);

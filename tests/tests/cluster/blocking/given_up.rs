@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::cluster::{Cluster, Place};
+use holdfast_tests::cluster::{Cluster, OUTAGE_ERRORS, Place};
 use holdfast_tests::followers::{
     followers, in_one_packet, insist, receive, send, until_blocked, until_parked, with_three,
 };
@@ -54,6 +54,7 @@ fn the_waiters_of_a_follower_that_has_lost_power_take_no_jobs() {
 #[test]
 fn what_has_ended_as_unknown_behind_a_cut_link_does_not_run_later() {
     let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
+    rig.cluster.configure(OUTAGE_ERRORS);
     let follower = followers(&mut rig.cluster)[0];
     let mut pusher = rig.cluster.client();
     let mut clients = sending(&rig.cluster, follower, 10, "BRPOP jobs 2");
@@ -141,6 +142,7 @@ fn a_large_job_reaches_its_worker_although_the_leader_dies_after_the_commit() {
 fn what_workers_have_taken_while_all_disks_stall_is_given_back() {
     let place = Place { slow_disk: true, ..Place::default() };
     let Some(Rig { mut cluster, .. }) = Rig::on_loopback(3, 1, &place) else { return };
+    cluster.configure(OUTAGE_ERRORS);
     for node in [cluster.leader(), followers(&mut cluster)[0]] {
         let mut pusher = cluster.client();
         assert_eq!(insist(&mut pusher, "ZADD backlog 1 a 2 b 3 c").int(), 3);
@@ -173,7 +175,7 @@ fn a_job_is_given_back_although_a_snapshot_hides_its_pop() {
     assert_eq!(worker.line("LPUSH jobs job").int(), 1);
     rig.wait_served(follower);
     rig.net().unwrap().set_links(|_, to| if to == follower { Link::CUT } else { Link::UP });
-    assert!(worker.line("BRPOP jobs 1").is_any_error());
+    assert_eq!(worker.attempt("BRPOP jobs 1"), None);
     // On a busy machine the follower may notice the cut first, and send nothing.
     println!("jobs left during the cut: {}", pusher.line("LLEN jobs").int());
     // More entries than the leader keeps behind a snapshot.
@@ -227,19 +229,19 @@ fn the_delayed_write_of_a_client_that_has_closed_does_not_undo_its_next_one() {
 
 /// The test's clients stay, which to the node looks the same as a close that the partition has hidden.
 #[test]
-fn with_disconnect_nothing_acts_for_the_clients_that_a_load_balancer_may_have_dropped() {
+fn nothing_acts_for_the_clients_that_a_load_balancer_may_have_dropped() {
     let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
     for after_leader in [1, 0] {
         let node = (rig.cluster.leader() + after_leader) % 3;
         let mut idle = rig.cluster.nodes[node].client();
         let mut other = rig.cluster.nodes[(node + 1) % 3].client();
-        assert!(idle.line("CONFIG SET raft-outage disconnect").is_ok());
-        assert!(other.line("CONFIG SET raft-outage error").is_ok());
         let mut dropped = sending(&rig.cluster, node, 2, "BRPOP jobs 0");
         until_blocked(&rig.cluster.nodes[node], 2);
         cut_off(&mut rig, node);
         dropped.extend(sending(&rig.cluster, node, 1, "SET k old"));
-        assert!(!insist(&mut other, "LPUSH jobs job").is_any_error());
+        // A push whose outcome is unknown must not be repeated, so it waits for the next leader.
+        assert!(insist(&mut other, "SET elected 1").is_ok());
+        assert_eq!(other.line("LPUSH jobs job").int(), 1);
         sleep(PARTITION);
         assert!(insist(&mut other, "SET k new").is_ok());
         rig.net().unwrap().heal();
@@ -253,13 +255,12 @@ fn with_disconnect_nothing_acts_for_the_clients_that_a_load_balancer_may_have_dr
 }
 
 #[test]
-fn with_disconnect_a_lost_reply_does_not_cost_the_replies_behind_it() {
+fn a_lost_reply_does_not_cost_the_replies_behind_it() {
     let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
     let (leader, follower) = (rig.cluster.leader(), followers(&mut rig.cluster)[0]);
     let mut observer = rig.cluster.client();
     let mut client = rig.cluster.nodes[follower].client();
     let value = "v".repeat(3000);
-    assert!(client.line("CONFIG SET raft-outage disconnect").is_ok());
     assert!(client.cmd(&["SET", "large", &value]).is_ok());
     rig.net()
         .unwrap()

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{Cluster, OUTAGE_ERRORS};
 use holdfast_tests::followers::{
     followers, in_one_packet, insist, receive, send, until_blocked, until_parked, with_three,
 };
@@ -94,6 +94,8 @@ fn clients_that_hang_up_without_a_majority_take_no_jobs() {
 #[test]
 fn a_frozen_follower_holds_up_no_queue() {
     with_three(|cluster| {
+        // By default a node that is cut off or paused for long would disconnect the waiting clients.
+        cluster.configure(OUTAGE_ERRORS);
         let (leader, places) = (cluster.leader(), followers(cluster));
         let [frozen, healthy] = [places[0], places[1]];
         let wait =

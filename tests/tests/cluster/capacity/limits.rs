@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received, encode};
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{Cluster, OUTAGE_ERRORS};
 use holdfast_tests::wait::wait_until_blocked;
 use holdfast_tests::wire::Reply;
 use parking_lot::Mutex;
@@ -214,7 +214,7 @@ fn write_until_refused(mut client: Client, number: usize, told: &Mutex<Told>) {
 #[test]
 fn writes_in_flight_at_the_loss_of_the_majority_get_true_replies() {
     alone(|| {
-        let mut cluster = Cluster::new(3, &[]);
+        let mut cluster = Cluster::new(3, &OUTAGE_ERRORS);
         let leader = cluster.leader();
         let told = Mutex::new(Told::default());
         std::thread::scope(|scope| {

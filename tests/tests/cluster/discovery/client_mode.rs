@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{CLUSTER_MODE, Cluster, Node};
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 
-const STANDALONE: [&str; 2] = ["--raft-client-mode", "standalone"];
 const DISABLED: &str = "ERR This instance has cluster support disabled";
 
 /// The mode and the role in the reply of HELLO.
@@ -20,8 +19,8 @@ fn greeting(client: &mut Client) -> [String; 2] {
 }
 
 #[test]
-fn in_standalone_mode_every_node_is_a_plain_master() {
-    let cluster = Cluster::new(3, &STANDALONE);
+fn by_default_every_node_is_a_plain_master() {
+    let cluster = Cluster::new(3, &[]);
     for node in &cluster.nodes {
         let mut client = node.client();
         assert_eq!(client.info("server", "redis_mode"), "standalone");
@@ -53,7 +52,7 @@ fn in_standalone_mode_every_node_is_a_plain_master() {
 
 #[test]
 fn the_mode_is_a_setting_of_each_node() {
-    let mut cluster = Cluster::new(2, &[]);
+    let mut cluster = Cluster::new(2, &CLUSTER_MODE);
     let leader = cluster.leader();
     let mut client = cluster.nodes[1 - leader].client();
     assert_eq!(greeting(&mut client), ["cluster", "replica"]);
@@ -107,7 +106,7 @@ fn a_client_is_unblocked_and_killed_through_any_node() {
 #[test]
 fn ipv6_hosts_have_no_brackets() {
     // A cluster of one never connects to its own address.
-    let cluster = Cluster::new(1, &["--raft-announce", "[::1]"]);
+    let cluster = Cluster::new(1, &[CLUSTER_MODE, ["--raft-announce", "[::1]"]].concat());
     let (mut client, port) = (cluster.nodes[0].client(), cluster.nodes[0].port);
     let slots = client.line("CLUSTER SLOTS");
     assert_eq!(slots.elements()[0].elements()[2].elements()[0].text(), "::1");

@@ -11,8 +11,7 @@ use holdfast_tests::wait::wait_until;
 use crate::operations::upgrade::previous_release;
 
 /// Nodes wait for one another twice as long as for a leader, and a busy machine must not exceed that.
-const STANDALONE: [&str; 4] =
-    ["--raft-client-mode", "standalone", "--raft-election-timeout", "1000"];
+const PATIENT: [&str; 2] = ["--raft-election-timeout", "1000"];
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn worker(node: &Node) -> Client {
@@ -35,7 +34,7 @@ fn listener(node: &Node) -> (Client, String) {
 
 #[test]
 fn clients_are_listed_and_killed_through_any_node() {
-    let mut cluster = Cluster::new(3, &STANDALONE);
+    let mut cluster = Cluster::new(3, &PATIENT);
     cluster.catch_up();
     let mut all: Vec<Client> = cluster.nodes.iter().cycle().take(6).map(worker).collect();
     let by_id = format!("ID {}", all[1].line("CLIENT ID").int());
@@ -62,7 +61,7 @@ fn clients_are_listed_and_killed_through_any_node() {
 
 #[test]
 fn invalidations_reach_a_client_of_another_node_or_it_is_disconnected() {
-    let mut cluster = Cluster::new(3, &STANDALONE);
+    let mut cluster = Cluster::new(3, &PATIENT);
     cluster.catch_up();
     for (here, there, options) in [(0, 1, ""), (1, 2, " BCAST PREFIX k"), (2, 0, "")] {
         let (mut listener, redirect) = listener(&cluster.nodes[there]);
@@ -103,7 +102,7 @@ fn invalidations_reach_a_client_of_another_node_or_it_is_disconnected() {
 fn the_clients_of_a_member_of_the_previous_release_are_found() {
     let Some(program) = previous_release() else { return };
     let old = Place { program: Some(program), ..Place::default() };
-    let mut cluster = Cluster::at(&[old.clone(), Place::default(), old], &STANDALONE);
+    let mut cluster = Cluster::at(&[old.clone(), Place::default(), old], &PATIENT);
     cluster.catch_up();
     let _all: Vec<Client> = cluster.nodes.iter().map(worker).collect();
     let client = &mut cluster.nodes[1].client();

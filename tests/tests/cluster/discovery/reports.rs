@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{CLUSTER_MODE, Cluster};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
@@ -44,7 +44,7 @@ fn every_leader_knows_the_clients_that_hold_locks() {
 
 #[test]
 fn cluster_tells_of_replicas_links_and_losses() {
-    let mut cluster = Cluster::new(3, &[]);
+    let mut cluster = Cluster::new(3, &CLUSTER_MODE);
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
     cluster.client().line("SET k v");

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{CLUSTER_MODE, Cluster, Node};
 use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::wait::wait_until;
 
@@ -28,6 +28,9 @@ fn every_node_names_the_leader_and_announces_the_next_one() {
         panic!("no message");
     };
     assert_eq!(message.texts()[2], format!("mymaster 127.0.0.1 {old} 127.0.0.1 {new}"));
+    // A node that calls itself a master is not offered as a replica.
+    assert!(client.line("SENTINEL REPLICAS mymaster").elements().is_empty());
+    cluster.configure(CLUSTER_MODE);
     for (line, count) in [("REPLICAS", 2), ("SENTINELS", 2)] {
         let told = client.line(&format!("SENTINEL {line} mymaster"));
         assert_eq!(told.elements().len(), count, "{line}: {told:?}");
@@ -113,10 +116,7 @@ fn in_a_planned_hand_over_no_unanswered_write_runs() {
 #[test]
 fn on_its_own_port_a_node_says_that_it_is_a_sentinel() {
     let ports = [free_port(), free_port()];
-    let nodes = ports.map(|port| {
-        let mode = ["--raft-client-mode", "standalone"];
-        Node::new(&[&["--sentinel-port", &port.to_string()][..], &mode].concat())
-    });
+    let nodes = ports.map(|port| Node::new(&["--sentinel-port", &port.to_string()]));
     let mut cluster = Cluster::form(nodes.into_iter());
     let leader = cluster.leader();
     let connect = |port| Client::connect(([127, 0, 0, 1], port).into()).unwrap();

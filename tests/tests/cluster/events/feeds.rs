@@ -33,7 +33,7 @@ fn a_member_made_from_a_snapshot_goes_on_with_the_feed() {
     wait_until("the key expires", || client.line("XLEN f").int() == 4);
     cluster.settle();
     cluster.nodes[0].kill();
-    wait_until("a new leader deletes", || !cluster.client().line("DEL p:a").is_any_error());
+    wait_until("a new leader deletes", || cluster.client().succeeds("DEL p:a"));
     cluster.nodes[0].start();
     cluster.assert_alike();
     for node in &cluster.nodes {

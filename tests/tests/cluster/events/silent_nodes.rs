@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::cluster::{Cluster, Node, OUTAGE_ERRORS, Place};
 use holdfast_tests::feeds::run;
 use holdfast_tests::netns::{Link, Net};
 use holdfast_tests::skip;
@@ -14,7 +14,6 @@ use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 
 use crate::operations::upgrade::{make_leader, previous_release};
 
-const STANDALONE: [&str; 2] = ["--raft-client-mode", "standalone"];
 const PUBSUB: [&str; 5] = [
     "PUBSUB NUMSUB news",
     "PUBSUB SHARDNUMSUB news",
@@ -62,7 +61,7 @@ fn messages_that_die_with_their_node_leave_no_silent_gap() {
         cluster.nodes[1].kill();
         net.heal();
         let mut publisher = cluster.nodes[0].client();
-        wait_until("it publishes", || !publisher.line("PUBLISH news 4").is_any_error());
+        wait_until("it publishes", || publisher.succeeds("PUBLISH news 4"));
         assert_no_gap(&mut subscriber, &["1", "2", "3", "4"]);
     }
 }
@@ -94,7 +93,7 @@ fn a_subscription_does_not_wait_for_a_node_that_has_just_died() {
 fn nothing_waits_for_a_node_that_is_known_to_be_down() {
     /// The shortest timeout that any of these commands has for another node.
     const TIMEOUT: Duration = Duration::from_millis(500);
-    let mut cluster = Cluster::new(3, &STANDALONE);
+    let mut cluster = Cluster::new(3, &[]);
     make_leader(&mut cluster, 0);
     let _subscriber = subscriber(&cluster.nodes[1]);
     let mut client = cluster.nodes[0].client();
@@ -115,7 +114,7 @@ fn nothing_waits_for_a_node_that_is_known_to_be_down() {
 
 #[test]
 fn a_node_that_is_cut_off_does_not_answer_for_the_cluster() {
-    let mut cluster = Cluster::new(3, &STANDALONE);
+    let mut cluster = Cluster::new(3, &OUTAGE_ERRORS);
     cluster.catch_up();
     let _subscriber = subscriber(&cluster.nodes[1]);
     let [mut client, mut publisher] = [(); 2].map(|()| cluster.nodes[2].client());
@@ -131,7 +130,7 @@ fn a_node_that_is_cut_off_does_not_answer_for_the_cluster() {
 #[test]
 fn without_a_majority_an_operator_still_lists_and_kills_clients() {
     for (after_leader, outage, signal) in [(0, "disconnect", "KILL"), (1, "error", "STOP")] {
-        let mut cluster = Cluster::new(3, &[STANDALONE, ["--raft-outage", outage]].concat());
+        let mut cluster = Cluster::new(3, &["--raft-outage", outage]);
         cluster.catch_up();
         let own = (cluster.leader() + after_leader) % 3;
         [1, 2].iter().for_each(|nth| cluster.nodes[(own + nth) % 3].signal(signal));
@@ -160,12 +159,12 @@ fn without_a_majority_an_operator_still_lists_and_kills_clients() {
 
 #[test]
 fn without_a_majority_an_operator_reaches_the_clients_of_the_nodes_that_are_left() {
-    let mut cluster = Cluster::new(4, &STANDALONE);
+    let mut cluster = Cluster::new(4, &[]);
     cluster.catch_up();
     let [mut operator, mut victim] = [0, 1].map(|at| cluster.nodes[at].client());
     run(&mut victim, "CLIENT SETNAME victim");
     cluster.nodes[2..].iter_mut().for_each(|node| node.kill());
-    wait_until("the node is cut off", || operator.line(PUBSUB[0]).is_error("CLUSTERDOWN"));
+    wait_until("the node is cut off", || operator.attempt(PUBSUB[0]).is_none());
     assert!(operator.line("CLIENT LIST").text().contains(" name=victim "));
     assert_eq!(operator.line("CLIENT KILL NAME victim").int(), 1);
     assert!(victim.closed_within(TIME_LIMIT));

@@ -230,7 +230,7 @@ fn the_clock_steps_forward_after_an_outage_and_locks_stay_held() {
         rig.cluster.nodes[0].start();
         let mut client = rig.cluster.nodes[0].client();
         assert!(client.line("CONFIG SET raft-wait-timeout 500").is_ok());
-        assert!(client.line("TIME").is_error("CLUSTERDOWN"));
+        assert_eq!(client.attempt("TIME"), None);
         assert_eq!(client.line("PING").text(), "PONG");
         assert!(client.line("CONFIG SET raft-wait-timeout 5000").is_ok());
         rig.cluster.start_all();

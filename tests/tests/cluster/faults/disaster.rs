@@ -34,9 +34,11 @@ fn a_survivor_goes_on_alone_and_gets_new_members() {
             survivor.info("raft_quorum").as_deref() == Some("no")
         });
         assert!(client.line("CONFIG SET raft-stale-reads yes").is_ok());
-        assert!(client.line("READONLY").is_ok());
-        wait_until("stale data is served", || client.line("GET k").text() == "v");
-        assert!(client.line("SET k lost").is_any_error());
+        wait_until("stale data is served", || {
+            assert!(client.line("READONLY").is_ok());
+            client.attempt("GET k").is_some_and(|reply| reply.text() == "v")
+        });
+        assert!(!client.succeeds("SET k lost"));
         assert!(client.line("SAVE").is_ok());
         survivor.kill();
         survivor.start();

@@ -73,7 +73,9 @@ fn an_entry_that_ends_every_member_is_left_out_by_all() {
         assert!(told.contains("MISCONF this node stopped before entry"), "{told}");
         assert!(told.contains(&format!("RAFT.ENTRY SKIP {index} leaves the entry out")), "{told}");
         assert!(node.client().line("SET k v").is_error("READONLY"), "it still has its source");
-        assert!(node.client().line("CLUSTER INFO").text().contains("cluster_state:fail"));
+        let mut client = node.client();
+        assert!(client.line("CONFIG SET raft-client-mode cluster").is_ok());
+        assert!(client.line("CLUSTER INFO").text().contains("cluster_state:fail"));
         assert!(node.log().contains("has ended the process 2 times"), "{}", node.log());
     }
     // Held nodes still vote, so there is a leader. Only the entry at which they are held can be

@@ -14,9 +14,9 @@ fn leave_alone(cluster: &mut Cluster, survivor: usize) -> &Node {
 }
 
 #[test]
-fn with_disconnect_a_closed_connection_replaces_the_errors_of_an_outage() {
+fn by_default_a_closed_connection_replaces_the_errors_of_an_outage() {
     for after_leader in [0, 1] {
-        let mut cluster = Cluster::new(3, &["--raft-outage", "disconnect"]);
+        let mut cluster = Cluster::new(3, &[]);
         let survivor = (cluster.leader() + after_leader) % 3;
         let mut operator = cluster.nodes[survivor].client();
         for text in ["UNKNOWN job", "TRYAGAIN later", "TRYAGAIN later; nothing was done"] {

@@ -9,8 +9,7 @@ use holdfast_tests::wait::wait_until;
 
 #[test]
 fn clients_that_wait_for_a_long_script_get_busy_and_cost_no_majority() {
-    let mut cluster =
-        Cluster::new(3, &["--raft-outage", "disconnect", "--busy-reply-threshold", "1000"]);
+    let mut cluster = Cluster::new(3, &["--busy-reply-threshold", "1000"]);
     let leader = cluster.leader();
     let [mut runner, mut operator] = [(); 2].map(|()| cluster.nodes[leader].client());
     let logged = cluster.nodes[leader].log().len();

@@ -1,7 +1,7 @@
 //! What clients see. With four groups, the keys `b`, `c`, `d` and `a` are in groups 0, 1, 2 and 3.
 
 use holdfast_tests::client::encode;
-use holdfast_tests::cluster::Node;
+use holdfast_tests::cluster::{CLUSTER_MODE, Node};
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 
 use super::tracking::invalidations;
@@ -33,6 +33,7 @@ fn any_node_serves_any_client() {
             }
         }
         status(&cluster.nodes[3], &cluster.nodes[2]);
+        cluster.configure(CLUSTER_MODE);
         cluster_clients(&cluster.nodes[3], &cluster.nodes[2]);
         refusals(&cluster.nodes[3]);
         cluster.assert_groups_alike();
@@ -53,7 +54,8 @@ fn pipelines(node: &Node, other: &Node) {
     expect(&mut client, "DBSIZE", "200");
     assert_eq!(client.line("KEYS key*").elements().len(), 200);
     assert!(keys.contains(&client.line("RANDOMKEY").text()));
-    for scan in ["SCAN", "CLUSTERSCAN"] {
+    for (scan, mode) in [("SCAN", "standalone"), ("CLUSTERSCAN", "cluster")] {
+        expect(&mut client, &format!("CONFIG SET raft-client-mode {mode}"), "OK");
         let (mut found, mut cursor) = (Vec::new(), "0".to_owned());
         while found.is_empty() || cursor != "0" {
             let page = client.cmd(&[scan, &cursor, "COUNT", "7"]);
@@ -63,8 +65,9 @@ fn pipelines(node: &Node, other: &Node) {
         found.sort();
         assert_eq!(found, keys);
     }
-    let slot = node.client().line("CLUSTER KEYSLOT key007").int();
+    let slot = other.client().line("CLUSTER KEYSLOT key007").int();
     expect(&mut client, &format!("CLUSTERSCAN 0 COUNT 10000 SLOT {slot}"), "0 key007");
+    expect(&mut client, "CONFIG SET raft-client-mode standalone", "OK");
     wait_until("INFO counts all groups", || {
         client.line("INFO keyspace").text().contains("keys=200,")
     });

@@ -21,10 +21,8 @@ fn groups_go_on_while_another_has_no_majority() {
         let client = &mut cluster.nodes[0].client();
         expect(client, "MSET a 1 c 1 d 1", "OK");
         cluster.nodes[2].kill();
-        wait_until("its slots fail", || {
-            client.line("CLUSTER INFO").text().contains("slots_fail:4096")
-        });
-        expect(client, "MSET c 2 a 2", "-CLUSTERDOWN");
+        wait_until("its group fails", || !cluster.nodes[0].groups()[3].is_steady);
+        assert_eq!(client.attempt("MSET c 2 a 2"), None);
         expect(client, &format!("RAFT.GROUP MOVE 1 FROM 1 TO {last}"), "-ERR node");
         // Group 0 loses its majority, too.
         cluster.nodes[1].kill();

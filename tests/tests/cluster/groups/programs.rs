@@ -3,10 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::cluster::{Cluster, Node, OUTAGE_ERRORS, Place};
 use holdfast_tests::slow_disk;
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
-use holdfast_tests::wire::Reply;
 
 use super::{alone, begin, expect, flat, form, form_with_lone_group};
 
@@ -88,12 +87,12 @@ fn a_script_outlives_its_driver_and_a_snapshot() {
         wait_until("another node goes on", || cluster.nodes[0].log().contains("finishes a script"));
         cluster.nodes[0].kill();
         cluster.nodes[..2].iter_mut().for_each(|node| node.start());
-        let (client, mut len) = (&mut cluster.nodes[2].client(), Reply::Nil);
+        let (client, mut len) = (&mut cluster.nodes[2].client(), None);
         wait_until("its slots are free", || {
-            len = client.line("LLEN a");
-            !len.is_error("")
+            len = client.attempt("LLEN a").filter(|reply| !reply.is_any_error());
+            len.is_some()
         });
-        assert_eq!(len.int(), 1500);
+        assert_eq!(len.unwrap().int(), 1500);
         assert_eq!(client.line("LRANGE a 0 -1"), client.line("LRANGE c 0 -1"));
         cluster.assert_groups_alike();
     });
@@ -208,7 +207,7 @@ fn scripts_across_other_groups_run_while_group_0_is_down() {
 #[test]
 fn a_read_that_crashes_a_leader_goes_to_no_other() {
     alone(|| {
-        let mut cluster = form(4, 4, &[]);
+        let mut cluster = form(4, 4, &OUTAGE_ERRORS);
         let voters = cluster.groups().remove(3).voters;
         let client =
             &mut cluster.nodes.iter().find(|node| !voters.contains(&node.id())).unwrap().client();
@@ -216,7 +215,7 @@ fn a_read_that_crashes_a_leader_goes_to_no_other() {
         wait_until("the leader has crashed", || {
             cluster.nodes.iter_mut().any(|node| !node.is_alive())
         });
-        wait_until("the group serves", || client.line("SET a 1").is_ok());
+        wait_until("the group serves", || client.succeeds("SET a 1"));
     });
 }
 

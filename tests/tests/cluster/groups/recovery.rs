@@ -1,6 +1,7 @@
 //! Groups whose majority is lost for good.
 
 use holdfast_tests::client::Received;
+use holdfast_tests::cluster::CLUSTER_MODE;
 use holdfast_tests::feeds::events;
 use holdfast_tests::wait::TIME_LIMIT;
 use holdfast_tests::wait::wait_until;
@@ -54,7 +55,7 @@ fn one_group_is_revived_and_the_others_lose_nothing() {
 #[test]
 fn the_last_node_serves_stale_reads_and_revives_all_groups() {
     alone(|| {
-        let mut cluster = form(3, 2, &["--raft-stale-reads", "yes"]);
+        let mut cluster = form(3, 2, &[["--raft-stale-reads", "yes"], CLUSTER_MODE].concat());
         let client = &mut cluster.nodes[2].client();
         expect(client, "MSET a 1 b 1", "OK");
         cluster.assert_groups_alike();

@@ -83,7 +83,7 @@ fn a_colocated_prefix_keeps_its_keys_and_needs_one_group() {
         expect(client, "RPUSH job:three x", "1");
         assert_eq!(flat(&waiter.read()), "job:three x");
         let rules = client.line("RAFT.CLUSTER COLOCATE LIST");
-        let slot = client.line("CLUSTER KEYSLOT job:").int();
+        let slot = i64::from(redis_protocol::redis_keyslot(b"job:"));
         assert_eq!(rules.elements().len(), 3);
         assert_eq!(
             flat(&rules.elements()[0]),

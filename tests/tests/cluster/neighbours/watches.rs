@@ -72,7 +72,7 @@ fn watch_across(connect: impl Fn() -> Client, replace_data: impl FnOnce(&mut Cli
 
 #[test]
 fn a_leader_that_has_reloaded_claims_no_conflict_and_keeps_its_clients() {
-    let mut cluster = Cluster::new(3, &["--raft-outage", "disconnect"]);
+    let mut cluster = Cluster::new(3, &[]);
     let leader = cluster.leader();
     let node = &cluster.nodes[leader];
     let reload = |client: &mut Client| {

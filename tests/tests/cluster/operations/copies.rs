@@ -20,7 +20,7 @@ fn copy_of(member: &Node) -> Node {
 }
 
 fn set(node: &Node, value: &str) {
-    wait_until("the node serves", || node.client().cmd(&["SET", "job", value]).is_ok());
+    wait_until("the node serves", || node.client().succeeds(&format!("SET job {value}")));
 }
 
 fn assert_has(node: &Node, value: &str) {

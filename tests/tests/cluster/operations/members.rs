@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::Received;
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{CLUSTER_MODE, Cluster, Node};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
@@ -95,8 +95,9 @@ fn a_leader_can_be_removed_and_the_others_go_on() {
     assert_eq!(cluster.client().line("GET k").text(), "before");
     assert!(cluster.client().line("SET k after").is_ok());
     wait_until("the removed node reports no quorum", || gone.info("raft_quorum").unwrap() == "no");
-    let told = ask(&gone, &["SET", "k", "lost"], ANSWERED_WITHIN);
-    assert!(told.is_any_error(), "{told:?}");
+    let mut client = gone.client();
+    client.send(&["SET", "k", "lost"]).unwrap();
+    assert_eq!(client.receive(ANSWERED_WITHIN), Received::Closed);
     cluster.assert_alike();
 }
 
@@ -121,7 +122,7 @@ fn every_node_says_within_two_seconds_whether_there_is_a_majority() {
     const SAID_WITHIN: Duration = Duration::from_secs(2);
     /// Additional time for a busy machine.
     const SLACK: Duration = Duration::from_millis(700);
-    let mut cluster = Cluster::new(3, &[]);
+    let mut cluster = Cluster::new(3, &CLUSTER_MODE);
     let says = |node: &Node, word: &str| node.info("raft_quorum").as_deref() == Some(word);
     wait_until("all nodes report a quorum", || cluster.nodes.iter().all(|node| says(node, "yes")));
     // Both an isolated follower and an isolated leader notice it.

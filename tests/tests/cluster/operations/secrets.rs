@@ -126,7 +126,7 @@ fn raft_secret_is_replaced_one_member_at_a_time() {
             restart(&mut cluster.nodes[place], args, ("default", ""));
             // Each member serves, so each reaches the leader.
             for node in &cluster.nodes {
-                wait_until("a write succeeds", || node.client().line("SET k v").is_ok());
+                wait_until("a write succeeds", || node.client().succeeds("SET k v"));
             }
             assert!(cluster.nodes.iter().all(|node| !node.log().contains("does not know")));
         }

@@ -59,9 +59,7 @@ fn a_limited_user_is_limited_on_every_node_and_in_scripts() {
     }
     // All members have the same data, whichever node was asked.
     for node in &cluster.nodes {
-        let mut c = node.client();
-        assert!(c.line("READONLY").is_ok());
-        assert!(c.line("GET other").is_nil());
+        assert!(node.client().line("GET other").is_nil());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use holdfast_tests::cluster::{Cluster, Place};
+use holdfast_tests::cluster::{Cluster, OUTAGE_ERRORS, Place};
 use holdfast_tests::netns::Link;
 use holdfast_tests::rig::Rig;
 use holdfast_tests::slow_disk;
@@ -68,7 +68,8 @@ fn what_waits_for_a_commit_is_bounded_in_bytes() {
     if !place.is_possible() {
         return;
     }
-    let mut cluster = Cluster::at(&vec![place; 3], &["--worker-threads", "2"]);
+    let mut cluster =
+        Cluster::at(&vec![place; 3], &[["--worker-threads", "2"], OUTAGE_ERRORS].concat());
     let leader = cluster.leader();
     let followers = [1, 2].map(|nth| &cluster.nodes[(leader + nth) % 3]);
     let mut clients = [(); 16].map(|()| cluster.nodes[leader].client());

@@ -93,7 +93,7 @@ fn heartbeats_do_not_wait_for_a_disk() {
 }
 
 #[test]
-fn a_client_waits_for_raft_wait_timeout_and_then_gets_an_error() {
+fn a_client_waits_for_raft_wait_timeout_and_is_then_disconnected() {
     for groups in GROUPS {
         let Some(rig) = Rig::on_loopback(3, groups, &slow_disk()) else { return };
         let nodes = &rig.cluster.nodes;
@@ -108,12 +108,9 @@ fn a_client_waits_for_raft_wait_timeout_and_then_gets_an_error() {
             for mut client in nodes.iter().map(Node::client) {
                 scope.spawn(move || {
                     let sent = Instant::now();
-                    let (reply, waited) = (client.line("SET k v"), sent.elapsed());
+                    let (reply, waited) = (client.attempt("SET k v"), sent.elapsed());
                     println!("all disks stall, {groups} groups: {reply:?} after {waited:.2?}");
-                    assert!(
-                        reply.is_error("UNKNOWN") || reply.is_error("CLUSTERDOWN"),
-                        "{reply:?}"
-                    );
+                    assert_eq!(reply, None);
                     assert!(waited >= Duration::from_millis(950), "{reply:?} after {waited:?}");
                 });
             }

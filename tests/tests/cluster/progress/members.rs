@@ -209,7 +209,7 @@ fn a_member_with_an_older_copy_does_not_vote_as_if_it_remembered() {
     nodes[remembers].kill();
     set_delay(nodes[forgets].dir(), 0);
     nodes[absent].start();
-    let is_lost = || nodes[absent].client().line("GET k").is_nil();
+    let is_lost = || nodes[absent].client().attempt("GET k").is_some_and(|reply| reply.is_nil());
     assert!(!is_true_within(Duration::from_secs(3), is_lost), "an acknowledged write is lost");
     nodes[remembers].start();
     rig.wait_served(forgets);

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{CLUSTER_MODE, Cluster, Node, OUTAGE_ERRORS};
 use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 use holdfast_tests::wire::{Protocol, Reply};
 
@@ -90,7 +90,7 @@ fn every_node_serves_every_kind_of_command() {
 
 #[test]
 fn cluster_clients_find_the_leader() {
-    let mut cluster = Cluster::new(3, &[]);
+    let mut cluster = Cluster::new(3, &CLUSTER_MODE);
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
     cluster.client().line("SET foo bar");
@@ -342,7 +342,7 @@ fn a_refused_join_says_why() {
 
 #[test]
 fn without_a_majority_nothing_is_promised() {
-    let mut cluster = Cluster::new(3, &[]);
+    let mut cluster = Cluster::new(3, &[OUTAGE_ERRORS, CLUSTER_MODE].concat());
     let leader = cluster.leader();
     let mut client = cluster.nodes[leader].client();
     assert!(client.line("SET k before").is_ok());

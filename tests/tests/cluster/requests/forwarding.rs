@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received, encode};
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{CLUSTER_MODE, Cluster, Node};
 use holdfast_tests::followers::{
     SOON, followers, receive, send, until_blocked, until_parked, with_three,
 };
@@ -89,6 +89,7 @@ fn clients_are_known_by_their_own_node() {
 #[test]
 fn followers_read_what_was_acknowledged() {
     with_three(|cluster| {
+        cluster.configure(CLUSTER_MODE);
         let places = followers(cluster);
         let mut writers: Vec<Client> = cluster.nodes.iter().map(Node::client).collect();
         let mut readers: Vec<Client> =
@@ -386,6 +387,7 @@ fn time_goes_on_while_nobody_writes() {
 #[test]
 fn a_lost_member_is_reported() {
     with_three(|cluster| {
+        cluster.configure(CLUSTER_MODE);
         let places = followers(cluster);
         let (alive, gone) = (places[0], places[1]);
         let leader = cluster.leader();

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received, encode};
-use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::cluster::{Cluster, Node, OUTAGE_ERRORS, Place};
 use holdfast_tests::slow_disk;
 use holdfast_tests::wait::wait_until;
 
@@ -214,7 +214,8 @@ fn a_command_that_crashes_the_process_ends_one_leader() {
 fn a_long_command_whose_leader_is_killed_goes_to_no_other() {
     // Alone, and behind a write of its pipeline that is committed.
     for writes in [0, 1] {
-        let mut cluster = Cluster::new(3, &["--busy-reply-threshold", "2000"]);
+        let mut cluster =
+            Cluster::new(3, &[["--busy-reply-threshold", "2000"], OUTAGE_ERRORS].concat());
         let leader = cluster.leader();
         let [mut runner, mut other] = [1, 2].map(|nth| cluster.nodes[(leader + nth) % 3].client());
         let pipeline = [
@@ -276,7 +277,7 @@ fn writes_that_wait_behind_a_long_command_outlive_their_leader() {
 #[test]
 fn a_forwarded_command_that_aborts_the_process_ends_one_leader() {
     for groups in [1, 4] {
-        let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, &[]);
+        let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, &OUTAGE_ERRORS);
         let slot = i64::from(redis_protocol::redis_keyslot(b"poisoned"));
         let group = cluster.groups().into_iter().find(|of| slot <= of.slots.1).unwrap();
         let mut client =
@@ -294,7 +295,7 @@ fn a_forwarded_command_that_aborts_the_process_ends_one_leader() {
 /// A leader that is killed tells nothing, so a follower tries one more.
 #[test]
 fn a_follower_sends_a_command_to_two_leaders_at_most() {
-    let mut cluster = Cluster::new(5, &[]);
+    let mut cluster = Cluster::new(5, &OUTAGE_ERRORS);
     let follower = (cluster.leader() + 1) % 5;
     let mut client = cluster.nodes[follower].client();
     // So that it does not become the leader itself.

@@ -9,7 +9,7 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use holdfast_tests::client::{Client, encode};
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{Cluster, OUTAGE_ERRORS};
 use holdfast_tests::followers::{followers, insist, with_three};
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::{TIME_LIMIT, wait_until};
@@ -92,7 +92,7 @@ fn assert_transfers_drop_nothing(args: &[&str], transfers: usize) {
 
 #[test]
 fn no_push_on_a_connection_of_its_own_vanishes_in_a_transfer() {
-    assert_transfers_drop_nothing(&["--raft-outage", "disconnect"], 20);
+    assert_transfers_drop_nothing(&[], 20);
 }
 
 /// A transfer holds writes back only if a client waits for `+switch-master`.
@@ -150,7 +150,8 @@ fn the_end_of_the_input_costs_no_reply_and_a_reset_no_command() {
 
 #[test]
 fn a_client_that_has_left_during_a_long_outage_is_reset_and_its_write_dropped() {
-    let mut cluster = Cluster::new(3, &["--raft-wait-timeout", "60000"]);
+    // By default the client that stays would be disconnected too.
+    let mut cluster = Cluster::new(3, &[["--raft-wait-timeout", "60000"], OUTAGE_ERRORS].concat());
     for after_leader in [0, 1] {
         cluster.settle();
         let node = (cluster.leader() + after_leader) % 3;
@@ -171,7 +172,7 @@ fn a_client_that_has_left_during_a_long_outage_is_reset_and_its_write_dropped() 
 
 #[test]
 fn an_import_that_an_outage_ends_is_reset_although_its_close_waits_behind_it() {
-    let mut cluster = Cluster::new(2, &["--raft-outage", "disconnect"]);
+    let mut cluster = Cluster::new(2, &[]);
     cluster.settle();
     let leader = cluster.leader();
     let import = pushes("jobs", 300_000);
@@ -201,6 +202,8 @@ fn a_node_that_is_busy_after_a_pause_still_drops_the_writes_of_clients_that_have
     sleep(Duration::from_secs(3));
     node.signal("CONT");
     let mut client = node.client();
-    wait_until("all are gone", || !insist(&mut client, "CLIENT LIST").text().contains("gone"));
+    wait_until("all are gone", || {
+        !insist(&mut client, "CLIENT LIST NODE MYSELF").text().contains("gone")
+    });
     assert_eq!(insist(&mut client, "INCR late").int(), 1);
 }

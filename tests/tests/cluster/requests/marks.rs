@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use holdfast_tests::client::Received;
-use holdfast_tests::cluster::{Cluster, Place};
+use holdfast_tests::cluster::{Cluster, OUTAGE_ERRORS, Place};
 use holdfast_tests::followers::{SOON, followers, in_one_packet, receive, until_blocked};
 use holdfast_tests::wait::wait_until;
 
@@ -16,6 +16,8 @@ const PATIENT: [&str; 4] = ["--raft-election-timeout", "1000", "--raft-wait-time
 #[test]
 fn a_pipeline_whose_records_are_lost_runs_once_and_in_order() {
     let mut cluster = Cluster::new(3, &PATIENT);
+    // By default a node that is cut off or paused for long would disconnect the waiting clients.
+    cluster.configure(OUTAGE_ERRORS);
     let (leader, others) = (cluster.leader(), followers(&mut cluster));
     let [mut client, mut subscriber, mut operator] =
         [(); 3].map(|()| cluster.nodes[leader].client());

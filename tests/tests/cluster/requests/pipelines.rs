@@ -2,12 +2,12 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received, encode};
-use holdfast_tests::cluster::{Cluster, Place};
+use holdfast_tests::cluster::{Cluster, OUTAGE_ERRORS, Place};
 use holdfast_tests::wait::{wait_until, wait_until_blocked, wait_until_within};
 use holdfast_tests::wire::{Protocol, Reply};
 
@@ -109,6 +109,8 @@ fn messages_among_writes_keep_their_order_and_count_their_receivers() {
 #[test]
 fn tracking_clients_and_subscribers_go_on_while_replies_wait() {
     let mut cluster = Cluster::new(2, &["--raft-wait-timeout", "60000"]);
+    // By default a node that is cut off or paused for long would disconnect the waiting clients.
+    cluster.configure(OUTAGE_ERRORS);
     for place in 0..2 {
         for (mode, read_of_cache, replies) in [
             (
@@ -279,9 +281,9 @@ fn full_pipelines_of_many_connections_take_little_memory_without_a_majority() {
         assert!(socket.write(&commands).unwrap() > 0);
     }
     let mut peak = 0;
-    wait_until_within(Duration::from_secs(30), "the last connection has an error", || {
+    wait_until_within(Duration::from_secs(30), "the last connection is closed", || {
         peak = peak.max(other.info("memory", "used_memory").parse::<usize>().unwrap());
-        sockets[399].peek(&mut [0]).is_ok()
+        !sockets[399].peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     });
     assert!(peak < 200 << 20, "{} MiB", peak >> 20);
 }

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{Cluster, OUTAGE_ERRORS};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
@@ -22,7 +22,7 @@ fn pipeline(client: &mut Client, lines: &[&str]) -> Vec<Reply> {
 
 #[test]
 fn nothing_of_a_transaction_runs_outside_it_without_a_leader() {
-    let mut cluster = Cluster::new(3, &[]);
+    let mut cluster = Cluster::new(3, &OUTAGE_ERRORS);
     let place = follower(&mut cluster);
     cluster.settle();
     // One connection sends commands while there is no leader. The other waits for the next leader.

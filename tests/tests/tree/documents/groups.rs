@@ -105,11 +105,11 @@ fn take_a_majority(cluster: &mut Cluster, keys: &[String]) {
     cluster.nodes.iter_mut().filter(|node| lost.contains(&node.id())).for_each(|node| node.kill());
     let node = &cluster.nodes[0];
     let write = |(first, last): (i64, i64)| {
-        let slot = |key| node.operate(&format!("CLUSTER KEYSLOT {key}")).int();
-        let key = keys.iter().find(|key| (first..=last).contains(&slot(*key))).unwrap();
+        let slot = |key: &String| i64::from(redis_protocol::redis_keyslot(key.as_bytes()));
+        let key = keys.iter().find(|key| (first..=last).contains(&slot(key))).unwrap();
         node.operate(&format!("SET {key} v"))
     };
-    wait_until("the group refuses writes", || write(groups[1].slots).is_error("CLUSTERDOWN"));
+    wait_until("the group refuses writes", || write(groups[1].slots).is_error("CLOSED"));
     for group in &groups {
         if group.id == 0 || !lost.iter().all(|id| group.voters.contains(id)) {
             wait_until("the other groups serve", || write(group.slots).is_ok());

@@ -46,7 +46,7 @@ fn form(hosts: &mut Hosts, ahead_s: i64) {
     wait_for_keys(hosts, 0);
     let mut client = members(hosts)[1].client();
     for key in 0..KEYS {
-        wait_until("the write is acknowledged", || client.line(&format!("SET {key} v")).is_ok());
+        wait_until("the write is acknowledged", || client.succeeds(&format!("SET {key} v")));
     }
 }
 

@@ -19,15 +19,8 @@ const INTERNAL: [&str; 6] = [
 ];
 
 /// The lines of the sample that are in force. All others are commented out.
-const ENABLED: &[&str] = &[
-    "activedefrag",
-    "active-defrag-cycle-max",
-    "bind",
-    "port",
-    "protected-mode",
-    "raft-client-mode",
-    "raft-outage",
-];
+const ENABLED: &[&str] =
+    &["activedefrag", "active-defrag-cycle-max", "bind", "port", "protected-mode"];
 
 /// Lines of a configuration file that hold no single value, and so have no row: an example and a
 /// description of each.

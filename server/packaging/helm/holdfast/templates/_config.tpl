@@ -19,8 +19,6 @@ raft-peers {{- range include "holdfast.hosts" . | splitList " " }} {{ . }}:6379{
 raft-expect 1
 {{- end }}
 raft-port 16379
-raft-client-mode standalone
-raft-outage disconnect
 admin-bind * -::*
 admin-port 9121
 activedefrag yes
