@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from harness.deployments import LEASE_READS, Cluster, Node
+from harness.deployments import Cluster, Node
 from harness.network import loopback
 from harness.processes import wait_until
 
@@ -64,7 +64,7 @@ def measure_in_zones(clients: int, bench: Bench) -> None:
 
 def measure_jobs(client: Client, bench: Bench) -> None:
     load = Program(bench.site.stack, bench.site.network.clients, client())
-    clusters = {name: Cluster(bench.site, [*command, *LEASE_READS]) for name, command in builds(bench).items()}
+    clusters = {name: Cluster(bench.site, command) for name, command in builds(bench).items()}
     found = bench.alternate({name: partial(turn, load, cluster, cluster.leader) for name, cluster in clusters.items()})
     first, *others = found
     for name in others:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Sequence
 from functools import partial
+from math import ceil
 
-from harness.deployments import primary_with_replicas
+from harness.deployments import LEASE_READS, primary_with_replicas
 from harness.production import ProductionCluster
 
 from .. import libraries
@@ -26,6 +27,8 @@ PEERS = {"Redis": "", "WAITAOF": "waitaof"}
 # Where the application runs. It talks to the primary or leader, as it does behind HAProxy, or to its zone's follower.
 NEAR, FAR, FOLLOWER = PLACES = ("same zone", "other zone", "other zone, at its follower")
 COLUMNS = ("", "application", *PEERS, "Holdfast", *(f"÷ {peer}" for peer in PEERS))
+READERS = (1, 20)
+READER_COLUMNS = ("a GET at the leader", "clients", "p50, ms", "÷ a round trip")
 
 # Installs a program of `clients/`, and returns its command.
 Client = Callable[[], list[str]]
@@ -66,6 +69,24 @@ def measure(client: Client, peers: Sequence[str], bench: Bench) -> None:
                  *(ratio(rates[place], side) if side else "" for side in theirs))
 
 
+def measure_readers(directives: Sequence[str], bench: Bench) -> None:
+    """Each reader has a connection of its own, and waits for each reply."""
+    bench = in_zones(bench)
+    ours = ProductionCluster(bench.site, bench.options.ours, bench.disk, [*directives, *shlex.split(bench.options.ours_args)])
+    ours.delayed_round_trip_ms(LINK_DELAY_MS)
+    leader = ours.leader()
+
+    def read_ms(clients: int, seconds: float) -> float:
+        requests = clients * ceil(seconds * 1000 / (2 * LINK_DELAY_MS))
+        return float(leader.benchmark_row(["-c", str(clients), "-n", str(requests), "GET", "key"], leader.clients)["p50_latency_ms"])
+
+    turns: dict[str, Callable[[float], float]] = {str(clients): partial(read_ms, clients) for clients in READERS}
+    with ours.without_elections():
+        taken_ms = bench.alternate({**turns, "round trip": lambda _: ours.round_trip_ms()})
+    for side in turns:
+        bench.report(READER_COLUMNS, bench.row.title, side, middle(taken_ms[side]), ratio(taken_ms[side], taken_ms["round trip"]))
+
+
 def shared(work: str, tasks: int = TASKS) -> Client:
     return partial(libraries.node, "shared.js", work, str(tasks))
 
@@ -87,4 +108,6 @@ SUITE = Suite("zones", "the recommended cluster in three zones, beside Redis wit
     writes("BULLMQ_C50", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), stretch=JOB_STRETCH),
     reads("GET", "GET", shared("get")),
     reads("GET_1", "GET, one task", shared("get", tasks=1)),
+    Row("READERS", "by default", partial(measure_readers, [])),
+    Row("READERS_LEASE", "with the read lease", partial(measure_readers, LEASE_READS)),
 ], rounds=ROUNDS, seconds=SHORT_TURN_S, has_peer=True, needs_disk=True)

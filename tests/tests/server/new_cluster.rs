@@ -116,6 +116,14 @@ fn an_added_machine_gets_the_edits_and_knows_all_others() {
 }
 
 #[test]
+fn no_read_of_a_new_cluster_relies_on_clocks() {
+    let desk = Process::new("a desk");
+    run(&desk, "--new-cluster a b c --out .").unwrap();
+    let text = fs::read_to_string(desk.dir().join("a/holdfast.conf")).unwrap();
+    assert!(text.contains("\nraft yes\n") && !text.contains("raft-lease-reads"), "{text}");
+}
+
+#[test]
 fn all_machines_get_the_preferred_zone() {
     let desk = Process::new("a desk");
     run(&desk, "--new-cluster a b c --zones x y z --preferred-zone y --out .").unwrap();

@@ -40,8 +40,6 @@ availability-zone
 raft yes
 raft-peers
 dir /var/lib/holdfast
-# Faster reads. Assumes that the leader's clock never stops (a paused VM) or runs a tenth slow.
-raft-lease-reads yes
 # A leader in the application's zone saves a round trip.
 {preference}
 # A failover loses no job that is popped from these keys, but may repeat some.
