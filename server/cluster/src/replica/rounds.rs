@@ -18,9 +18,9 @@ use crate::entry::outcome::Refusal;
 const ROUNDS_MAX: usize = 64;
 /// So many rounds begin without a delay. Further ones are [`SPACING`] apart.
 const UNSPACED_MAX: usize = 2;
-/// Short beside a round trip between zones. On a faster network it makes reads share their messages, which
-/// cost more there than the wait.
-const SPACING: Duration = Duration::from_micros(250);
+/// A sixteenth of a round trip of 2 ms between zones, because a read at a busy node waits about this long for its
+/// round. On a faster network it makes reads share their messages, which cost more there than the wait.
+const SPACING: Duration = Duration::from_micros(125);
 
 /// The result of one round, for each read that has joined it.
 pub(crate) type HeartbeatRound<T> = Shared<oneshot::Receiver<Result<T, Refusal>>>;
@@ -86,5 +86,39 @@ impl<T: Clone + Send + Sync + 'static> SharedRounds<T> {
         let round = next.lock().get_or_insert_with(begin).round.clone();
         self.joined.notify_one();
         round
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+
+    /// No round ends here, as within one round trip between zones.
+    #[tokio::test(start_paused = true)]
+    async fn steady_reads_share_rounds_and_wait_a_tenth_of_a_round_trip_at_most() {
+        const ROUND_TRIP: Duration = Duration::from_millis(2);
+        const READS: u32 = 80;
+        let starts = Arc::new(Mutex::new(Vec::new()));
+        let (rounds, task) = SharedRounds::<()>::new({
+            let starts = Arc::clone(&starts);
+            move || {
+                starts.lock().push(Instant::now());
+                pending()
+            }
+        });
+        tasks::spawn(task);
+        for _ in 0..READS {
+            drop(rounds.join());
+            // The task needs several turns to begin a round.
+            for _ in 0..4 {
+                tokio::task::yield_now().await;
+            }
+            tokio::time::advance(ROUND_TRIP / READS).await;
+        }
+        let starts = starts.lock();
+        assert!((10..=20).contains(&starts.len()), "{} rounds", starts.len());
+        assert!(starts.windows(2).all(|two| two[1] - two[0] <= ROUND_TRIP / 10), "{starts:?}");
     }
 }
