@@ -3,13 +3,14 @@
 //! `scripts/previous-release` builds its server.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use holdfast_raft::peers::versions::OURS;
 use holdfast_tests::appends::Appends;
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::cluster::{CLUSTER_MODE, Cluster, Node, OUTAGE_ERRORS, Place};
 use holdfast_tests::feeds::{events, next_events, run};
 use holdfast_tests::load::Load;
 use holdfast_tests::skip;
@@ -160,6 +161,32 @@ fn members_are_upgraded_one_by_one_under_writes() {
         }
     }
     cluster.assert_alike();
+}
+
+#[test]
+fn members_of_two_releases_report_only_true_differences_in_what_clients_meet() {
+    const PACKAGED: [&str; 4] = ["--raft-client-mode", "standalone", "--raft-outage", "disconnect"];
+    // A difference that every member must report shows that they have compared their settings.
+    const ODD: [&str; 2] = ["--sentinel-master-name", "odd"];
+    let Some(previous) = previous_release() else { return };
+    let place = Place { program: Some(previous), ..Place::default() };
+    let former = [CLUSTER_MODE, OUTAGE_ERRORS].concat();
+    let cases: [(&[&str], &[&str], &[&str]); 3] = [
+        (&PACKAGED, &[], &["sentinel-master-name"]),
+        (&[], &former, &["sentinel-master-name"]),
+        (&[], &[], &["raft-client-mode", "raft-outage", "sentinel-master-name"]),
+    ];
+    for (old, new, differing) in cases {
+        let mut cluster = Cluster::at(&[place.clone(), place.clone()], old);
+        cluster.nodes[1].set_args(&[new, &ODD].concat());
+        upgrade(&mut cluster.nodes[1]);
+        for node in &cluster.nodes {
+            wait_until(&format!("{differing:?} differ between {old:?} and {new:?}"), || {
+                let told = node.info("raft_differing_settings").unwrap_or_default();
+                told.split(',').collect::<BTreeSet<_>>() == differing.iter().copied().collect()
+            });
+        }
+    }
 }
 
 #[test]

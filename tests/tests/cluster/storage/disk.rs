@@ -214,7 +214,7 @@ fn a_cluster_whose_disks_are_full_answers_and_goes_on_once_there_is_room() {
     assert!(told.contains("goes on by itself"), "{told}");
     assert!(began.elapsed() < Duration::from_secs(2), "refused at once");
     mount(&["-o", "remount,size=2g"], disk.0.path()).unwrap();
-    wait_until("the node writes again", || cluster.nodes[0].client().line("SET k v").is_ok());
+    wait_until("the node writes again", || cluster.nodes[0].client().succeeds("SET k v"));
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
     assert_kept(&mut cluster.client(), &acknowledged);
