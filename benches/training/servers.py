@@ -7,7 +7,7 @@ import subprocess
 from collections.abc import Sequence
 from dataclasses import replace
 
-from harness.deployments import LEASE_READS, Cluster, Credentials, Deployment, Node, Site, one_server
+from harness.deployments import Cluster, Credentials, Deployment, Node, Site, one_server
 from harness.network import Host
 from harness.processes import TIMEOUT_S, Failure, output, wait_until
 
@@ -27,7 +27,7 @@ def recommended_cluster(site: Site, server: str) -> Cluster:
     (store := site.directory / "store").mkdir()
     credentials = Credentials(authority, secrets.token_hex(16))
     return Cluster(replace(site, credentials=credentials), [
-        server, *LEASE_READS, "--raft-client-mode", "standalone", "--raft-outage", "disconnect", "--redeliver-keys", "queue:*",
+        server, "--redeliver-keys", "queue:*",
         "--maxmemory", "1gb", "--activedefrag", "yes", "--requirepass", credentials.password,
         "--raft-tls", "yes", "--tls-auth-clients", "no", "--tls-ca-cert-file", str(authority),
         "--tls-cert-file", str(certificate), "--tls-key-file", str(key),

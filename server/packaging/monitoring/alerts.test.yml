@@ -18,7 +18,7 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: a knows of no leader
-              description: Its clients get CLUSTERDOWN. Bring back a majority of the members.
+              description: Its clients are not served. Bring back a majority of the members.
   - interval: 10s
     input_series:
       - series: holdfast_files_deleted{instance="a"}

@@ -108,7 +108,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} knows of no leader"
-          description: Its clients get CLUSTERDOWN. Bring back a majority of the members.
+          description: Its clients are not served. Bring back a majority of the members.
 
       - alert: HoldfastClockOffset
         expr: abs(holdfast_raft_clock_offset_seconds) > 1
@@ -124,7 +124,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} sees no majority in group {{ $labels.group }}"
-          description: Its slots answer CLUSTERDOWN. RAFT.GROUP LIST names the nodes to bring back.
+          description: Its keys are not served. RAFT.GROUP LIST names the nodes to bring back.
 
       - alert: HoldfastMemberLost
         expr: holdfast_raft_peer_last_contact_seconds > 30
