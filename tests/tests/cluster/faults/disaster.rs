@@ -67,7 +67,7 @@ fn a_survivor_goes_on_alone_and_gets_new_members() {
     renewed.add(&[]);
     renewed.add(&[]);
     assert!(renewed.client().line("SET k new").is_ok());
-    assert!(dead.client().line("SET k old").is_any_error());
+    assert!(!dead.client().succeeds("SET k old"));
     renewed.assert_alike();
     assert_eq!(renewed.client().line("GET k").text(), "new");
 }
