@@ -152,7 +152,9 @@ fn fill_disk(node: &Node) -> Vec<String> {
         match client.receive(ANSWERED_WITHIN) {
             Received::Reply(reply) if reply.is_ok() => acknowledged.push(key),
             Received::Reply(reply) => assert!(reply.is_any_error(), "{reply:?}"),
-            other => panic!("SET {key} is not answered: {other:?}"),
+            // This replaces the errors of an outage.
+            Received::Closed => {}
+            Received::Nothing => panic!("SET {key} is not answered"),
         }
     }
     acknowledged
