@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::Deliveries;
+use holdfast_cluster::{Cluster, Deliveries, RedeliveryState};
 use holdfast_engine::popped::is_pop;
 
 use crate::node::Node;
@@ -16,8 +16,8 @@ use crate::session::{Client, Kill};
 
 /// How often the open connections are counted.
 const STEP: Duration = Duration::from_millis(5);
-/// Limit on each of the two waits for popped jobs. Without a fault, the first takes up to a second and the other some
-/// milliseconds. `shutdown-timeout` does not shorten them, because jobs would then be lost or repeated.
+/// Limit on each of the two waits for popped jobs. Without a fault, the first takes up to a second and the other a
+/// tenth. `shutdown-timeout` does not shorten them, because jobs would then be lost or repeated.
 const JOBS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A worker's first command confirms its job. It gets this time for the others that it sends before it begins the job.
 const FOLLOW_UP_TIME: Duration = Duration::from_millis(100);
@@ -25,7 +25,8 @@ const FOLLOW_UP_TIME: Duration = Duration::from_millis(100);
 /// Lets no connection begin a further command, and waits until all have sent their replies.
 pub async fn close_clients(node: &Node) {
     if let Some(cluster) = node.groups.get()
-        && node.settings.redeliver_keys().is_some()
+        && cluster.home().leader.redelivery().state() == RedeliveryState::On
+        && (withdraw_blocked_pops(node) || cluster.router.deliveries.any_so_far())
     {
         let_workers_begin(node, &cluster.router.deliveries).await;
     }
@@ -36,11 +37,12 @@ pub async fn close_clients(node: &Node) {
     if open > 0 {
         tracing::warn!("{open} clients have not got all replies within shutdown-timeout");
     }
-    // The cluster would repeat the jobs that this node has not confirmed.
+    // The cluster would repeat the jobs that this node has not confirmed, and some more if it seemed to have failed.
+    let is_done = |cluster: &Cluster| {
+        cluster.router.deliveries.are_reported() && cluster.home().peers().is_stop_known()
+    };
     let until = Instant::now() + JOBS_TIMEOUT;
-    while node.groups.get().is_some_and(|cluster| !cluster.router.deliveries.are_reported())
-        && Instant::now() < until
-    {
+    while node.groups.get().is_some_and(|cluster| !is_done(cluster)) && Instant::now() < until {
         tokio::time::sleep(STEP).await;
     }
 }

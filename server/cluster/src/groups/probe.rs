@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::table::Groups;
 use crate::entry::codec::Wire;
+use crate::peers::failures::Process;
 use crate::peers::timers::RENEW_AFTER;
 use crate::peers::{Peers, REPLY_TIMEOUT};
 
@@ -43,6 +44,9 @@ pub(crate) fn vitals_for(groups: &Groups, id: NodeId) -> Vitals {
     let mut unreached = peers.reach().unreached(others.collect(), peers.probe_timeout(id));
     if peers.reach().stalls.is_stuck(id) || home.succession.is_stuck() {
         unreached.insert(Vitals::STUCK_ENTRIES);
+    }
+    if !running.is_ending() {
+        unreached.insert(Vitals::STAYS);
     }
     Vitals {
         mark: peers.doubt().mark(running.log.activity().next_frame()),
@@ -84,7 +88,9 @@ fn note_vitals(groups: &Groups, id: NodeId, bytes: &[u8]) -> io::Result<()> {
     } else {
         _ = home.operations.backed_up_ms.compare_exchange(0, vitals.backed_up_ms, Relaxed, Relaxed);
     }
+    let process = Process::of(&vitals);
     peers.reach().note_vitals(id, vitals);
+    peers.failures().note_heard(id, process, Instant::now());
     Ok(())
 }
 
@@ -128,6 +134,7 @@ impl Prober {
         if !home.knows_time() && began.elapsed() < READING_AGE_MAX {
             home.note_hearsay(home.peers().reach().vitals(self.id, |of| of.clock).flatten());
         }
+        home.peers().failures().note_told(self.id, Process::of(&vitals));
         home.peers().spoken().note(self.id, connection.version);
         home.peers().reach().note_answer(self.id, began.elapsed(), vitals.remembered);
         Ok(())
@@ -332,7 +339,7 @@ impl Prober {
     }
 }
 
-/// Notes the outages that the probes show, until the process ends.
+/// Notes the outages of this node and the failures of others that the probes show, until the process ends.
 pub(crate) async fn watch_for_outages(groups: Arc<Groups>) {
     let home = groups.home();
     let peers = groups.peers();
@@ -340,6 +347,11 @@ pub(crate) async fn watch_for_outages(groups: Arc<Groups>) {
         sleep(peers.until_tick(peers.probe_period())).await;
         let outages = peers.outages();
         outages.note_tick();
+        let ids = peers.addresses().ids();
+        peers.failures().retain(&ids);
+        for id in ids.into_iter().filter(|id| peers.is_down(*id)) {
+            peers.failures().note_down(id);
+        }
         let reached = home.majority_reached();
         // With several groups, some may serve without the majority of the first.
         let isolates = reached.filter(|_| !home.is_partial());

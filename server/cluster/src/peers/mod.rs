@@ -1,5 +1,6 @@
 //! The other nodes, as this process sees them: addresses, versions, connections and liveness. Knows no log.
 
+pub(crate) mod failures;
 pub(crate) mod forwarded;
 pub(crate) mod link;
 pub(crate) mod links;
@@ -25,6 +26,7 @@ use holdfast_raft::transport::trunks::{Traffic, Trunks};
 use holdfast_raft::types::{Member, NodeId};
 use tokio::time::{Instant, timeout};
 
+use self::failures::Failures;
 use self::forwarded::Forwarded;
 use self::link::Link;
 use self::links::{Links, Target};
@@ -54,6 +56,7 @@ pub struct Peers {
     links: Links,
     forwarded: Forwarded,
     outages: Outages,
+    failures: Failures,
 }
 
 impl Peers {
@@ -79,6 +82,7 @@ impl Peers {
             links,
             forwarded,
             outages: Outages::new(),
+            failures: Failures::default(),
         }
     }
 
@@ -125,6 +129,17 @@ impl Peers {
     #[must_use]
     pub fn outages(&self) -> &Outages {
         &self.outages
+    }
+
+    pub(crate) fn failures(&self) -> &Failures {
+        &self.failures
+    }
+
+    /// Whether all nodes that answer have learnt that this one stops, and so will not take that for a failure.
+    #[must_use]
+    pub fn is_stop_known(&self) -> bool {
+        let mut others = self.addresses.ids().into_iter().filter(|id| *id != self.id());
+        !others.any(|id| self.failures.expects_this_node(id) && self.answers_probes(id))
     }
 
     /// The cluster's secret.

@@ -20,6 +20,7 @@ use super::client::LeaderClient;
 use super::retry::RETRY;
 use crate::entry::delivery;
 use crate::leader::redelivery::TICK;
+use crate::peers::failures::{Closing, Health};
 use crate::peers::outages::Moment;
 use crate::protocol::requests::ReportDeliveries;
 
@@ -27,16 +28,21 @@ use crate::protocol::requests::ReportDeliveries;
 const GATHER_TIME: Duration = Duration::from_millis(5);
 /// An election takes less. After a longer outage, this node may have refused the commands of its clients.
 const OUTAGE_MAX: Duration = Duration::from_secs(2);
+/// A probe may wait this long to be read, besides its time on the way.
+const PROBE_DELAY: Duration = Duration::from_millis(50);
 
 /// How a delivery has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeliveryEnd {
-    /// The client has the jobs, and has gone on with another command.
+    /// The client has the jobs, and has gone on: its next command is a pop, or has run.
     Confirmed,
     /// The client has the jobs, and has had the time to record them on another connection. That counts only if this node
     /// could serve it meanwhile.
     Presumed,
-    /// The client will not get the jobs.
+    /// The client has the jobs, and its connection has ended before it has gone on. That counts like [`Self::Presumed`],
+    /// unless another member has failed about then.
+    Closed,
+    /// The client will not get the jobs, or cannot record them.
     Failed,
 }
 
@@ -50,6 +56,7 @@ struct Progress {
 /// Jobs on their way to a client. If this is dropped, they go back to their key.
 pub struct Delivery {
     all: Arc<Deliveries>,
+    popped: Instant,
     progress: Progress,
 }
 
@@ -62,7 +69,13 @@ impl Delivery {
     /// The time since this node has got the jobs.
     #[must_use]
     pub fn age(&self) -> Duration {
-        self.all.client.peers.outages().now().since(self.progress.began)
+        self.popped.elapsed()
+    }
+
+    /// Whether the client may be waiting for another member, at which it records the jobs.
+    #[must_use]
+    pub fn may_be_held_up(&self) -> bool {
+        self.all.client.peers.failures().may_hold_up(self.popped, Instant::now())
     }
 }
 
@@ -70,7 +83,13 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         let mut state = self.all.state.lock();
         state.pending.remove(&self.progress.id);
-        state.ended.push(self.progress);
+        if self.progress.end == DeliveryEnd::Closed {
+            let closed = Instant::now();
+            let horizon = closed + self.all.client.peers.longest_round_trip() + PROBE_DELAY;
+            state.closed.push((self.progress, Closing { popped: self.popped, closed, horizon }));
+        } else {
+            state.ended.push(self.progress);
+        }
         self.all.wakeup.notify_one();
     }
 }
@@ -78,10 +97,13 @@ impl Drop for Delivery {
 #[derive(Default)]
 struct State {
     pending: BTreeSet<DeliveryId>,
+    /// Those that end once the health of the other members is known.
+    closed: Vec<(Progress, Closing)>,
     /// Those that no leader has acknowledged yet.
     ended: Vec<Progress>,
     /// Whether the task runs. It does only while there are deliveries.
     has_reporter: bool,
+    any_so_far: bool,
 }
 
 /// The deliveries of one node.
@@ -110,14 +132,22 @@ impl Deliveries {
     fn open(self: &Arc<Self>, id: DeliveryId) -> Delivery {
         let mut state = self.state.lock();
         state.pending.insert(id);
+        state.any_so_far = true;
         if !std::mem::replace(&mut state.has_reporter, true) {
             tasks::spawn(Arc::clone(self).report_all());
         }
         let began = self.client.peers.outages().now();
         Delivery {
             all: Arc::clone(self),
+            popped: Instant::now(),
             progress: Progress { id, began, end: DeliveryEnd::Failed },
         }
+    }
+
+    /// Whether this process has had a delivery, and so may have workers.
+    #[must_use]
+    pub fn any_so_far(&self) -> bool {
+        self.state.lock().any_so_far
     }
 
     /// Whether some delivery has not ended yet.
@@ -129,7 +159,8 @@ impl Deliveries {
     /// Whether a leader has acknowledged all deliveries that have ended.
     #[must_use]
     pub fn are_reported(&self) -> bool {
-        self.state.lock().ended.is_empty()
+        let state = self.state.lock();
+        state.closed.is_empty() && state.ended.is_empty()
     }
 
     async fn report_all(self: Arc<Self>) {
@@ -139,11 +170,14 @@ impl Deliveries {
                 let _ = timeout_at(renew_at, self.wakeup.notified()).await;
             }
             sleep(GATHER_TIME).await;
+            self.judge_closed();
             let mut report = self.ended();
             let count = report.confirmed.len() + report.failed.len();
             let renews = Instant::now() >= renew_at;
             if renews {
-                report.pending.extend(&self.state.lock().pending);
+                let state = self.state.lock();
+                report.pending.extend(&state.pending);
+                report.pending.extend(state.closed.iter().map(|(progress, _)| progress.id));
             }
             if count + report.pending.len() > 0 && self.send(&report).await.is_none() {
                 sleep(RETRY).await;
@@ -154,11 +188,23 @@ impl Deliveries {
             }
             let mut state = self.state.lock();
             state.ended = state.ended.split_off(count);
-            if state.pending.is_empty() && state.ended.is_empty() {
+            if state.pending.is_empty() && state.closed.is_empty() && state.ended.is_empty() {
                 state.has_reporter = false;
                 return;
             }
         }
+    }
+
+    fn judge_closed(&self) {
+        let State { closed, ended, .. } = &mut *self.state.lock();
+        closed.retain(|&(progress, closing)| {
+            match self.client.peers.failures().health_at(closing) {
+                Health::Unknown => return true,
+                Health::Good => ended.push(progress),
+                Health::Failed => ended.push(Progress { end: DeliveryEnd::Failed, ..progress }),
+            }
+            false
+        });
     }
 
     /// It is made anew for each attempt, because this node learns of an outage only some time after its beginning.
@@ -172,8 +218,12 @@ impl Deliveries {
                 !outages.was_isolated(began, now) && outages.held(began, began, now) <= OUTAGE_MAX;
             match end {
                 DeliveryEnd::Confirmed => report.confirmed.push(id),
-                DeliveryEnd::Presumed if has_served => report.confirmed.push(id),
-                DeliveryEnd::Presumed | DeliveryEnd::Failed => report.failed.push(id),
+                DeliveryEnd::Presumed | DeliveryEnd::Closed if has_served => {
+                    report.confirmed.push(id)
+                }
+                DeliveryEnd::Presumed | DeliveryEnd::Closed | DeliveryEnd::Failed => {
+                    report.failed.push(id)
+                }
             }
         }
         report

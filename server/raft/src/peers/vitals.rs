@@ -28,7 +28,8 @@ pub struct Vitals {
     pub clock: Option<Reading>,
     /// How long its syncs take at present, including one that has not ended.
     pub sync_us: u64,
-    /// The nodes that it does not reach directly, or not with entries. See also [`Vitals::STUCK_ENTRIES`].
+    /// The nodes that it does not reach directly, or not with entries. See also [`Vitals::STUCK_ENTRIES`] and
+    /// [`Vitals::STAYS`].
     pub unreached: BTreeSet<NodeId>,
     /// The index after the last entry that it has applied in group 0; 0 while it has dropped its data.
     pub next_index: u64,
@@ -50,8 +51,17 @@ impl Vitals {
     /// Among [`Vitals::unreached`], this says that the sender leads, and that its entries do not reach the receiver, or
     /// no majority. It is the id of no node.
     pub const STUCK_ENTRIES: NodeId = 0;
+    /// There, this says that the sender has not begun to stop, so that its silence would be a failure. It is the id of
+    /// no node either.
+    pub const STAYS: NodeId = NodeId::MAX;
 
-    /// Whether the sender says so.
+    /// Whether the sender says that it stays.
+    #[must_use]
+    pub fn stays(&self) -> bool {
+        self.unreached.contains(&Self::STAYS)
+    }
+
+    /// Whether the sender says that its entries are stuck.
     #[must_use]
     pub fn has_stuck_entries(&self) -> bool {
         self.unreached.contains(&Self::STUCK_ENTRIES)

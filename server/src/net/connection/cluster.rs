@@ -24,7 +24,7 @@ mod waits;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_cluster::{Cluster, Refusal};
+use holdfast_cluster::{Cluster, DeliveryEnd, Refusal};
 use holdfast_engine::popped::is_pop;
 use holdfast_engine::{CommandError, Reply};
 
@@ -70,6 +70,8 @@ pub(super) struct ReplicatedExecutor {
     needs_last_ids: bool,
     /// Whether the last command waits outside the batches, and may be submitted again.
     is_waiting: bool,
+    /// Whether the client has just sent a pop with nothing before it, and so has done with its last job.
+    asks_for_job: bool,
 }
 
 /// Runs a command on this node at once.
@@ -93,6 +95,7 @@ impl ReplicatedExecutor {
             has_late_message: false,
             needs_last_ids: false,
             is_waiting: false,
+            asks_for_job: false,
         }
     }
 
@@ -127,9 +130,12 @@ impl ReplicatedExecutor {
             Ok(entry) => entry,
             Err(error) => return self.reject(parts, &state, args, error),
         };
-        // A node that stops hands out no further job, but serves other commands for a moment: see `lifecycle::drain`.
-        if is_pop(entry.row.name) && parts.session.queue.is_none() && node.is_stopping() {
-            return Submitted::Wait(Wait::End);
+        if is_pop(entry.row.name) && parts.session.queue.is_none() {
+            self.asks_for_job |= !state.is_busy();
+            // A node that stops hands out no further job, but serves other commands for a moment: see `lifecycle::drain`.
+            if node.is_stopping() {
+                return Submitted::Wait(Wait::End);
+            }
         }
         // For the two frequent kinds, the compiler leaves out the steps that concern only others.
         match cluster::classify(node, parts.session, entry, args) {
@@ -336,6 +342,9 @@ impl Lane for ReplicatedExecutor {
     }
 
     async fn settle(&mut self, connection: &mut Connection) -> Result<bool, End> {
+        if std::mem::take(&mut self.asks_for_job) {
+            connection.jobs.end_followed(DeliveryEnd::Confirmed);
+        }
         let has_commands = !self.in_flight.queue.is_empty();
         let until = match std::mem::take(&mut self.until) {
             _ if self.in_flight.queue.is_batch_alone() => Until::Answered,
@@ -361,6 +370,10 @@ impl Lane for ReplicatedExecutor {
             || !connection.input.is_empty();
         if self.is_idle() && !has_more {
             self.in_flight.stop_watching_client();
+            // The commands of an open transaction have not run yet.
+            if !connection.jobs.is_empty() && connection.session.queue.is_none() {
+                connection.jobs.end_followed(DeliveryEnd::Confirmed);
+            }
         }
         Ok(has_commands && !connection.input.is_empty())
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_cluster::DeliveryEnd;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -70,9 +71,12 @@ impl Connection {
                 Peer::Gone => Sign::Reset,
                 Peer::Ended => Sign::Close,
                 Peer::Present if self.has_client_gone_on() => Sign::Command,
-                Peer::Present => Sign::Silence,
+                Peer::Present => Sign::Dismissal,
             };
             self.jobs.review(sign, &self.stream, &self.output);
+            if sign == Sign::Command {
+                self.jobs.end_followed(DeliveryEnd::Confirmed);
+            }
             if self.jobs.is_empty() {
                 return;
             }

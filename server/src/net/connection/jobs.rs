@@ -35,6 +35,16 @@ enum Transfer {
     Crossed,
     /// The client's machine has all of it. It was written so long ago.
     Acknowledged(Duration),
+    /// The same, and the client has since sent a command, which has no reply yet. It may be the one that records the job.
+    Followed(Duration),
+}
+
+/// Whether a worker can record its job at the other members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Members {
+    Answering,
+    /// One is silent, or was so a moment ago.
+    Silent,
 }
 
 /// What the client has just done.
@@ -42,6 +52,8 @@ enum Transfer {
 pub(super) enum Sign {
     Silence,
     Command,
+    /// It has done nothing, and this node wants to end the connection.
+    Dismissal,
     /// It has closed its sending side, and may still read.
     Close,
     /// Nothing more can reach it.
@@ -51,16 +63,24 @@ pub(super) enum Sign {
 }
 
 /// Returns `None` while the delivery goes on.
-fn decide(transfer: Transfer, sign: Sign) -> Option<DeliveryEnd> {
+fn decide(transfer: Transfer, sign: Sign, members: Members) -> Option<DeliveryEnd> {
     match (transfer, sign) {
         // The connection on which a worker records its job has probably gone too.
         (_, Sign::Abort) => Some(DeliveryEnd::Failed),
-        (Transfer::Acknowledged(_), Sign::Command) => Some(DeliveryEnd::Confirmed),
-        (Transfer::Acknowledged(age), Sign::Silence) if age < RECORDING_TIME => None,
-        (Transfer::Acknowledged(_), _) => Some(DeliveryEnd::Presumed),
+        // A connection that many threads share may never have all its replies.
+        (Transfer::Followed(age), Sign::Command) if age >= RECORDING_TIME => {
+            Some(DeliveryEnd::Confirmed)
+        }
+        (Transfer::Followed(_), Sign::Silence) | (_, Sign::Command) => None,
+        (Transfer::Acknowledged(age), Sign::Silence | Sign::Dismissal) if age < RECORDING_TIME => {
+            None
+        }
+        (Transfer::Acknowledged(_), Sign::Silence) if members == Members::Silent => None,
+        (Transfer::Acknowledged(_), Sign::Silence) => Some(DeliveryEnd::Presumed),
+        (Transfer::Acknowledged(_) | Transfer::Followed(_), _) => Some(DeliveryEnd::Closed),
         // Clients such as Jedis close with a reset, which takes the place of their last acknowledgement.
         (Transfer::Unacknowledged(age), Sign::Reset) if age < ACKNOWLEDGEMENT_TIME => {
-            Some(DeliveryEnd::Presumed)
+            Some(DeliveryEnd::Closed)
         }
         (_, Sign::Reset) => Some(DeliveryEnd::Failed),
         _ => None,
@@ -80,6 +100,8 @@ pub(super) struct JobReplies {
     replies: VecDeque<JobReply>,
     timer: Option<Pin<Box<Sleep>>>,
     has_client_closed: bool,
+    /// How much of the output the client had when it last sent something.
+    followed_len: u64,
 }
 
 impl JobReplies {
@@ -125,20 +147,36 @@ impl JobReplies {
         self.replies.retain(|reply| reply.end <= output.sent_len());
     }
 
+    /// Ends the deliveries after which the client has sent a command, now that the fate of that is known.
+    pub(super) fn end_followed(&mut self, end: DeliveryEnd) {
+        let count = self.replies.partition_point(|reply| reply.end <= self.followed_len);
+        self.replies.drain(..count).for_each(|reply| reply.delivery.end(end));
+        if self.replies.is_empty() {
+            *self = Self::default();
+        }
+    }
+
     /// Ends the deliveries that this sign decides.
     pub(super) fn review(&mut self, sign: Sign, stream: &Stream, output: &Output) {
         self.note_written(output);
         self.has_client_closed |= sign == Sign::Close;
         let acknowledged = output.sent_len().saturating_sub(stream.unacknowledged_len());
+        let followed_len = self.followed_len;
+        if sign == Sign::Command {
+            self.followed_len = followed_len.max(acknowledged);
+        }
         while let Some(reply) = self.replies.pop_front() {
             let transfer = match reply.written_at {
                 None => Transfer::Unsent,
+                Some(at) if reply.end <= followed_len => Transfer::Followed(at.elapsed()),
                 Some(at) if reply.end <= acknowledged => Transfer::Acknowledged(at.elapsed()),
                 Some(_) if self.has_client_closed => Transfer::Crossed,
                 Some(_) if stream.is_resending() => Transfer::Overdue,
                 Some(_) => Transfer::Unacknowledged(reply.delivery.age()),
             };
-            match decide(transfer, sign) {
+            let is_held_up = sign == Sign::Silence && reply.delivery.may_be_held_up();
+            let members = if is_held_up { Members::Silent } else { Members::Answering };
+            match decide(transfer, sign, members) {
                 Some(end) => reply.delivery.end(end),
                 None => return self.replies.push_front(reply),
             }
@@ -157,23 +195,33 @@ mod tests {
     #[test]
     fn a_job_is_delivered_once_its_client_has_it_and_could_record_it() {
         let ms = Duration::from_millis;
-        // The ends are for silence, a command, a close and a reset.
+        // The ends are for silence, a command, a dismissal, a close and a reset.
         let table = [
-            (Unsent, [None, None, None, Some(Failed)]),
-            (Unacknowledged(ms(999)), [None, None, None, Some(Presumed)]),
-            (Unacknowledged(ms(1000)), [None, None, None, Some(Failed)]),
-            (Overdue, [None, None, None, Some(Failed)]),
-            (Crossed, [None, None, None, Some(Failed)]),
-            (Acknowledged(ms(999)), [None, Some(Confirmed), Some(Presumed), Some(Presumed)]),
+            (Unsent, [None, None, None, None, Some(Failed)]),
+            (Unacknowledged(ms(999)), [None, None, None, None, Some(Closed)]),
+            (Unacknowledged(ms(1000)), [None, None, None, None, Some(Failed)]),
+            (Overdue, [None, None, None, None, Some(Failed)]),
+            (Crossed, [None, None, None, None, Some(Failed)]),
+            (Acknowledged(ms(999)), [None, None, None, Some(Closed), Some(Closed)]),
             (
                 Acknowledged(ms(1000)),
-                [Some(Presumed), Some(Confirmed), Some(Presumed), Some(Presumed)],
+                [Some(Presumed), None, Some(Closed), Some(Closed), Some(Closed)],
             ),
+            (Followed(ms(999)), [None, None, Some(Closed), Some(Closed), Some(Closed)]),
+            (Followed(ms(1000)), [None, Some(Confirmed), Some(Closed), Some(Closed), Some(Closed)]),
         ];
-        for (transfer, expected) in table {
-            let signs = [Sign::Silence, Sign::Command, Sign::Close, Sign::Reset];
-            assert_eq!(signs.map(|sign| decide(transfer, sign)), expected, "{transfer:?}");
-            assert_eq!(decide(transfer, Sign::Abort), Some(Failed), "{transfer:?}");
+        for (transfer, mut expected) in table {
+            let signs = [Sign::Silence, Sign::Command, Sign::Dismissal, Sign::Close, Sign::Reset];
+            let ends = |members| signs.map(|sign| decide(transfer, sign, members));
+            assert_eq!(ends(Members::Answering), expected, "{transfer:?}");
+            // While a member is silent, time alone confirms nothing.
+            expected[0] = None;
+            assert_eq!(ends(Members::Silent), expected, "{transfer:?}");
+            assert_eq!(
+                decide(transfer, Sign::Abort, Members::Answering),
+                Some(Failed),
+                "{transfer:?}"
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: the client gets all replies before that of the failed command, and none after it.
 //! Invariant: a close never replaces the reply of a command that is known to have run. Libraries would send it again.
 
-use holdfast_cluster::CommandResult;
+use holdfast_cluster::{CommandResult, DeliveryEnd};
 use holdfast_config::settings::Outage;
 use holdfast_engine::command::Flags;
 use holdfast_engine::{Reply, error};
@@ -48,11 +48,13 @@ impl Connection {
     /// Ends the connection if that is to replace `reply`, which is then not written.
     #[inline]
     pub(super) fn close_at_outage(&mut self, reply: &Reply) {
-        if let Reply::Error(error) = reply
-            && self.closes_at_outage()
-            && !self.owes_reply
-            && error.outage().is_some()
-        {
+        let Reply::Error(error) = reply else { return };
+        if error.outage().is_none() {
+            return;
+        }
+        // This may be the command with which the client wanted to record its job.
+        self.jobs.end_followed(DeliveryEnd::Failed);
+        if self.closes_at_outage() && !self.owes_reply {
             // Alerts count the errors, whether or not they are sent.
             self.node.observe.errors.record(error);
             tracing::debug!(client = self.session.client.id, "client closed: {error}");

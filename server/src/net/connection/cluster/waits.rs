@@ -5,7 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_blocking::BlockingCommand;
-use holdfast_cluster::{BlockedCommand, Cluster, KeyWait, Queued, Refusal, WaitResult};
+use holdfast_cluster::{
+    BlockedCommand, Cluster, DeliveryEnd, KeyWait, Queued, Refusal, WaitResult,
+};
 use holdfast_engine::Reply;
 use holdfast_engine::popped::is_pop;
 use tokio::time::Instant;
@@ -30,6 +32,8 @@ impl Connection {
         timeout: Option<Duration>,
         queued: Option<Queued>,
     ) -> Result<(), End> {
+        // A client that waits for something has done with its last job.
+        self.jobs.end_followed(DeliveryEnd::Confirmed);
         let until = deadline(timeout);
         self.session.client.shown.timed.store(until.is_some(), Relaxed);
         let Session { ref client, db, touch, .. } = self.session;

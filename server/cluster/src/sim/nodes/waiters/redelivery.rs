@@ -31,6 +31,13 @@ const POPS: [&str; 6] = [
     "zpopmax z 2",
     "zmpop 1 z min",
 ];
+const ENDS: [DeliveryEnd; 5] = [
+    DeliveryEnd::Confirmed,
+    DeliveryEnd::Confirmed,
+    DeliveryEnd::Presumed,
+    DeliveryEnd::Closed,
+    DeliveryEnd::Failed,
+];
 /// Longer than a job waits for its confirmation.
 const LONG: Duration = Duration::from_secs(13);
 
@@ -75,8 +82,7 @@ impl Workers {
         let mut reply = pop(&node, POPS[below(POPS.len() as u64) as usize]).await?;
         let delivery = node.router.deliveries.begin(&mut reply)?;
         sleep(if below(60) == 0 { LONG } else { Duration::from_millis(below(100)) }).await;
-        let end = [DeliveryEnd::Confirmed, DeliveryEnd::Presumed, DeliveryEnd::Failed]
-            [below(5) as usize / 2];
+        let end = ENDS[below(ENDS.len() as u64) as usize];
         if end != DeliveryEnd::Failed {
             self.ran.lock().extend(jobs(&reply));
         }
@@ -199,6 +205,30 @@ fn a_node_that_was_cut_off_presumes_no_delivery() {
             });
             assert_eq!(found, left, "{end:?} at {after_leader}");
         }
+    }
+}
+
+#[test]
+fn a_close_returns_its_job_only_if_another_member_fails_then() {
+    for (is_cut, is_planned, left) in
+        [(false, false, vec![]), (true, false, vec![1]), (true, true, vec![])]
+    {
+        let found = run(1, async move {
+            let three = Three::form(1).await;
+            let [own, other] = three.followers;
+            if is_planned {
+                three.nodes.node(other).home().running().expect("a member").end();
+                sleep(Duration::from_secs(1)).await;
+            }
+            let delivery = take_job(&three, own).await;
+            if is_cut {
+                three.cut_off(other);
+            }
+            delivery.end(DeliveryEnd::Closed);
+            sleep(Duration::from_secs(3)).await;
+            three.jobs_left().await
+        });
+        assert_eq!(found, left, "cut: {is_cut}, planned: {is_planned}");
     }
 }
 
