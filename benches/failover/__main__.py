@@ -48,8 +48,8 @@ def parse_options() -> argparse.Namespace:
     add("--rounds", type=positive, default=2, metavar="N",
         help=f"each has one fault of each kind, and takes {len(schedule.KINDS) * schedule.PERIOD_S} s (2)")
     add("--only", choices=NAMES, help="run one system")
-    add("--redeliver-keys", default="queue:*", metavar="PATTERN",
-        help="Holdfast's setting (queue:*). With '' it runs without, and can lose jobs of the BRPOP workers")
+    add("--redeliver-keys", default="", metavar="PATTERN",
+        help="Holdfast's setting. With none it can lose jobs of the BRPOP workers")
     add("--down-after-ms", type=positive, default=1000, metavar="N", help="Sentinel's down-after-milliseconds (1000)")
     add("--redis", metavar="PROGRAM", help="another redis-server than that of conda-forge")
     add("--server-bin", metavar="PATH", default=os.environ.get("HOLDFAST_SERVER_BIN"),

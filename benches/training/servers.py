@@ -27,8 +27,7 @@ def recommended_cluster(site: Site, server: str) -> Cluster:
     (store := site.directory / "store").mkdir()
     credentials = Credentials(authority, secrets.token_hex(16))
     return Cluster(replace(site, credentials=credentials), [
-        server, "--redeliver-keys", "queue:*",
-        "--maxmemory", "1gb", "--activedefrag", "yes", "--requirepass", credentials.password,
+        server, "--maxmemory", "1gb", "--activedefrag", "yes", "--requirepass", credentials.password,
         "--raft-tls", "yes", "--tls-auth-clients", "no", "--tls-ca-cert-file", str(authority),
         "--tls-cert-file", str(certificate), "--tls-key-file", str(key),
         "--backup-url", f"file://{store}", "--backup-key-file", str(backup_key)])

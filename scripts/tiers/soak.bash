@@ -16,7 +16,7 @@ soak_slow() {
 soak_week() {
     local -x HOLDFAST_SERVER_BIN=$target/quick/holdfast-server
     install_peers && cargo build --locked --profile quick -p holdfast --bin holdfast-server &&
-        test_week --redeliver-keys 'queue:*' && test_week --members 1 --maxmemory 1280 && test_week --members 0 || return
+        test_week && test_week --members 1 --maxmemory 1280 && test_week --members 0 || return
     [[ -n ${HOLDFAST_WEED_BIN:-} ]] || { skip "a quiet week on S3" "SeaweedFS is missing"; return 0; }
     test_week --s3 "$HOLDFAST_WEED_BIN"
 }

@@ -429,13 +429,13 @@ impl Node {
         self.shutdown.send_replace(Shutdown::Requested);
     }
 
-    /// Like [`Self::request_shutdown`], but a member with `redeliver-keys` first lets its workers begin their jobs.
+    /// Like [`Self::request_shutdown`], but a member first lets its workers begin their jobs.
     pub fn begin_shutdown(&self) {
-        let has_workers = self.groups.get().is_some() && self.settings.redeliver_keys().is_some();
+        let is_member = self.groups.get().is_some();
         self.shutdown.send_if_modified(|state| {
             let is_first = *state == Shutdown::No;
             if is_first {
-                *state = if has_workers { Shutdown::Preparing } else { Shutdown::Requested };
+                *state = if is_member { Shutdown::Preparing } else { Shutdown::Requested };
             }
             is_first
         });

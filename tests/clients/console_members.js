@@ -78,11 +78,11 @@ async function jobsAndGroups() {
   const { page } = tab;
 
   // One of two queues is covered.
-  await r.config("SET", "redeliver-keys", "queue:*");
+  await r.config("SET", "redeliver-keys", "mail");
   await (await tab.shows("#jobs-section summary", "redelivery on")).click();
   assert.equal(await page.isVisible("#jobs-hint"), false, "no pop was uncovered yet");
   const worker = r.duplicate();
-  for (const key of ["queue:mail", "queue:mail", "huey.redis.shop"]) {
+  for (const key of ["mail", "mail", "reports"]) {
     await worker.lpush(key, "job");
     await worker.brpop(key, 0);
   }

@@ -41,8 +41,6 @@ class Library(NamedTuple):
     name: str
     producer: Sequence[str]
     worker: Sequence[str]
-    # The value of `redeliver-keys` that docs/queues.md recommends.
-    pattern: str
     # The last job waits in the first key. The others have further queues, or the jobs that the library has fetched.
     keys: Sequence[str]
     # So many of the worker's connections fetch jobs.
@@ -52,16 +50,16 @@ class Library(NamedTuple):
 
 
 SIDEKIQ = Library("Sidekiq", (*RUBY, RUBY_JOB), (*RUBY, f"{INSTALLED}/ruby/usr/bin/sidekiq", "-r", RUBY_JOB, "-c", str(WORKERS)),
-                  "queue:*", keys=["queue:default"], fetchers=WORKERS, backlog=1600)
+                  keys=["queue:default"], fetchers=WORKERS, backlog=1600)
 CELERY = Library("Celery", (*PYTHON, "-m", "celery_backlog"),
                  (*PYTHON, "-m", "celery", "-A", "celery_backlog", "worker", f"--concurrency={WORKERS}"),
-                 "celery*", keys=["celery", "unacked"], fetchers=1, backlog=200)
+                 keys=["celery", "unacked"], fetchers=1, backlog=200)
 SMALL_CELERY = CELERY._replace(worker=(*CELERY.worker[:-1], "--concurrency=2"))
 HUEY = Library("huey", (*HUEY_PYTHON, "-c", "import huey_backlog; huey_backlog.main()"),
                (*HUEY_PYTHON, "-m", "huey.bin.huey_consumer", "huey_backlog.huey", f"--workers={WORKERS}", "--quiet"),
-               "huey.redis.*", keys=["huey.redis.backlog"], fetchers=WORKERS, backlog=1000)
+               keys=["huey.redis.backlog"], fetchers=WORKERS, backlog=1000)
 RQ = Library("RQ", (*PYTHON, "-m", "rq_backlog"), (*PYTHON, "-m", "rq_backlog", str(RQ_WORKERS)),
-             "rq:queue:*", keys=["rq:queue:low", "rq:queue:high"], fetchers=RQ_WORKERS, backlog=100)
+             keys=["rq:queue:low", "rq:queue:high"], fetchers=RQ_WORKERS, backlog=100)
 
 
 class Run(NamedTuple):
@@ -79,9 +77,10 @@ def install() -> None:
         raise Failure(f"Sidekiq cannot be installed; see {INSTALLED}/ruby.log")
 
 
-def start_cluster(bench: Bench, pattern: str, client_names: Sequence[str] = ()) -> ProductionCluster:
+def start_cluster(bench: Bench, setting: str = "", client_names: Sequence[str] = ()) -> ProductionCluster:
+    """`setting` is the value of `redeliver-keys`."""
     return ProductionCluster(bench.site, bench.options.ours, bench.disk, shlex.split(bench.options.ours_args), client_names,
-                             options=["--redeliver-keys", pattern] if pattern else [])
+                             options=["--redeliver-keys", setting] if setting else [])
 
 
 class Queue:

@@ -27,7 +27,10 @@ from .redis import ReplicatedRedis
 
 COLUMNS = ("", "server", "event", "times", "jobs", "lost", "ran again")
 COVERED = "Holdfast"
-UNCOVERED = "Holdfast without `redeliver-keys`"
+UNCOVERED = "Holdfast with `redeliver-keys none`"
+# The values of `redeliver-keys`.
+DEFAULT = ""
+OFF = "none"
 # Turns are short, so that both turns of a pair meet the same speed of the machine.
 TURN_JOBS = 400
 PAIRS_PER_ROUND = 8
@@ -91,9 +94,9 @@ def hold_up(queue: Queue) -> None:
     time.sleep(0.8 * HELD_UP_S)
 
 
-def count(library: Library, scenario: Scenario, pattern: str, bench: Bench) -> None:
+def count(library: Library, scenario: Scenario, setting: str, bench: Bench) -> None:
     """Lets each event hit the node with most workers."""
-    cluster = start_cluster(in_zones(bench), pattern)
+    cluster = start_cluster(in_zones(bench), setting)
     proxy = Proxy(cluster.site, cluster.nodes)
     # Through the proxy, a worker that wakes up would mostly reach another node in time, and hide a loss.
     queue = Queue(cluster, library, proxy.address, [cluster.nodes[0].address if scenario.is_held_up else proxy.address])
@@ -107,8 +110,8 @@ def count(library: Library, scenario: Scenario, pattern: str, bench: Bench) -> N
         scenario.event(cluster, node)
         cluster.wait_until_caught_up()
         proxy.wait_until_ready()
-    lost, repeated = report(bench, queue, COVERED if pattern else UNCOVERED, scenario.title, times)
-    if pattern and lost:
+    lost, repeated = report(bench, queue, UNCOVERED if setting == OFF else COVERED, scenario.title, times)
+    if lost and setting != OFF:
         raise Failure(f"these jobs never ran: {lost}")
     if repeated and not scenario.is_fault:
         raise Failure(f"these jobs ran again without a fault: {repeated}")
@@ -161,10 +164,15 @@ def die_behind_service(queue: Queue, node: Node, endpoints: service.Endpoints) -
         print(f"  all workers are back {time.monotonic() - died_at:.0f} s after the death", flush=True)
 
 
+def kill_behind_service(queue: Queue, node: Node, _endpoints: service.Endpoints) -> None:
+    make_busy(queue)
+    events.kill(queue.cluster, node)
+
+
 def count_behind_service(endpoints: service.Endpoints, event: Callable[[Queue, Node, service.Endpoints], None],
                          per_round: int, bench: Bench) -> None:
     """Lets the event hit each node in turn, while tasks come in through another one."""
-    cluster = start_cluster(in_zones(bench), CELERY.pattern, [service.PRODUCER, *service.WORKERS])
+    cluster = start_cluster(in_zones(bench), DEFAULT, [service.PRODUCER, *service.WORKERS])
     service.route({service.PRODUCER: cluster.nodes, **endpoints(cluster.nodes)})
     queue = Queue(cluster, SMALL_CELERY, service.address(service.PRODUCER), [service.address(it) for it in service.WORKERS])
     times = bench.options.rounds * per_round
@@ -175,14 +183,14 @@ def count_behind_service(endpoints: service.Endpoints, event: Callable[[Queue, N
         event(queue, node, endpoints)
         cluster.wait_until_caught_up()
     lost, _ = report(bench, queue, COVERED, bench.row.title, times)
-    if lost and endpoints is service.sticky:
+    if lost:
         raise Failure(f"these jobs never ran: {lost}")
 
 
-def turn_ms(queue: Queue, leader: Node, pattern: str) -> float:
+def turn_ms(queue: Queue, leader: Node, setting: str) -> float:
     """Returns the time from the end of a backlog's first job to the end of its last."""
-    leader.ask("CONFIG", "SET", "redeliver-keys", pattern)
-    wait_until("the setting is in force", lambda: leader.info("stats")["redelivery"] == ("on" if pattern else "off"))
+    leader.ask("CONFIG", "SET", "redeliver-keys", setting)
+    wait_until("the setting is in force", lambda: leader.info("stats")["redelivery"] == ("off" if setting == OFF else "on"))
     queue.add(TURN_JOBS)
     queue.wait_until("all jobs have run", lambda: queue.run_count() >= queue.added)
     ends_s = [run.end_s for run in queue.runs()[-TURN_JOBS:]]
@@ -190,30 +198,30 @@ def turn_ms(queue: Queue, leader: Node, pattern: str) -> float:
 
 
 def compare_times(bench: Bench) -> None:
-    cluster = start_cluster(in_zones(bench), SIDEKIQ.pattern)
+    cluster = start_cluster(in_zones(bench))
     proxy = Proxy(cluster.site, cluster.nodes)
     queue = Queue(cluster, SIDEKIQ, proxy.address, [proxy.address])
     leader = queue.wait_until_idle()
     events.make_leader(cluster, leader)
     # The first turn only warms up.
-    turn_ms(queue, leader, SIDEKIQ.pattern)
+    turn_ms(queue, leader, DEFAULT)
     without: list[float] = []
     covered: list[float] = []
-    sides = [("", without), (SIDEKIQ.pattern, covered)]
+    sides = [(OFF, without), (DEFAULT, covered)]
     with cluster.without_elections():
         for _ in range(bench.options.rounds * PAIRS_PER_ROUND):
-            for pattern, times_ms in sides:
-                times_ms.append(turn_ms(queue, leader, pattern))
+            for setting, times_ms in sides:
+                times_ms.append(turn_ms(queue, leader, setting))
             sides.reverse()
     pairs = ratios(covered, without)
-    bench.report(("", "pairs of turns", "empty", "set", "mean ratio ± standard error"), bench.row.title, str(len(pairs)),
+    bench.report(("", "pairs of turns", "off", "on", "mean ratio ± standard error"), bench.row.title, str(len(pairs)),
                  middle(without), middle(covered), f"{geometric_mean(pairs):.3f} ± {stdev(pairs) / len(pairs) ** 0.5:.3f}")
 
 
 def rows(library: Library, names: Iterable[str]) -> list[Row]:
-    cases = [*((name, SCENARIOS[name], library.pattern) for name in names), ("WITHOUT", SCENARIOS["KILL"], "")]
-    return [Row(f"{library.name.upper()}_{name}", scenario.title + ("" if pattern else ", without redeliver-keys"),
-                partial(count, library, scenario, pattern), [install]) for name, scenario, pattern in cases]
+    cases = [*((name, SCENARIOS[name], DEFAULT) for name in names), ("WITHOUT", SCENARIOS["KILL"], OFF)]
+    return [Row(f"{library.name.upper()}_{name}", scenario.title + (", without redelivery" if setting == OFF else ""),
+                partial(count, library, scenario, setting), [install]) for name, scenario, setting in cases]
 
 
 def redis_row(library: Library) -> Row:
@@ -223,6 +231,8 @@ def redis_row(library: Library) -> Row:
 def service_rows(name: str, title: str, endpoints: service.Endpoints) -> list[Row]:
     return [Row(f"CELERY_{name}_HANG", f"a node hangs behind {title}",
                 partial(count_behind_service, endpoints, hang_behind_service, 3), [install]),
+            Row(f"CELERY_{name}_KILL", f"a node is killed behind {title}",
+                partial(count_behind_service, endpoints, kill_behind_service, 3), [install]),
             Row(f"CELERY_{name}_DEATH", f"a machine dies behind {title}",
                 partial(count_behind_service, endpoints, die_behind_service, 1), [install])]
 

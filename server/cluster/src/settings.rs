@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_config::Config;
 use holdfast_config::table::{find, rows};
-use holdfast_engine::value::glob::Glob;
+use holdfast_engine::job_keys::JobKeys;
 use holdfast_raft::transport::handshake::Secret;
 use holdfast_raft::transport::socket::Encryption;
 
@@ -129,8 +129,8 @@ impl Settings {
         }
     }
 
-    /// The patterns of the keys that hold jobs, if there are any.
-    pub(crate) fn redeliver_keys(&self) -> Option<Arc<[Glob]>> {
+    /// The keys that hold jobs.
+    pub(crate) fn redeliver_keys(&self) -> Arc<JobKeys> {
         self.0.redeliver_keys()
     }
 

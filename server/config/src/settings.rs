@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use holdfast_engine::job_keys::JobKeys;
 use holdfast_engine::keyspace::Evictable;
-use holdfast_engine::value::glob::Glob;
 use parking_lot::RwLock;
 
 use super::types::{BufferLimit, EventFlags, SavePoint};
@@ -492,7 +492,7 @@ struct Lists {
     save: RwLock<Arc<[SavePoint]>>,
     percentiles: RwLock<Arc<[f64]>>,
     evictable: RwLock<Arc<Evictable>>,
-    redelivered: RwLock<Option<Arc<[Glob]>>>,
+    redelivered: RwLock<Arc<JobKeys>>,
     /// Atomics instead of a lock, because every write to a socket may read them.
     limits: [[AtomicU64; 3]; 3],
 }
@@ -510,8 +510,7 @@ impl Lists {
             ("save", Value::SavePoints(points)) => *self.save.write() = points.as_slice().into(),
             (_, Value::Percentiles(list)) => *self.percentiles.write() = list.as_slice().into(),
             ("redeliver-keys", Value::Patterns(list)) => {
-                let globs = list.iter().map(|pattern| Glob::new(pattern));
-                *self.redelivered.write() = (!list.is_empty()).then(|| globs.collect());
+                *self.redelivered.write() = Arc::new(JobKeys::new(list));
             }
             (_, Value::Patterns(list)) => *self.evictable.write() = Arc::new(Evictable::new(list)),
             (_, Value::BufferLimits(limits)) => {
@@ -618,10 +617,10 @@ impl Settings {
         Arc::clone(&self.lists.evictable.read())
     }
 
-    /// The patterns of the keys that hold jobs, if there are any.
+    /// The keys that hold jobs.
     #[must_use]
-    pub fn redeliver_keys(&self) -> Option<Arc<[Glob]>> {
-        self.lists.redelivered.read().clone()
+    pub fn redeliver_keys(&self) -> Arc<JobKeys> {
+        Arc::clone(&self.lists.redelivered.read())
     }
 
     /// The output buffer limit of a class of clients.

@@ -17,6 +17,7 @@ pub mod engine;
 pub mod error;
 pub mod handler;
 pub mod host;
+pub mod job_keys;
 pub mod keyspace;
 pub mod limits;
 pub mod popped;

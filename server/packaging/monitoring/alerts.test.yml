@@ -154,23 +154,3 @@ tests:
             exp_annotations:
               summary: The settings of the members differ, as a sees them
               description: The console and the log name the values, and how to settle them.
-  # The setting cannot act on a. It can on b after an upgrade, although b has uncovered pops.
-  - interval: 1m
-    input_series:
-      - series: holdfast_redelivery_inactive{instance="a"}
-        values: 1x20
-      - series: holdfast_redelivery_inactive{instance="b"}
-        values: 1x10 0x9
-      - series: holdfast_uncovered_blocking_pops_total{instance="b"}
-        values: 0+100x20
-    alert_rule_test:
-      - eval_time: 10m
-        alertname: HoldfastRedeliveryInactive
-        exp_alerts: []
-      - eval_time: 20m
-        alertname: HoldfastRedeliveryInactive
-        exp_alerts:
-          - exp_labels: {severity: warning, instance: a}
-            exp_annotations:
-              summary: redeliver-keys is set on a, but cannot act
-              description: A failover can lose popped jobs. The field redelivery of INFO stats names the cause, and docs/queues.md the remedy.

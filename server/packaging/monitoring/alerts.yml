@@ -91,15 +91,6 @@ groups:
           summary: "A task of {{ $labels.instance }} has panicked"
           description: Its work may have stopped. Restart the node, and report the line of its log.
 
-      # Uncovered pops get no alert, because their key may well be a semaphore.
-      - alert: HoldfastRedeliveryInactive
-        expr: holdfast_redelivery_inactive == 1
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "redeliver-keys is set on {{ $labels.instance }}, but cannot act"
-          description: A failover can lose popped jobs. The field redelivery of INFO stats names the cause, and docs/queues.md the remedy.
-
   - name: holdfast-raft
     rules:
       - alert: HoldfastNoLeader

@@ -202,7 +202,7 @@ const GROUP: &[ServerCommand] = &[
             "7.2.4",
             "O(N) with N being the size of the group",
             "id [AT slot]",
-            "Gives the upper slots of a Raft group to a new group.",
+            "Gives the upper slots of a Raft group to a new group. With several groups, a failover can lose popped jobs.",
         ),
         At::Here,
         |call| split(call).unwrap_or_else(Answer::from),

@@ -242,6 +242,7 @@ pub(super) const RAFT_GROUP: &[&str] = &[
     "    Return the Raft groups with their slots, nodes and leaders.",
     "SPLIT <id> [AT <slot>]",
     "    Give the upper half of a group's slots, or those from <slot> on, to a new group.",
+    "    With several groups, a failover can lose popped jobs.",
     "MOVE <id> FROM <node> TO <node>",
     "    Move a replica of a group to another node.",
     "TRANSFER <id> <node>",

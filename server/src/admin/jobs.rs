@@ -12,7 +12,7 @@ use crate::observe::Counter;
 pub struct JobStats {
     /// `off`, `on`, or why the setting cannot act.
     pub redelivery: &'static str,
-    /// Whether the setting has patterns, and cannot act.
+    /// Whether the operator has named patterns, and they cannot act.
     pub is_inactive: bool,
     /// The pops of this node's clients whose jobs the cluster has kept.
     pub covered_pops: u64,
@@ -28,7 +28,7 @@ impl JobStats {
     /// Reads them.
     #[must_use]
     pub fn of(node: &Node) -> Self {
-        let is_set = node.settings.redeliver_keys().is_some();
+        let is_set = node.settings.redeliver_keys().has_named();
         let member = node.replica.raft().filter(|raft| raft.running().is_some());
         let state = member.map(|raft| raft.leader.redelivery().state());
         let jobs = node.replica.engine.keyspace().unconfirmed();

@@ -35,7 +35,7 @@ const RETURNS_PER_TURN: usize = 256;
 /// Whether `redeliver-keys` acts, and why not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RedeliveryState {
-    /// It is empty.
+    /// It is `none`.
     Off,
     /// It acts.
     On,
@@ -90,7 +90,7 @@ impl Redelivery {
     /// What this node would do as the leader.
     #[must_use]
     pub fn state(&self) -> RedeliveryState {
-        if self.replica.env().settings.redeliver_keys().is_none() {
+        if self.replica.env().settings.redeliver_keys().is_empty() {
             RedeliveryState::Off
         } else if self.replica.is_partial() {
             RedeliveryState::SeveralGroups
@@ -145,7 +145,9 @@ impl Redelivery {
             inactive_ticks = if is_inactive { inactive_ticks.saturating_add(1) } else { 0 };
             if inactive_ticks == GRACE_TICKS {
                 tracing::warn!(
-                    "WARNING 'redeliver-keys' has no effect with several Raft groups: a failover can lose popped jobs"
+                    "WARNING 'redeliver-keys' has no effect with several Raft groups: a failover can lose the jobs that \
+                     Sidekiq, Celery and other workers are popping. Merge the groups, or accept that with \
+                     CONFIG SET redeliver-keys none"
                 );
             }
         }

@@ -330,7 +330,8 @@ impl<'a> Run<'a> {
     ) -> Option<Outcome> {
         let engine = self.node.engine();
         if let Some(row) = row.filter(|row| is_pop(row.name))
-            && let Some(job_keys) = self.node.settings.redeliver_keys()
+            && let job_keys = self.node.settings.redeliver_keys()
+            && job_keys.may_cover(args)
             && !engine.keyspace().is_partial()
             && context.db.0 < engine.keyspace().databases()
         {

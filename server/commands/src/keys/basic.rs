@@ -24,6 +24,7 @@ fn del(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRes
     let mut removed = 0;
     for key in &args[1..] {
         break_lock(view, key, effects);
+        view.drop_jobs(key);
         if view.remove(key, effects) {
             removed += 1;
             effects.event(EventClass::GENERIC, "del", view.db(), key);

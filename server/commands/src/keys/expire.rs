@@ -82,10 +82,12 @@ fn set_expiry(
     }
     effects.changed(1);
     if expires_at <= view.now() {
+        view.drop_jobs(key);
         view.remove(key, effects);
         effects.event(EventClass::GENERIC, "del", view.db(), key);
     } else {
         view.set_expiry(key, Some(expires_at), effects);
+        view.retime_jobs(key, Some(expires_at));
         effects.event(EventClass::GENERIC, "expire", view.db(), key);
     }
     Ok(Reply::Integer(1))
@@ -120,6 +122,7 @@ fn persist(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
         view.uncounted(|view| view.get(key)).is_some_and(|record| record.own_expiry().is_some());
     if expires {
         view.set_expiry(key, None, effects);
+        view.retime_jobs(key, None);
         effects.changed(1);
         effects.event(EventClass::GENERIC, "persist", view.db(), key);
     }

@@ -36,7 +36,10 @@ fn delifeq(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
 fn delex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let key = args[1];
     let (condition, value) = match args {
-        [_, _] => return Ok(remove_if(true, view, key, effects)),
+        [_, _] => {
+            view.drop_jobs(key);
+            return Ok(remove_if(true, view, key, effects));
+        }
         [_, _, condition, value] => (*condition, *value),
         _ => return Err(CommandError::wrong_arity("delex")),
     };

@@ -56,20 +56,22 @@ impl Engine {
         let mut view = View::lock(&self.keyspace, &plan, LockMode::Write, context, host)
             .map_err(Unappliable::Busy)?;
         view.ignore_feeds();
-        let keeps_jobs = calls.iter().any(|(facts, ..)| facts.act == Act::Keeping);
+        let keeping = calls.iter().find(|(facts, ..)| facts.act == Act::Keeping);
+        let job_key = keeping.map(|(.., at)| words[at.start]);
         for (facts, row, at) in calls {
             view.repeat(&facts, facts.has_choice.then(|| words[at.end]));
             let args = &words[at];
             match row {
                 Some(row) => {
                     self.keyspace.locks().replay_token(facts.token);
+                    let deadline = job_key.and_then(|key| view.peek(key)?.own_expiry());
                     // It may have failed at the leader too, after it had changed something.
                     let result = self.call_in_view(row, args, &mut view, effects);
-                    if keeps_jobs
+                    if job_key.is_some()
                         && let Ok(reply) = &result
                         && let Some(popped) = Popped::of(row.name, args, reply)
                     {
-                        view.keep_jobs(popped);
+                        view.keep_jobs(popped, deadline);
                     }
                     self.keyspace.locks().replay_token(None);
                 }

@@ -10,17 +10,18 @@ use crate::effects::Effects;
 use crate::error::CommandError;
 use crate::handler::Command;
 use crate::host::Host;
+use crate::job_keys::JobKeys;
 use crate::keyspace::{DeliveryId, Jobs, LockMode, Lookups, View};
 use crate::popped::Popped;
+use crate::record::Record;
 use crate::reply::Reply;
-use crate::value::glob::Glob;
 
 impl Engine {
     /// As [`Engine::run`], for a pop at a leader. If it takes from one of `job_keys`, that is kept under the returned id.
     pub fn pop_jobs(
         &self,
         (row, args): (&'static Command, Args<'_>),
-        job_keys: &[Glob],
+        job_keys: &JobKeys,
         context: Context,
         host: &dyn Host,
         effects: &mut Effects,
@@ -34,10 +35,19 @@ impl Engine {
                 );
             }
         };
+        // A key that the pop empties has no expiry afterwards.
+        let mut deadlines = Vec::new();
+        row.each_named_key(args, |key| {
+            deadlines
+                .extend(view.peek(key).and_then(Record::own_expiry).map(|at| (key.to_vec(), at)));
+        });
         let reply = self.call_in_view(row, args, &mut view, effects).unwrap_or_else(Reply::error);
         let id = Popped::of(row.name, args, &reply)
-            .filter(|popped| job_keys.iter().any(|pattern| pattern.matches(popped.key())))
-            .map(|popped| view.keep_jobs(popped));
+            .filter(|popped| job_keys.covers(args, popped.key()))
+            .map(|popped| {
+                let deadline = deadlines.iter().find(|(key, _)| key == popped.key());
+                view.keep_jobs(popped, deadline.map(|(_, at)| *at))
+            });
         view.finish(effects);
         (CommandOutcome { reply, lookups: view.lookups() }, id)
     }
@@ -51,7 +61,8 @@ impl Engine {
         record
     }
 
-    /// Puts the jobs of a delivery back, however full the memory is. Returns whether they were still unconfirmed.
+    /// Puts the jobs of a delivery back, however full the memory is. Returns whether they were still unconfirmed,
+    /// and have not expired with their key.
     ///
     /// # Errors
     /// That of the push, as when the key has another type by now. The jobs stay unconfirmed then.
@@ -63,21 +74,41 @@ impl Engine {
         effects: &mut Effects,
     ) -> Result<bool, CommandError> {
         let unconfirmed = self.keyspace.unconfirmed();
-        let Some(Jobs { db, popped }) = unconfirmed.get(id) else { return Ok(false) };
+        let Some(Jobs { db, popped, .. }) = unconfirmed.get(id) else { return Ok(false) };
         let args = popped.args();
-        let row = self.row_of_push(&args);
+        let row = self.row_of_return(&args);
         let mut view =
             self.lock_for(row, &args, Context { db, touch: Touch::No, ..context }, host)?;
         // A flush, SWAPDB or a confirmation may have come while the shard was not locked.
-        if unconfirmed.get(id).is_none_or(|jobs| jobs.db != db) {
-            return Ok(false);
-        }
-        let pushed = self.call_in_view(row, &args, &mut view, effects);
-        if pushed.is_ok() {
-            view.settle_jobs(&[id], popped.count());
+        let Some(jobs) = unconfirmed.get(id).filter(|jobs| jobs.db == db) else { return Ok(false) };
+        let returned = self.push_back(&jobs, &mut view, effects);
+        if let Ok(count) = returned {
+            view.settle_jobs(&[id], count);
         }
         view.finish(effects);
-        pushed.map(|_| true)
+        returned.map(|count| count > 0)
+    }
+
+    /// Returns how many jobs are back. A key that exists keeps its own expiry, because it may hold newer jobs.
+    fn push_back(
+        &self,
+        jobs: &Jobs,
+        view: &mut View<'_>,
+        effects: &mut Effects,
+    ) -> Result<u64, CommandError> {
+        if jobs.has_expired(view.now()) {
+            return Ok(0);
+        }
+        let key = jobs.popped.key();
+        let deadline = jobs.deadline.filter(|_| view.peek(key).is_none());
+        let push = jobs.popped.args();
+        self.call_in_view(self.row_of_return(&push), &push, view, effects)?;
+        if let Some(at) = deadline {
+            let at = at.0.to_string();
+            let expire = [b"pexpireat", key, at.as_bytes()];
+            self.call_in_view(self.row_of_return(&expire), &expire, view, effects)?;
+        }
+        Ok(jobs.popped.count())
     }
 
     /// Puts all jobs back, because nobody will confirm them: the data has left its cluster, or its only group. No other
@@ -90,20 +121,27 @@ impl Engine {
         effects: &mut Effects,
     ) -> Vec<String> {
         let mut lost = Vec::new();
-        for Jobs { db, popped } in self.keyspace.unconfirmed().take_all().rev() {
-            let args = popped.args();
-            let pushed =
-                self.run(self.row_of_push(&args), &args, Context { db, ..context }, host, effects);
-            if let Reply::Error(error) = pushed.reply {
-                let key = popped.key().escape_ascii();
-                lost.push(format!("{} unconfirmed jobs of '{key}': {error}", popped.count()));
+        for jobs in self.keyspace.unconfirmed().take_all().rev() {
+            let args = jobs.popped.args();
+            let context = Context { db: jobs.db, ..context };
+            let locked = self.lock_for(self.row_of_return(&args), &args, context, host);
+            let returned = locked.and_then(|mut view| {
+                let returned = self.push_back(&jobs, &mut view, effects);
+                view.finish(effects);
+                returned
+            });
+            if let Err(error) = returned {
+                let key = jobs.popped.key().escape_ascii();
+                lost.push(format!("{} unconfirmed jobs of '{key}': {error}", jobs.popped.count()));
             }
         }
         lost
     }
 
-    fn row_of_push(&self, args: Args<'_>) -> &'static Command {
-        self.table.row_of(args).expect("Invariant: an engine with jobs has lists and sorted sets")
+    fn row_of_return(&self, args: Args<'_>) -> &'static Command {
+        self.table
+            .row_of(args)
+            .expect("Invariant: an engine with jobs has lists, sorted sets and expiries")
     }
 
     fn lock_for<'a>(

@@ -101,6 +101,7 @@ pub struct Snapshot<'k> {
     /// The token counter and the leases; see `Locks::save`.
     locks: Vec<u8>,
     unconfirmed: Vec<u8>,
+    job_deadlines: Vec<u8>,
     libraries: Arc<Libraries>,
     /// Number of captures that are not emitted yet.
     left: usize,
@@ -197,6 +198,7 @@ impl Keyspace {
             left += 1;
         }
         let locks = self.locks.save();
+        let job_deadlines = self.unconfirmed().save_deadlines();
         let unconfirmed = self.unconfirmed().save();
         let libraries = self.libraries();
         at_cut();
@@ -213,6 +215,7 @@ impl Keyspace {
             marks,
             locks,
             unconfirmed,
+            job_deadlines,
             libraries,
             left,
             next,
@@ -263,6 +266,12 @@ impl Snapshot<'_> {
     #[must_use]
     pub fn unconfirmed(&self) -> &[u8] {
         &self.unconfirmed
+    }
+
+    /// Their deadlines, for `Unconfirmed::restore_deadlines`. Empty if none has one.
+    #[must_use]
+    pub fn job_deadlines(&self) -> &[u8] {
+        &self.job_deadlines
     }
 
     /// The libraries of functions.

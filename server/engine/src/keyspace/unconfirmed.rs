@@ -2,10 +2,16 @@
 //!
 //! They are a part of the replicated state, but no keys. Invariant: a job enters, and leaves for its key, only while
 //! the key's shard is locked. So a flush or a snapshot finds it in exactly one of the two places.
+//!
+//! Their deadlines are saved apart, and are no part of the digest. Only a leader acts on them, and its record says how.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::BuildHasher;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
+use foldhash::fast::FixedState;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::context::Touch;
@@ -15,6 +21,8 @@ use crate::time::{DbIndex, UnixMillis};
 
 /// The first byte of what [`Unconfirmed::save`] writes.
 const VERSION: u8 = 1;
+/// The same for [`Unconfirmed::save_deadlines`].
+const DEADLINES_VERSION: u8 = 1;
 
 /// Names what one pop has taken. It is the sequence number of the pop, which no other committed command has.
 pub type DeliveryId = u64;
@@ -26,21 +34,59 @@ pub struct Jobs {
     pub db: DbIndex,
     /// The elements and their key.
     pub popped: Arc<Popped>,
+    /// When they would have expired with their key.
+    pub deadline: Option<UnixMillis>,
+}
+
+impl Jobs {
+    pub(crate) fn has_expired(&self, now: UnixMillis) -> bool {
+        self.deadline.is_some_and(|at| at <= now)
+    }
 }
 
 #[derive(Debug, Default)]
 struct State {
     by_id: BTreeMap<DeliveryId, Jobs>,
+    /// The hashes of their keys, so that DEL and EXPIRE need not look at all of them.
+    by_key: BTreeSet<(u64, DeliveryId)>,
     returned: u64,
+}
+
+fn hash_of(key: &[u8]) -> u64 {
+    FixedState::with_seed(0).hash_one(key)
+}
+
+impl State {
+    fn insert(&mut self, id: DeliveryId, jobs: Jobs) -> Option<Jobs> {
+        self.by_key.insert((hash_of(jobs.popped.key()), id));
+        self.by_id.insert(id, jobs)
+    }
+
+    fn remove(&mut self, id: DeliveryId) {
+        if let Some(jobs) = self.by_id.remove(&id) {
+            self.by_key.remove(&(hash_of(jobs.popped.key()), id));
+        }
+    }
+
+    fn ids_of(&self, db: DbIndex, key: &[u8]) -> Vec<DeliveryId> {
+        let hash = hash_of(key);
+        let is_of_key = |jobs: &Jobs| jobs.db == db && jobs.popped.key() == key;
+        let ids = self.by_key.range((hash, 0)..=(hash, DeliveryId::MAX)).map(|(_, id)| *id);
+        ids.filter(|id| self.by_id.get(id).is_some_and(is_of_key)).collect()
+    }
 }
 
 /// The unconfirmed jobs of all databases.
 #[derive(Debug, Default)]
-pub struct Unconfirmed(Mutex<State>);
+pub struct Unconfirmed {
+    state: Mutex<State>,
+    /// Whether there has ever been a job. Where there are none, DEL and EXPIRE must not meet at the mutex.
+    is_used: AtomicBool,
+}
 
 impl Unconfirmed {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
+        self.state.lock()
     }
 
     /// The number of jobs.
@@ -67,8 +113,38 @@ impl Unconfirmed {
         self.state().by_id.get(&id).cloned()
     }
 
-    pub(crate) fn keep(&self, id: DeliveryId, db: DbIndex, popped: Popped) {
-        let earlier = self.state().by_id.insert(id, Jobs { db, popped: Arc::new(popped) });
+    /// The deliveries from one key, whose shard must be locked.
+    #[inline]
+    pub(super) fn ids_of(&self, db: DbIndex, key: &[u8]) -> Vec<DeliveryId> {
+        if self.is_used.load(Relaxed) { self.state().ids_of(db, key) } else { Vec::new() }
+    }
+
+    /// Changes the deadline of the jobs from one key. Those that have expired were in an earlier key of that name.
+    #[inline]
+    pub(super) fn retime(
+        &self,
+        db: DbIndex,
+        key: &[u8],
+        deadline: Option<UnixMillis>,
+        now: UnixMillis,
+    ) {
+        for id in self.ids_of(db, key) {
+            if let Some(jobs) = self.state().by_id.get_mut(&id)
+                && !jobs.has_expired(now)
+            {
+                jobs.deadline = deadline;
+            }
+        }
+    }
+
+    /// Lets no job expire.
+    pub fn forget_deadlines(&self) {
+        self.state().by_id.values_mut().for_each(|jobs| jobs.deadline = None);
+    }
+
+    pub(super) fn keep(&self, id: DeliveryId, jobs: Jobs) {
+        self.is_used.store(true, Relaxed);
+        let earlier = self.state().insert(id, jobs);
         debug_assert!(earlier.is_none(), "Invariant: no two pops have one sequence number");
     }
 
@@ -76,7 +152,7 @@ impl Unconfirmed {
     pub(crate) fn settle(&self, ids: &[DeliveryId], returned: u64) {
         let mut state = self.state();
         for id in ids {
-            state.by_id.remove(id);
+            state.remove(*id);
         }
         state.returned = state.returned.saturating_add(returned);
     }
@@ -86,15 +162,21 @@ impl Unconfirmed {
         std::mem::take(&mut *self.state()).by_id.into_values()
     }
 
+    fn replace(&self, state: State) {
+        self.is_used.fetch_or(!state.by_id.is_empty(), Relaxed);
+        *self.state() = state;
+    }
+
     pub(super) fn take_over(&self, staged: &Self) {
-        *self.state() = std::mem::take(&mut *staged.state());
+        self.replace(std::mem::take(&mut *staged.state()));
     }
 
     /// Drops the jobs of a database. Returns whether there were any.
     pub(super) fn flush(&self, db: DbIndex) -> bool {
-        let by_id = &mut self.state().by_id;
+        let State { by_id, by_key, .. } = &mut *self.state();
         let before = by_id.len();
         by_id.retain(|_, jobs| jobs.db != db);
+        by_key.retain(|(_, id)| by_id.contains_key(id));
         by_id.len() < before
     }
 
@@ -113,7 +195,7 @@ impl Unconfirmed {
             return Vec::new();
         }
         let mut calls = Changes::default();
-        for (id, Jobs { db, popped }) in &state.by_id {
+        for (id, Jobs { db, popped, .. }) in &state.by_id {
             calls.push(&Call {
                 db: *db,
                 seed: Some(*id),
@@ -137,9 +219,42 @@ impl Unconfirmed {
         while let Some(facts) = reader.next_call(&mut args).ok()? {
             let popped = Popped::from_args(args.iter().map(|arg| arg.to_vec()).collect())?;
             let db = (facts.db.0 < databases).then_some(facts.db)?;
-            state.by_id.insert(facts.seed?, Jobs { db, popped: Arc::new(popped) });
+            state.insert(facts.seed?, Jobs { db, popped: Arc::new(popped), deadline: None });
         }
-        *self.state() = state;
+        self.replace(state);
+        Some(())
+    }
+
+    /// The bytes of the deadlines in a snapshot, which are frozen: `version u8 | (id u64, Unix ms i64)*`. There are none
+    /// if no job has a deadline.
+    #[must_use]
+    pub fn save_deadlines(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for (id, jobs) in &self.state().by_id {
+            if let Some(at) = jobs.deadline {
+                bytes.extend([id.to_le_bytes(), at.0.to_le_bytes()].as_flattened());
+            }
+        }
+        if !bytes.is_empty() {
+            bytes.insert(0, DEADLINES_VERSION);
+        }
+        bytes
+    }
+
+    /// Gives the restored jobs what [`Self::save_deadlines`] has written. `None` if that is damaged.
+    #[must_use]
+    pub fn restore_deadlines(&self, bytes: &[u8]) -> Option<()> {
+        let mut rest = bytes.strip_prefix(&[DEADLINES_VERSION])?;
+        let mut state = self.state();
+        while !rest.is_empty() {
+            let (id, after) = rest.split_first_chunk()?;
+            let (at, after) = after.split_first_chunk()?;
+            // A confirmation locks no shard, so it may have come between the two saves.
+            if let Some(jobs) = state.by_id.get_mut(&u64::from_le_bytes(*id)) {
+                jobs.deadline = Some(UnixMillis(i64::from_le_bytes(*at)));
+            }
+            rest = after;
+        }
         Some(())
     }
 }
@@ -159,6 +274,14 @@ mod tests {
             (unconfirmed.ids(), unconfirmed.count(), unconfirmed.returned()),
             (vec![7], 1, 2)
         );
+        assert_eq!((unconfirmed.save(), unconfirmed.save_deadlines()), (bytes.to_vec(), vec![]));
+
+        let deadlines = b"\x01\x07\0\0\0\0\0\0\0\x02\x01\0\0\0\0\0\0";
+        let is_refused = |len| unconfirmed.restore_deadlines(&deadlines[..len]).is_none();
+        assert!((2..deadlines.len()).all(is_refused));
+        assert_eq!(unconfirmed.restore_deadlines(deadlines), Some(()));
+        assert_eq!(unconfirmed.get(7).and_then(|jobs| jobs.deadline), Some(UnixMillis(0x0102)));
+        assert_eq!(unconfirmed.save_deadlines(), deadlines);
         assert_eq!(unconfirmed.save(), bytes);
     }
 }

@@ -9,6 +9,7 @@ mod due;
 mod feeding;
 mod garbage;
 mod hold;
+mod jobs;
 mod look;
 mod pace;
 mod pending;
@@ -147,6 +148,8 @@ pub struct View<'k> {
     told: Option<Box<Told>>,
     /// What they have for change feeds.
     pending: Option<Box<pending::Pending>>,
+    /// See [`View::drop_jobs`].
+    dropped_jobs: Vec<super::DeliveryId>,
     /// The fencing token that the current call has drawn; 0 if none.
     drawn: Cell<u64>,
     /// Whether a script has stopped, and must run again with all shards.
@@ -188,6 +191,7 @@ impl<'k> View<'k> {
             changes: Changes::default(),
             told: None,
             pending: None,
+            dropped_jobs: Vec::new(),
             undo: None,
             drawn: Cell::new(0),
             shelf: OnceCell::new(),

@@ -19,7 +19,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
             "'evictable-keys-policy' evicts nothing until 'evictable-keys' names the cache's keys",
         ),
         (
-            !settings.raft() && settings.redeliver_keys().is_some(),
+            !settings.raft() && settings.redeliver_keys().has_named(),
             "'redeliver-keys' has no effect on a single server: it needs 'raft yes', even if with one member",
         ),
     ];

@@ -11,6 +11,7 @@ use holdfast_cluster::{LocalGroup, Outcome, Refusal};
 use holdfast_config::commands;
 use holdfast_config::settings::Origin;
 use holdfast_config::table::is_sensitive;
+use holdfast_engine::job_keys::NO_BUILT_IN;
 use holdfast_engine::{CommandError, Reply};
 
 use crate::acl::User;
@@ -48,8 +49,9 @@ pub fn stays_here(raft: &LocalGroup, split: &commands::Split) -> bool {
 /// # Errors
 /// Names the reason.
 pub fn check_redelivery(node: &Node, pairs: &[&[u8]]) -> Result<(), CommandError> {
-    let sets =
-        |[name, value]: &[&[u8]; 2]| name.eq_ignore_ascii_case(REDELIVER_KEYS) && !value.is_empty();
+    let sets = |[name, value]: &[&[u8]; 2]| {
+        name.eq_ignore_ascii_case(REDELIVER_KEYS) && !value.is_empty() && *value != NO_BUILT_IN
+    };
     if !pairs.as_chunks().0.iter().any(sets) {
         Ok(())
     } else if !node.settings.raft() {

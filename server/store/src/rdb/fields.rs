@@ -18,3 +18,5 @@ pub(super) const AUX_GROUP_LOCKS: &[u8] = b"holdfast-group-locks";
 
 /// AUX field: the popped jobs whose delivery is not confirmed. See `Unconfirmed::save`.
 pub(super) const AUX_UNCONFIRMED: &[u8] = b"holdfast-unconfirmed";
+/// AUX field: when those expire. It follows them. See `Unconfirmed::save_deadlines`.
+pub(super) const AUX_JOB_DEADLINES: &[u8] = b"holdfast-job-deadlines";

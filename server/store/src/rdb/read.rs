@@ -18,7 +18,9 @@ use holdfast_engine::script::{Collision, add_library};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::Object;
 
-use super::fields::{AUX_GROUP_LOCKS, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, AUX_UNCONFIRMED, MAGIC};
+use super::fields::{
+    AUX_GROUP_LOCKS, AUX_JOB_DEADLINES, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, AUX_UNCONFIRMED, MAGIC,
+};
 use super::input::Input;
 
 /// What to do with keys that have expired.
@@ -452,6 +454,11 @@ impl<R: Read> Reader<'_, R> {
                 restored.ok_or(DumpError::Damaged(
                     "the field holdfast-unconfirmed is not valid, or needs more 'databases'",
                 ))?;
+            }
+            AUX_JOB_DEADLINES => {
+                let restored = self.keyspace.unconfirmed().restore_deadlines(&value);
+                restored
+                    .ok_or(DumpError::Damaged("the field holdfast-job-deadlines is not valid"))?;
             }
             AUX_LOCKS => {
                 self.keyspace

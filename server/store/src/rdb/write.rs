@@ -11,7 +11,9 @@ use holdfast_engine::dump::{RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_WRITTEN, Sink,
 use holdfast_engine::keyspace::{Keyspace, Locks, Snapshot};
 use holdfast_engine::slots::SlotRange;
 
-use super::fields::{AUX_GROUP_LOCKS, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, AUX_UNCONFIRMED, MAGIC};
+use super::fields::{
+    AUX_GROUP_LOCKS, AUX_JOB_DEADLINES, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, AUX_UNCONFIRMED, MAGIC,
+};
 
 /// Size of a written snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -91,6 +93,9 @@ pub fn write<W: Write>(
     let mut sink = head(aux, snapshot.locks());
     if !snapshot.unconfirmed().is_empty() {
         push_aux(&mut sink, AUX_UNCONFIRMED, snapshot.unconfirmed());
+    }
+    if !snapshot.job_deadlines().is_empty() {
+        push_aux(&mut sink, AUX_JOB_DEADLINES, snapshot.job_deadlines());
     }
     if snapshot.detail() == Detail::Replica {
         push_aux(&mut sink, AUX_PLACEMENT, &keyspace.placement().to_le_bytes());

@@ -13,7 +13,6 @@ use holdfast_tests::program;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::{wait_until, wait_until_blocked, wait_until_within};
 
-const SETTING: &[&str] = &["--redeliver-keys", "queue:*"];
 /// Longer than a job waits for its confirmation.
 const LONG: Duration = Duration::from_secs(12);
 const FILLS: [&str; 2] = [
@@ -65,7 +64,6 @@ fn every_pop_has_its_usual_reply_and_is_confirmed_however_its_client_goes_on() {
     let plain = Server::start(Kind::Ours, &[]);
     let mut cluster = Cluster::new(2, &[]);
     let client = &mut cluster.client();
-    assert!(client.line("CONFIG SET redeliver-keys queue:*").is_ok());
     assert_eq!(client.info("stats", "redelivery"), "on");
     for node in &cluster.nodes {
         let (busy, plain) = (&mut node.client(), &mut plain.client());
@@ -91,11 +89,34 @@ fn every_pop_has_its_usual_reply_and_is_confirmed_however_its_client_goes_on() {
 }
 
 #[test]
+fn patterns_add_to_the_queues_of_libraries_and_none_leaves_those_out() {
+    let mut cluster = Cluster::new(1, &[]);
+    let client = &mut cluster.client();
+    let pops = ["queue:mail", "mail mail\x06\x163", "jobs", "tokens"];
+    for (setting, expected) in [
+        ("", [true, true, false, false]),
+        ("jobs", [true, true, true, false]),
+        ("none jobs", [false, false, true, false]),
+        ("none", [false; 4]),
+    ] {
+        assert!(client.cmd(&["CONFIG", "SET", "redeliver-keys", setting]).is_ok());
+        let found = pops.map(|keys| {
+            let before = client.info("stats", "covered_pops");
+            let keys = Vec::from_iter(keys.split(' '));
+            client.cmd(&["LPUSH", keys[0], "job"]);
+            assert_eq!(client.cmd(&[&["BRPOP"], &keys[..], &["0"]].concat()).texts()[1], "job");
+            client.info("stats", "covered_pops") != before
+        });
+        assert_eq!(found, expected, "{setting}");
+    }
+    assert_eq!(client.info("stats", "redelivery"), "off");
+}
+
+#[test]
 fn jobs_that_a_dead_node_has_not_delivered_return_once_and_are_in_every_backup() {
     let store = Process::new("store");
     let url = format!("file://{}", store.dir().display());
-    let mut cluster =
-        Cluster::new(3, &[SETTING, &["--backup-url", &url, "--backup-lag", "1"]].concat());
+    let mut cluster = Cluster::new(3, &["--backup-url", &url, "--backup-lag", "1"]);
     let leader = cluster.leader();
     let client = &mut cluster.client();
     let all = fill(client);
@@ -149,7 +170,7 @@ fn jobs_that_a_dead_node_has_not_delivered_return_once_and_are_in_every_backup()
 
 #[test]
 fn a_slow_reader_keeps_its_jobs_through_a_transfer_a_pause_and_the_stop_of_its_node() {
-    let mut cluster = Cluster::new(3, SETTING);
+    let mut cluster = Cluster::new(3, &[]);
     let old = cluster.leader();
     let heir = &cluster.nodes[(old + 1) % 3];
     let client = &mut heir.client();
@@ -166,7 +187,7 @@ fn a_slow_reader_keeps_its_jobs_through_a_transfer_a_pause_and_the_stop_of_its_n
 
 #[test]
 fn the_jobs_of_a_client_that_leaves_follow_their_database() {
-    let mut cluster = Cluster::new(2, SETTING);
+    let mut cluster = Cluster::new(2, &[]);
     let client = &mut cluster.client();
     let all = fill(client);
     client.line("SELECT 1");
@@ -185,7 +206,7 @@ fn the_jobs_of_a_client_that_leaves_follow_their_database() {
 
 #[test]
 fn a_cut_over_waits_for_the_unconfirmed_jobs() {
-    let mut cluster = Cluster::new(1, SETTING);
+    let mut cluster = Cluster::new(1, &[]);
     let client = &mut cluster.client();
     let all = fill(client);
     let worker = cluster.nodes[0].stuck_client(&POPS);
@@ -207,12 +228,14 @@ fn a_cut_over_waits_for_the_unconfirmed_jobs() {
 #[test]
 fn the_operator_is_told_where_it_cannot_act() {
     let refusal = |client: &mut Client| client.line("CONFIG SET redeliver-keys jobs").text();
-    let single = Server::start(Kind::Ours, SETTING);
+    let single = Server::start(Kind::Ours, &["--redeliver-keys", "jobs"]);
     single.wait_logged("'redeliver-keys' has no effect on a single server");
     assert!(refusal(&mut single.client()).contains("single server"));
     assert_eq!(single.client().info("stats", "redelivery"), "inactive-no-cluster");
+    assert!(single.client().line("CONFIG SET redeliver-keys none").is_ok());
+    assert_eq!(single.client().info("stats", "redelivery"), "off");
 
-    let mut cluster = Cluster::new(1, SETTING);
+    let mut cluster = Cluster::new(1, &[]);
     let client = &mut cluster.client();
     let all = fill(client);
     let _worker = cluster.nodes[0].stuck_client(&POPS);

@@ -6,8 +6,6 @@ use holdfast_tests::cluster::Cluster;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 
-const SETTING: &[&str] = &["--redeliver-keys", "queue:*"];
-
 fn counts(client: &mut Client) -> [u64; 2] {
     ["covered_pops", "uncovered_blocking_pops"].map(|it| client.info("stats", it).parse().unwrap())
 }
@@ -69,7 +67,7 @@ fn each_node_counts_the_pops_of_its_own_clients() {
     let single = Server::start(Kind::Ours, &[]);
     assert_counts_uncovered_pops(|| single.client());
 
-    let cluster = Cluster::new(2, SETTING);
+    let cluster = Cluster::new(2, &[]);
     for node in &cluster.nodes {
         let client = &mut node.client();
         wait_until("the setting acts", || client.info("stats", "redelivery") == "on");
@@ -97,7 +95,7 @@ fn each_node_counts_the_pops_of_its_own_clients() {
 
 #[test]
 fn the_key_is_named_as_text_and_only_to_those_who_may_read_it() {
-    let cluster = Cluster::new(2, SETTING);
+    let cluster = Cluster::new(2, &[]);
     for node in &cluster.nodes {
         let client = &mut node.client();
         push_and_pop(client, b"a\r\nrole:x,y=\xff\\");

@@ -243,6 +243,27 @@ fn redelivery_can_begin_during_an_upgrade() {
     cluster.assert_alike();
 }
 
+#[test]
+fn an_upgraded_leader_covers_the_queues_of_libraries_beside_members_of_the_last_release() {
+    let Some(previous) = previous_release() else { return };
+    let mut cluster = Cluster::at(&places(previous), &[]);
+    upgrade(&mut cluster.nodes[0]);
+    make_leader(&mut cluster, 0);
+    let client = &mut cluster.client();
+    run(client, "LPUSH queue:brief a;EXPIREAT queue:brief 4102444800;LPUSH queue:deleted b");
+    let worker = cluster.nodes[1].stuck_client(&["RPOP queue:brief", "RPOP queue:deleted"]);
+    wait_until("the jobs are kept", || client.info("stats", "unconfirmed_jobs") == "2");
+    cluster.assert_alike();
+    run(client, "DEL queue:deleted");
+    drop(worker);
+    wait_until("one returns", || client.info("stats", "returned_jobs") == "1");
+    for node in &cluster.nodes {
+        assert_eq!(node.operate("EXPIRETIME queue:brief").int(), 4_102_444_800);
+        assert_eq!(node.client().info("stats", "unconfirmed_jobs"), "0");
+    }
+    cluster.assert_alike();
+}
+
 /// Members of one release get the snapshots of a founder of the other, follow it, and then lead it.
 fn join_follow_and_lead(founder: &Place, joiner: &Place, groups: usize) {
     /// More entries than a leader keeps behind a snapshot.

@@ -40,8 +40,6 @@ const MAXMEMORY: &str = "26mb";
 const ROOMY_MAXMEMORY: &str = "64mb";
 /// A crowd's replies need much more.
 const CALM_MAXMEMORY: &str = "1gb";
-/// The other lists of the application stay without the setting, so that the return of their jobs is tested too.
-const REDELIVERY: [&str; 3] = ["--redeliver-keys", "queue:*", "celery*"];
 /// Between zones, without any fault.
 const ROUND_TRIP_MS: u16 = 4;
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(300);
@@ -283,7 +281,7 @@ fn install(mode: Mode, maxmemory: &str, places: &[Place], out: &Path) -> Cluster
     let backup = ["--backup-url", &backup_url(out)];
     let backup = if mode == Mode::Calm { &backup[..] } else { &[] };
     fs::create_dir(out.join("backups")).expect("a directory for the backup");
-    program::succeeded(&program::run(&[options.as_flattened(), &REDELIVERY, backup].concat()));
+    program::succeeded(&program::run(&[options.as_flattened(), backup].concat()));
     let start = |(place, host)| {
         // The operator keeps the folders, from which `--add-machine` takes the settings.
         let copy = out.join("copy");

@@ -77,7 +77,9 @@ pub(super) fn split(
     new: (u16, GroupId),
     context: Context,
 ) -> io::Result<()> {
-    // Their keys may move to the new group, and several groups keep no jobs.
+    // Their keys may move to the new group, and several groups keep no jobs. Every member runs this, and one whose
+    // snapshot is from an earlier release knows no deadlines.
+    run.node.engine().keyspace().unconfirmed().forget_deadlines();
     for what in run.node.engine().return_all_jobs(context, &run.host(false), run.effects) {
         tracing::warn!("the split drops {what}");
     }

@@ -15,9 +15,7 @@ use crate::effects::Effects;
 use crate::host::{Grant, Log};
 use crate::keyspace::hooks;
 use crate::keyspace::told::Told;
-use crate::keyspace::unconfirmed::DeliveryId;
 use crate::keyspace::withheld::Withheld;
-use crate::popped::Popped;
 use crate::time::UnixMillis;
 
 impl<'k> View<'k> {
@@ -53,24 +51,6 @@ impl<'k> View<'k> {
         if self.hooks & hooks::LOG != 0 || self.hooks & FED_JOURNAL == FED_JOURNAL {
             self.changes.push_removal(act, self.context.db, key);
         }
-    }
-
-    /// Keeps what a pop has just taken until its delivery is settled. Returns the id of that.
-    pub(crate) fn keep_jobs(&mut self, popped: Popped) -> DeliveryId {
-        let Context { db, sequence, .. } = self.context;
-        if self.hooks & hooks::LOG != 0 {
-            self.changes.push_keeping(db, popped.key());
-        }
-        self.keyspace.unconfirmed().keep(sequence, db, popped);
-        sequence
-    }
-
-    /// Forgets these deliveries, of whose jobs `returned` are back in their keys.
-    pub(crate) fn settle_jobs(&mut self, ids: &[DeliveryId], returned: u64) {
-        if self.hooks & hooks::LOG != 0 {
-            self.changes.push_settlement(ids, returned);
-        }
-        self.keyspace.unconfirmed().settle(ids, returned);
     }
 
     /// Records what the current call has chosen by chance or by the layout of a value, if a log takes
@@ -167,7 +147,10 @@ impl<'k> View<'k> {
     #[inline]
     pub(crate) fn compact_calls(&mut self, compact: impl FnOnce(Changes, &mut Self) -> Changes) {
         if self.changes.needs_compaction() {
+            // The DEL that stands for an emptied key is no client's.
+            let dropped_len = self.dropped_jobs.len();
             self.changes = compact(std::mem::take(&mut self.changes), self);
+            self.dropped_jobs.truncate(dropped_len);
             self.changes.note_compacted();
         }
     }
@@ -249,6 +232,7 @@ impl<'k> View<'k> {
 
     /// Writes the recorded calls to the journal or the log. The shards are still locked.
     pub(crate) fn journal_calls(&mut self) {
+        self.settle_dropped_jobs();
         let changes = std::mem::take(&mut self.changes);
         if !changes.is_empty() {
             let (now, mut charge) = (self.context.now, Charge::default());

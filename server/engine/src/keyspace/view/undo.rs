@@ -52,6 +52,7 @@ impl<'k> View<'k> {
 
     /// Takes back all changes and effects since [`View::begin_undo`]. If a copy is missing, it spoils the log.
     pub fn undo(&mut self, effects: &mut Effects) {
+        self.dropped_jobs.clear();
         let Some(undo) = self.undo.take() else {
             return assert!(!self.wrote, "Invariant: a script that starts again can be undone");
         };

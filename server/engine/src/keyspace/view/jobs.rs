@@ -1,0 +1,54 @@
+//! Keeps the unconfirmed jobs in step with their keys.
+//!
+//! Invariant: only a leader ends a delivery, and its record says so. Followers derive nothing but deadlines.
+
+use super::View;
+use crate::context::Context;
+use crate::keyspace::hooks;
+use crate::keyspace::unconfirmed::{DeliveryId, Jobs};
+use crate::popped::Popped;
+use crate::time::UnixMillis;
+
+impl View<'_> {
+    /// Keeps what a pop has just taken until its delivery is settled. Returns the id of that. `deadline` is the expiry
+    /// that the key had before the pop.
+    pub(crate) fn keep_jobs(&mut self, popped: Popped, deadline: Option<UnixMillis>) -> DeliveryId {
+        let Context { db, sequence, .. } = self.context;
+        if self.hooks & hooks::LOG != 0 {
+            self.changes.push_keeping(db, popped.key());
+        }
+        self.keyspace.unconfirmed().keep(sequence, Jobs { db, popped: popped.into(), deadline });
+        sequence
+    }
+
+    /// Forgets these deliveries, of whose jobs `returned` are back in their keys.
+    pub(crate) fn settle_jobs(&mut self, ids: &[DeliveryId], returned: u64) {
+        if self.hooks & hooks::LOG != 0 {
+            self.changes.push_settlement(ids, returned);
+        }
+        self.keyspace.unconfirmed().settle(ids, returned);
+    }
+
+    /// Drops the unconfirmed jobs of a key that a client deletes, even if their pop has emptied it. That happens only
+    /// when the record is written, because a script may still be undone.
+    #[inline]
+    pub fn drop_jobs(&mut self, key: &[u8]) {
+        if self.hooks & hooks::LOG != 0 {
+            self.dropped_jobs.extend(self.keyspace.unconfirmed().ids_of(self.context.db, key));
+        }
+    }
+
+    #[inline]
+    pub(super) fn settle_dropped_jobs(&mut self) {
+        if !self.dropped_jobs.is_empty() {
+            let ids = std::mem::take(&mut self.dropped_jobs);
+            self.settle_jobs(&ids, 0);
+        }
+    }
+
+    /// Gives the unconfirmed jobs of a key the expiry that a client has just given the key.
+    #[inline]
+    pub fn retime_jobs(&self, key: &[u8], deadline: Option<UnixMillis>) {
+        self.keyspace.unconfirmed().retime(self.context.db, key, deadline, self.context.now);
+    }
+}
