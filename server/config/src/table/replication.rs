@@ -168,11 +168,11 @@ pub(super) const RAFT: &[Directive] = &[
              1 % of a processor at most. A member whose data differs takes the leader's snapshot. \
              0 turns this off.",
     ),
-    Directive::special("redeliver-keys", Kind::Patterns, "").shared().example("queue:* celery*").about(
-        "Glob patterns of the lists and sorted sets that hold jobs, empty for none. What a client pops from \
-         them goes back after about 10 s unless its node confirms the delivery, so a failover may repeat a job \
-         but loses none. It needs a cluster with one group. Spaces separate patterns. Several lines add up, \
-         to at most 64 patterns.",
+    Directive::special("redeliver-keys", Kind::Patterns, "").shared().example("emails jobs:*").about(
+        "Glob patterns of further lists and sorted sets that hold jobs. The queues of Sidekiq, Celery and other \
+         known libraries count anyway, unless one word is none. What a client pops from these keys goes back \
+         after about 10 s unless its node confirms the delivery, so a failover may repeat a job but loses none. \
+         It needs a cluster with one group. Spaces separate patterns. Several lines add up, to at most 64 patterns.",
     ),
     Directive::size("raft-snapshot-log-size", "67108864", 65_536, ULONG)
         .immutable()

@@ -26,7 +26,7 @@ impl Template {
             zone => format!("raft-preferred-zone {zone}"),
         };
         let redelivery = match plan.redeliver_keys.join(" ").as_str() {
-            "" => "#redeliver-keys queue:* celery*".to_owned(),
+            "" => "#redeliver-keys PATTERN".to_owned(),
             patterns => format!("redeliver-keys {patterns}"),
         };
         Self(format!(
@@ -42,7 +42,7 @@ raft-peers
 dir /var/lib/holdfast
 # A leader in the application's zone saves a round trip.
 {preference}
-# A failover loses no job that is popped from these keys, but may repeat some.
+# Lists from which your own workers pop jobs. Those of Sidekiq, Celery and other libraries are known.
 {redelivery}
 
 # The process needs a third more than this. A full cluster refuses writes, and evicts nothing.
