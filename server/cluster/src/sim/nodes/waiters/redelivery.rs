@@ -216,6 +216,9 @@ fn a_close_returns_its_job_only_if_another_member_fails_then() {
         let found = run(1, async move {
             let three = Three::form(1).await;
             let [own, other] = three.followers;
+            // That task measures the silence of the others, and only the server starts it.
+            let subscribers = Arc::clone(&three.nodes.node(own).subscribers);
+            let _watch = on(own, subscribers.watch_for_missed_messages());
             if is_planned {
                 three.nodes.node(other).home().running().expect("a member").end();
                 sleep(Duration::from_secs(1)).await;
