@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::wait::{wait_until, wait_until_within};
+use holdfast_tests::wire::Reply;
 
 /// A node confirms the job of a silent worker after a second.
 const OVER_A_SECOND: Duration = Duration::from_millis(1500);
@@ -15,13 +16,19 @@ const PROMPT: Duration = Duration::from_millis(750);
 /// The job of a dead node returns after about 10 s.
 const RETURN_LIMIT: Duration = Duration::from_secs(40);
 
+fn field<'a>(record: &'a Reply, name: &str) -> &'a Reply {
+    &record.elements().chunks(2).find(|pair| pair[0].text() == name).unwrap()[1]
+}
+
 /// Returns three members that have probed each other, and their places with the leader's first.
 fn three() -> (Cluster, [usize; 3]) {
     let mut cluster = Cluster::new(3, &["--availability-zone", "probed"]);
     for node in &cluster.nodes {
         // Only probes tell the zones of the others.
         wait_until("the members know each other", || {
-            format!("{:?}", node.client().line("RAFT.STATUS")).matches("probed").count() >= 3
+            let status = node.client().line("RAFT.STATUS");
+            let members = field(&status, "members").elements();
+            members.iter().filter(|member| field(member, "zone").text() == "probed").count() == 3
         });
     }
     let leader = cluster.leader();
