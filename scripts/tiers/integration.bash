@@ -22,7 +22,8 @@ from_conda() {
 install_peers() {
     local pair missing=() release program
     for pair in redis-server:redis-server redis-cli:redis-tools nutcracker:nutcracker haproxy:haproxy \
-        ip:iproute2 nft:nftables chromium:chromium strace:strace openssl:openssl busybox:busybox; do
+        ip:iproute2 nft:nftables chromium:chromium strace:strace openssl:openssl busybox:busybox \
+        mkfs.btrfs:btrfs-progs; do
         command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
     done
     python3 -c 'import yaml' || missing+=(python3-yaml)

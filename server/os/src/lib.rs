@@ -49,6 +49,7 @@ mod tests {
             linux::path_of(&file) == Some("/dev/null".into()) && portable::path_of(&file).is_none()
         );
         portable::drop_cached_pages(&file);
+        portable::overwrite_in_place(&file);
         assert!(!portable::is_open_only_here(&file) && portable::clear_file(&file, 0..1).is_err());
     }
 

@@ -29,6 +29,14 @@ pub fn clear_file(file: &fs::File, part: Range<u64>) -> io::Result<()> {
     )?)
 }
 
+/// Has later writes to an empty file overwrite its blocks. Btrfs would take new room for each, even within the length
+/// that was allocated.
+pub fn overwrite_in_place(file: &fs::File) {
+    use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+    // Other file systems refuse the flag, and most of them overwrite in place anyway.
+    let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
+}
+
 /// Drops the clean pages of a file from the page cache.
 pub fn drop_cached_pages(file: &fs::File) {
     // It fails only for files that have no cache, such as pipes.

@@ -56,6 +56,9 @@ pub fn is_open_only_here(_: &File) -> bool {
     false
 }
 
+/// The file system alone decides where a write goes.
+pub fn overwrite_in_place(_: &File) {}
+
 /// The page cache cannot be told to drop a file.
 pub fn drop_cached_pages(_: &File) {}
 

@@ -277,7 +277,7 @@ mod tests {
         assert_eq!((unconfirmed.save(), unconfirmed.save_deadlines()), (bytes.to_vec(), vec![]));
 
         let deadlines = b"\x01\x07\0\0\0\0\0\0\0\x02\x01\0\0\0\0\0\0";
-        let is_refused = |len| unconfirmed.restore_deadlines(&deadlines[..len]).is_none();
+        let is_refused = |len: usize| unconfirmed.restore_deadlines(&deadlines[..len]).is_none();
         assert!((2..deadlines.len()).all(is_refused));
         assert_eq!(unconfirmed.restore_deadlines(deadlines), Some(()));
         assert_eq!(unconfirmed.get(7).and_then(|jobs| jobs.deadline), Some(UnixMillis(0x0102)));

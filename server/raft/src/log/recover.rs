@@ -259,7 +259,11 @@ pub(super) fn write_tail(file: &File, number: u64) -> std::io::Result<()> {
     bytes[..8].copy_from_slice(&number.to_le_bytes());
     let crc = crc32fast::hash(&bytes[..8]);
     bytes[8..].copy_from_slice(&crc.to_le_bytes());
-    file.write_all_at(&bytes, 0)
+    match file.write_all_at(&bytes, 0) {
+        // Btrfs needs new room for so small a file. An older number is still true, as after a power failure.
+        Err(error) if super::room::lacks_room(&error) => Ok(()),
+        written => written,
+    }
 }
 
 fn read_tail(dir: &Path) -> Option<u64> {

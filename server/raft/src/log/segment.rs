@@ -58,6 +58,7 @@ pub(super) fn create(path: &Path) -> io::Result<File> {
 
 /// Allocates `len` bytes, so that later writes neither grow the file nor fail on a full disk.
 pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
+    holdfast_os::overwrite_in_place(file);
     match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, len) {
         // Some file systems do not support this. Then the file grows as it is written.
         Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -97,13 +98,25 @@ fn a_snapshot_that_was_cut_is_refused_at_the_start() {
     cluster.assert_alike();
 }
 
-/// A small file system in memory; unmounted when dropped.
+/// A small file system; unmounted when dropped.
 struct Mount(tempfile::TempDir);
 
 impl Mount {
+    /// One in memory.
     fn new(size: &str) -> Result<Self, String> {
         let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
         mount(&["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"], dir.path())?;
+        Ok(Self(dir))
+    }
+
+    /// A Btrfs in a file, which is freed with it.
+    fn btrfs(mkfs: &Path) -> Result<Self, String> {
+        let image = tempfile::NamedTempFile::new().unwrap();
+        image.as_file().set_len(256 << 20).unwrap();
+        let made = Command::new(mkfs).arg(image.path()).output().unwrap();
+        assert!(made.status.success(), "{made:?}");
+        let dir = tempfile::tempdir().unwrap();
+        mount(&["-o", "loop", image.path().to_str().unwrap()], dir.path())?;
         Ok(Self(dir))
     }
 
@@ -111,7 +124,11 @@ impl Mount {
     fn fill(&self) -> PathBuf {
         let ballast = self.0.path().join("ballast");
         let mut file = fs::File::create(&ballast).unwrap();
-        std::io::copy(&mut std::io::repeat(0), &mut file).unwrap_err();
+        // A sync of Btrfs frees the blocks that were replaced, and those that it had set aside.
+        for _ in 0..3 {
+            while file.write_all(&[0; 4096]).is_ok() {}
+            Command::new("sync").arg("-f").arg(&ballast).status().unwrap();
+        }
         ballast
     }
 }
@@ -289,6 +306,28 @@ fn with_all_disks_full_reads_and_the_way_out_stay_open() {
     assert!(client.line("FLUSHALL").is_ok());
     wait_until("it saves", || client.line("SAVE").is_ok());
     wait_until("the log has made room", || client.line("SET k v").is_ok());
+    drop(cluster);
+}
+
+#[test]
+fn deletions_go_on_when_a_btrfs_is_full() {
+    const KEYS: usize = 200;
+    let Some(mkfs) = holdfast_tests::server::find("mkfs.btrfs") else {
+        return skip::missing_tool("mkfs.btrfs");
+    };
+    let disk = match Mount::btrfs(&mkfs) {
+        Ok(disk) => disk,
+        Err(why) => return skip::unsupported(&format!("a full Btrfs: {why}")),
+    };
+    let mut cluster = Cluster::new(1, &["--dir", disk.0.path().to_str().unwrap()]);
+    let mut client = cluster.client();
+    (0..KEYS).for_each(|nth| assert!(client.line(&format!("SET key:{nth} v")).is_ok()));
+    disk.fill();
+    wait_until("writes are refused", || client.line("SET k v").is_error("MISCONF"));
+    for nth in 0..KEYS {
+        let reply = client.line(&format!("DEL key:{nth}"));
+        assert!(!reply.is_any_error() && reply.int() == 1, "key {nth}: {reply:?}");
+    }
     drop(cluster);
 }
 

@@ -109,7 +109,9 @@ fn judge_repeats(
 fn is_last_of_connection(pop: &Call, pops: &[&Call]) -> bool {
     let later =
         pops.iter().filter(|other| other.client == pop.client && !std::ptr::eq(**other, pop));
-    !later.filter_map(|other| other.attempts.first()).any(|it| Some(it.idle_since) == pop.answered())
+    !later
+        .filter_map(|other| other.attempts.first())
+        .any(|it| Some(it.idle_since) == pop.answered())
 }
 
 /// Each loss needs a pop of its own whose worker was cut off from a healthy node while the job was in its list.
