@@ -28,6 +28,8 @@ pub mod neighbour;
 #[cfg(unix)]
 pub mod netns;
 #[cfg(unix)]
+pub mod no_tcp_info;
+#[cfg(unix)]
 pub mod no_threads;
 #[cfg(unix)]
 pub mod power;

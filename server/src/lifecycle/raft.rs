@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::ToSocketAddrs;
+use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -104,6 +105,7 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
         databases: settings.databases(),
     };
     let listeners = bind(node, raft_port, &secret)?;
+    warn_if_tcp_is_opaque();
     // Before the log is applied, which changes the users.
     task::spawn(Configured::of(node).compare_when_caught_up(Arc::clone(node)));
     let enrollment =
@@ -120,6 +122,17 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
         tracing::info!("this node belongs to no cluster yet: RAFT.CLUSTER INIT or JOIN");
     }
     Ok(())
+}
+
+/// Stuck links and cut paths are found by the kernel's figures of a connection, which not every system has.
+fn warn_if_tcp_is_opaque() {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None);
+    if socket.is_ok_and(|socket| holdfast_os::tcp_delivery(socket.as_raw_fd()).is_none()) {
+        tracing::warn!(
+            "this system, like gVisor, does not tell what TCP has delivered: a link that loses large packets \
+             goes unnoticed, and so does a cut between a client and this node. Run members on a Linux kernel"
+        );
+    }
 }
 
 /// Counts the changes of the leader, until the process ends.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::tcp::{Delivery, Keepalive, Silence};
 
-/// Returns `None` if the descriptor is no TCP socket.
+/// Returns `None` if the descriptor is no TCP socket, or the kernel has no figures.
 fn tcp_info(socket: RawFd) -> Option<libc::tcp_info> {
     // SAFETY: the struct has only integers, for which zero is valid.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
@@ -18,16 +18,17 @@ fn tcp_info(socket: RawFd) -> Option<libc::tcp_info> {
     // SAFETY: the kernel writes at most `len` bytes, which is the size of `info`.
     let status =
         unsafe { libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, place, &raw mut len) };
-    (status == 0).then_some(info)
+    // A sandbox such as gVisor answers with zeros, whereas Linux always has a segment size.
+    (status == 0 && info.tcpi_snd_mss > 0).then_some(info)
 }
 
-/// The time since the last byte arrived, whether it was read or not. `None` if the descriptor is no TCP socket.
+/// The time since the last byte arrived, whether it was read or not. `None` if the kernel does not tell.
 #[must_use]
 pub fn tcp_input_age(socket: RawFd) -> Option<Duration> {
     tcp_info(socket).map(|info| Duration::from_millis(info.tcpi_last_data_recv.into()))
 }
 
-/// Returns `None` if the descriptor is no TCP socket.
+/// Returns `None` if the kernel does not tell.
 #[must_use]
 pub fn tcp_silence(socket: RawFd) -> Option<Silence> {
     let info = tcp_info(socket)?;
@@ -51,7 +52,7 @@ pub fn tcp_unacknowledged_len(socket: RawFd) -> Option<u64> {
     u64::try_from(len).ok().filter(|_| status == 0)
 }
 
-/// Returns `None` if the descriptor is no TCP socket.
+/// Returns `None` if the kernel does not tell.
 #[must_use]
 pub fn tcp_delivery(socket: RawFd) -> Option<Delivery> {
     let info = tcp_info(socket)?;

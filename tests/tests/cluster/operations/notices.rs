@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::wait::wait_until;
+use holdfast_tests::{no_tcp_info, skip};
 
 /// Waits until a node has logged `text`. Then gives the members time for more attempts, and checks
 /// that it was not logged at each of them.
@@ -96,4 +97,19 @@ fn an_ordinary_restart_raises_no_alarm() {
     assert_eq!(node.stop(), Some(0));
     let log = node.log();
     assert_eq!(["raft-secret", "DELUSER"].map(|alarm| log.contains(alarm)), [false; 2], "{log}");
+}
+
+#[test]
+fn a_kernel_without_figures_of_tcp_is_reported_and_the_member_serves() {
+    const WARNING: &str = "does not tell what TCP has delivered";
+    let dir = tempfile::tempdir().unwrap();
+    let environment = match no_tcp_info::environment(dir.path()) {
+        Ok(environment) => environment,
+        Err(why) => return skip::unsupported(&format!("a kernel without TCP_INFO: {why}")),
+    };
+    no_tcp_info::impose(dir.path());
+    let cluster = Cluster::form([Node::within(&environment, &[]), Node::new(&[])].into_iter());
+    assert!(cluster.nodes.iter().all(|node| node.client().line("SET k v").is_ok()));
+    cluster.nodes[0].wait_logged(WARNING);
+    assert!(!cluster.nodes[1].log().contains(WARNING));
 }
