@@ -26,10 +26,11 @@ use crate::multi::program::drive::IsDriving;
 use crate::protocol::message::Response;
 use crate::protocol::read_point::GetReadPoint;
 use crate::protocol::requests::{
-    Evict, GetLastRecord, GetReceipts, GetWriteOutcome, IsSaving, Query, ReportDeliveries,
+    Evict, GetLastRecord, GetReceipts, GetWriteOutcome, IsSaving, Outvote, Query, ReportDeliveries,
     WorksLong,
 };
 use crate::protocol::rpc::{RpcError, respond};
+use crate::upkeep::repair;
 
 /// Answers the content of a `Request::Groups`.
 pub(super) async fn answer(
@@ -53,6 +54,7 @@ pub(super) async fn answer(
     by_number! {
         Query { slots, items } => own.reader.serve(Query { slots, items }).await?,
         GetReadPoint { from, vote } => own.read_point(GetReadPoint { from, vote }).await?,
+        Outvote { term, by } => repair::accept_outvote(own, term, by)?,
         Evict { keys } => own.leader.evict(keys).await?,
         GetWriteOutcome { number, term, from } => {
             recorded_answers(&own.leader, Ticket { number, term }, from).await?

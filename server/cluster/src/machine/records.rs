@@ -202,7 +202,9 @@ impl RecordApplier<'_> {
 
     fn compare(&mut self, id: LogId, body: &[u8]) -> io::Result<()> {
         let comparisons = &self.applied.comparisons;
-        if self.is_replay || comparisons.differs() || comparisons.is_off.load(SeqCst) {
+        let is_outvoted = id.leader_id.term == comparisons.outvoted_term.load(SeqCst);
+        if self.is_replay || is_outvoted || comparisons.differs() || comparisons.is_off.load(SeqCst)
+        {
             return Ok(());
         }
         let Some((digest, is_equal)) = Digest::check(body, self.node.engine())? else {
@@ -212,8 +214,8 @@ impl RecordApplier<'_> {
         if !is_equal {
             tracing::error!(
                 "the data of this node differs from the leader's, in shard {} of database {} at entry {}: it \
-                 forwards its clients, and takes the leader's snapshot. This is a bug or a fault of the \
-                 hardware; please report it",
+                 forwards its clients, and takes the leader's snapshot unless a majority has its data. This is \
+                 a bug or a fault of the hardware; please report it",
                 digest.shard,
                 digest.db.0,
                 id.index
@@ -223,6 +225,7 @@ impl RecordApplier<'_> {
             comparisons
                 .fingerprint
                 .store(digest.sum ^ (id.index << 16 | u64::from(digest.shard)), SeqCst);
+            comparisons.differs_in_term.store(id.leader_id.term, SeqCst);
             comparisons.differs_before.store(id.index + 1, SeqCst);
             comparisons.found.notify_one();
         }

@@ -96,9 +96,37 @@ impl StateMachine {
         }
         if tasks::blocking(move || snapshots.adopt(&path)).await? {
             self.reload_data().await?;
-            applied.comparisons.differs_before.store(0, SeqCst);
+            applied.comparisons.note_replaced();
+            applied.disturbances.end_replacement();
         }
         Ok(())
+    }
+
+    /// Serves from the data again, because a majority has the difference with this fingerprint. Returns the term of the
+    /// leader that is wrong; `None` if the data was replaced meanwhile.
+    pub(crate) fn keep_data(&mut self, fingerprint: u64) -> Option<u64> {
+        let comparisons = &self.applied.comparisons;
+        if comparisons.fingerprint.load(SeqCst) != fingerprint {
+            return None;
+        }
+        let term = comparisons.differs_in_term.load(SeqCst);
+        comparisons.outvoted_term.store(term, SeqCst);
+        // If this replica leads next, it finds the members that have the old leader's data.
+        comparisons.is_due.store(true, SeqCst);
+        comparisons.differs_before.store(0, SeqCst);
+        self.applied.disturbances.end_replacement();
+        self.wake_all();
+        self.node.deliver(&mut self.effects);
+        Some(term)
+    }
+
+    /// Stops serving from the data, because a majority has other data.
+    pub(crate) fn distrust_data(&self) {
+        let comparisons = &self.applied.comparisons;
+        self.applied.disturbances.begin_replacement();
+        comparisons.differences.fetch_add(1, SeqCst);
+        comparisons.fingerprint.store(0, SeqCst);
+        comparisons.differs_before.store(self.applied.next_index(), SeqCst);
     }
 
     /// Replaces the data by that of the current snapshot and the applied log.
@@ -114,7 +142,9 @@ impl StateMachine {
         set_limits(self.node.engine().keyspace().limits(), &limits);
         *self.applied.once() = std::mem::take(&mut *copy.applied.once());
         *self.applied.ledger() = std::mem::take(&mut *copy.applied.ledger());
-        self.applied.disturbances.end_replacement();
+        if !self.applied.comparisons.differs() {
+            self.applied.disturbances.end_replacement();
+        }
         self.wake_all();
         tracing::info!("this node has loaded its data again in {:.1?}", began.elapsed());
         Ok(())

@@ -69,7 +69,7 @@ impl StateMachine {
         let mut effects = replaced.map_err(|error| io::Error::other(error.to_string()))?;
         (*self.applied.once(), self.shared, self.prepared) = (once, shared, None);
         self.limit_changes.clear();
-        self.applied.comparisons.differs_before.store(0, std::sync::atomic::Ordering::SeqCst);
+        self.applied.comparisons.note_replaced();
         *self.applied.ledger() = ledger.unwrap_or_default();
         self.shared.apply_settings_to(&self.node);
         self.applied

@@ -58,6 +58,8 @@ requests! {
 numbered_requests! {
     /// For a member: whether its replica cannot begin a snapshot now.
     21 => IsSaving { group: GroupId } -> bool;
+    /// For the leader of this term: a majority has the data of the member `by`, which differs from its own.
+    70 => Outvote { term: u64, by: NodeId } -> ();
     /// For the leader: run these reads, if the group owns exactly `slots`.
     1 => Query { slots: SlotRange, items: Bytes } -> Executed;
     /// As `SubmitNext`, for a sequence that begins with one blocking command of this user. If that must wait, the request

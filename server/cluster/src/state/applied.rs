@@ -60,11 +60,18 @@ pub(crate) struct Comparisons {
     /// The index after the entry at which it has differed; 0 once it is repaired.
     pub(crate) differs_before: AtomicU64,
     pub(crate) found: tokio::sync::Notify,
-    /// Identifies the last difference: its place in the log, and the digest of this replica there.
+    /// The term of that entry.
+    pub(crate) differs_in_term: AtomicU64,
+    /// Identifies the last difference: its place in the log, and the digest of this replica there. It is 0 once that
+    /// data is replaced.
     pub(crate) fingerprint: AtomicU64,
+    /// The last term whose leader is known to differ from a majority. Its digests do not count.
+    pub(crate) outvoted_term: AtomicU64,
+    /// A member of that majority, if this replica was that leader and has not given way yet. Otherwise 0.
+    pub(crate) outvoted_by: AtomicU64,
     /// Set while this replica replaces its data, or asks whether it may.
     pub(crate) is_repairing: AtomicBool,
-    /// Set by a backup, which needs digests after its snapshot even if no key changes.
+    /// Asks for digests even if no key changes: after the snapshot of a backup, or when a leader was outvoted.
     pub(crate) is_due: AtomicBool,
     /// Set by a restore that is in a hurry.
     pub(crate) is_off: AtomicBool,
@@ -73,6 +80,20 @@ pub(crate) struct Comparisons {
 impl Comparisons {
     pub(crate) fn differs(&self) -> bool {
         self.differs_before.load(SeqCst) > 0
+    }
+
+    /// Notes that the data is that of a leader's snapshot now.
+    pub(crate) fn note_replaced(&self) {
+        self.fingerprint.store(0, SeqCst);
+        self.differs_before.store(0, SeqCst);
+    }
+
+    /// Notes that a majority has other data than this replica, which leads in `term`. Only the first report counts.
+    pub(crate) fn note_outvoted(&self, term: u64, by: u64) {
+        if self.outvoted_term.fetch_max(term, SeqCst) < term {
+            self.outvoted_by.store(by, SeqCst);
+            self.found.notify_one();
+        }
     }
 }
 

@@ -1,8 +1,10 @@
-//! A member whose data differs from the leader's stops serving from it, fetches a snapshot of the leader,
-//! and loads that with its own log. Meanwhile it votes, stores the log and forwards its clients.
+//! Repairs data that differs between members. The majority's data wins, and without a majority the leader's.
 //!
-//! Members take turns. If a majority has the same difference, the leader may be the one that is wrong, so
-//! each of them first saves its data.
+//! A member whose data differs from the leader's stops serving from it, and asks the others what they have found.
+//! If a majority has the same difference, it serves again and outvotes the leader, which hands over to it.
+//!
+//! Any other such member, and the outvoted leader, fetches a snapshot of the leader and loads that with its own log.
+//! Meanwhile it votes, stores the log and forwards its clients. Members take turns.
 
 use std::fs::File;
 use std::io::{self, BufWriter};
@@ -23,7 +25,10 @@ use holdfast_store::rdb;
 use tokio::time::{Instant, sleep};
 
 use crate::election::hand_over::Succession;
-use crate::protocol::requests::{GetReplicaHealth, GetSnapshotPart, SnapshotPart};
+use crate::entry::outcome::Refusal;
+use crate::protocol::requests::{
+    GetReplicaHealth, GetSnapshotPart, Outvote, ReplicaHealth, SnapshotPart,
+};
 use crate::replica::Replica;
 use crate::replica::running::Running;
 use crate::request::client::{IfLost, LeaderClient};
@@ -32,7 +37,7 @@ use crate::request::client::{IfLost, LeaderClient};
 const KEPT_FILE: &str = "diverged.rdb";
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Replaces the data of one replica whenever it differs from the leader's.
+/// Acts for one replica whenever its data differs from that of other members.
 pub(crate) struct Repair {
     replica: Arc<Replica>,
     client: Arc<LeaderClient>,
@@ -92,64 +97,150 @@ impl Repair {
     }
 
     /// One attempt at a repair, unless another member makes one.
-    async fn repair_in_turn(&self, running: &Running) -> io::Result<()> {
+    async fn repair_in_turn(&self, running: &Running, keep_as: Option<PathBuf>) -> io::Result<()> {
         let comparisons = &self.replica.applied().comparisons;
         // Set before the others are asked, so that of two members at least one sees the other.
         comparisons.is_repairing.store(true, SeqCst);
-        let (since, mut others) =
-            (Instant::now(), self.replica.call_others(&GetReplicaHealth()).await);
-        let compared = comparisons.differs_before.load(SeqCst).saturating_sub(1);
-        while others.iter().any(|other| other.applied < compared)
-            && since.elapsed() < self.replica.peers().wait_timeout()
-        {
-            sleep(RETRY).await;
-            others = self.replica.call_others(&GetReplicaHealth()).await;
-        }
+        let others = self.replica.call_others(&GetReplicaHealth()).await;
         let mut repaired = Ok(());
         if others.iter().all(|other| !other.is_repairing) {
-            let (own, voters) = (comparisons.fingerprint.load(SeqCst), running.voter_ids());
-            let agrees = |id: &&NodeId| {
-                **id == running.id
-                    || others.iter().any(|other| other.id == **id && other.fingerprint == own)
-            };
-            let is_majority = voters.iter().filter(agrees).count() > voters.len() / 2;
-            repaired = self
-                .try_repair(running, is_majority.then(|| self.replica.dir().join(KEPT_FILE)))
-                .await;
+            repaired = self.try_repair(running, keep_as).await;
         }
         comparisons.is_repairing.store(false, SeqCst);
         repaired
     }
 
+    /// Asks the others whether they have the difference with this fingerprint.
+    async fn poll(&self, running: &Running, fingerprint: u64) -> Support {
+        let compared = self.replica.applied().comparisons.differs_before.load(SeqCst);
+        let mut healths = self.replica.call_others(&GetReplicaHealth()).await;
+        healths.push(self.succession.health(running));
+        count_support(&running.voter_ids(), &healths, compared.saturating_sub(1), fingerprint)
+    }
+
+    /// Keeps this replica's data, and tells the leader whose digest was wrong until its term is over.
+    async fn outvote(&self, running: &Running, fingerprint: u64) {
+        let kept = running.raft.with_state_machine(move |machine| {
+            Box::pin(std::future::ready(machine.keep_data(fingerprint)))
+        });
+        let Ok(Some(term)) = kept.await else { return };
+        tracing::error!(
+            "a majority of the members has the data of this node, so it counts, and the leader of term {term} must \
+             replace its own"
+        );
+        let request = Outvote { term, by: running.id };
+        while self.replica.term() == term
+            && self.client.call(&request, IfLost::Retry).await.is_err()
+        {
+            sleep(10 * RETRY).await;
+        }
+    }
+
+    /// Hands over to a member of the majority, and gives this replica's data up.
+    async fn give_way(&self, running: &Running, to: NodeId) {
+        tracing::error!(
+            "the data of this node differs from that of a majority: it hands leadership to node {to}, and takes \
+             that node's snapshot. This is a bug or a fault of the hardware; please report it"
+        );
+        // If this fails, the repair tries any other successor.
+        let _ = self.succession.hand_over(Some(to)).await;
+        let distrusted = running.raft.with_state_machine(|machine| {
+            machine.distrust_data();
+            Box::pin(async {})
+        });
+        // It fails only if Raft has stopped.
+        let _ = distrusted.await;
+    }
+
+    /// One attempt to get the leader's data, which a leader must leave to another member first.
+    async fn replace_data(&self, running: &Running, keep_as: Option<PathBuf>) {
+        if self.replica.leads()
+            && self.succession.hand_over(None).await.is_err()
+            && self.replica.leads()
+        {
+            tracing::error!(
+                "no other member can lead, so the data of this node counts from now on"
+            );
+            self.replica.applied().comparisons.differs_before.store(0, SeqCst);
+            self.replica.applied().disturbances.end_replacement();
+        } else if let Err(error) = self.repair_in_turn(running, keep_as).await {
+            tracing::warn!(
+                "the leader's snapshot could not be taken over, so this is tried again: {error}"
+            );
+            sleep(10 * RETRY).await;
+        }
+    }
+
     /// Runs until the process ends.
     pub(crate) async fn run(self) {
-        let (Some(running), comparisons) =
-            (self.replica.running(), &self.replica.applied().comparisons)
-        else {
-            return;
-        };
+        let Some(running) = self.replica.running() else { return };
+        let comparisons = &self.replica.applied().comparisons;
         loop {
             comparisons.found.notified().await;
+            let mut keep_as = None;
+            if let by @ 1.. = comparisons.outvoted_by.swap(0, SeqCst) {
+                self.give_way(running, by).await;
+                // Clients have got replies from this data.
+                keep_as = Some(self.replica.dir().join(KEPT_FILE));
+            }
+            let deadline = Instant::now() + self.replica.peers().wait_timeout();
             while comparisons.differs() {
-                if self.replica.leads()
-                    && self.succession.hand_over(None).await.is_err()
-                    && self.replica.leads()
-                {
-                    tracing::error!(
-                        "no other member can lead, so the data of this node counts from now on"
-                    );
-                    comparisons.differs_before.store(0, SeqCst);
-                    self.replica.applied().disturbances.end_replacement();
-                } else if let Err(error) = self.repair_in_turn(running).await {
-                    tracing::warn!(
-                        "the leader's snapshot could not be taken over, so this is tried again: {error}"
-                    );
-                    sleep(10 * RETRY).await;
+                let fingerprint = comparisons.fingerprint.load(SeqCst);
+                match self.poll(running, fingerprint).await {
+                    Support::Majority => self.outvote(running, fingerprint).await,
+                    // A leader takes no writes while its data differs, so it must not wait.
+                    Support::Undecided if Instant::now() < deadline && !self.replica.leads() => {}
+                    Support::Undecided | Support::Minority => {
+                        self.replace_data(running, keep_as.clone()).await;
+                    }
                 }
                 // Two members that have asked at the same moment must not do so again.
                 sleep(RETRY + RETRY * (tasks::random() % 16) as u32 / 16).await;
             }
         }
+    }
+}
+
+/// Answers an [`Outvote`].
+pub(crate) fn accept_outvote(replica: &Replica, term: u64, by: NodeId) -> Result<(), Refusal> {
+    if !replica.leads() || replica.term() != term {
+        return Err(Refusal::NotLeader);
+    }
+    replica.applied().comparisons.note_outvoted(term, by);
+    Ok(())
+}
+
+/// How many of the voters have the same difference from the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Support {
+    Majority,
+    Minority,
+    /// It depends on voters that have not answered, or have not come to the digest yet.
+    Undecided,
+}
+
+/// Counts the voters that have found `fingerprint` at the entry `compared`.
+fn count_support(
+    voters: &[NodeId],
+    healths: &[ReplicaHealth],
+    compared: u64,
+    fingerprint: u64,
+) -> Support {
+    // An outvoted leader has no difference that others could share.
+    if fingerprint == 0 {
+        return Support::Minority;
+    }
+    let (agreeing, others): (Vec<&ReplicaHealth>, Vec<_>) = healths
+        .iter()
+        .filter(|health| voters.contains(&health.id))
+        .partition(|health| health.fingerprint == fingerprint);
+    let opposed = others.iter().filter(|health| health.applied >= compared).count();
+    if agreeing.len() > voters.len() / 2 {
+        Support::Majority
+    } else if voters.len() - opposed > voters.len() / 2 {
+        Support::Undecided
+    } else {
+        Support::Minority
     }
 }
 
@@ -164,9 +255,48 @@ fn keep_aside(engine: &Engine, path: &Path) -> io::Result<()> {
         })
     })?;
     tracing::error!(
-        "a majority of the members has the same data, which differs from the leader's: this node has saved its \
-         data in {} before it takes the leader's. Load that file into another server to compare, and delete it",
+        "this node has saved its data in {} before it takes that of the majority. Load that file into another \
+         server to compare, and delete it",
         path.display()
     );
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_of_the_voters_outvotes_the_leader() {
+        const COMPARED: u64 = 10;
+        let health = |id, applied, fingerprint| ReplicaHealth {
+            id,
+            held_at: 0,
+            applied,
+            sync_us: 0,
+            fingerprint,
+            is_repairing: false,
+        };
+        let (leader, own) = (health(1, COMPARED, 0), health(2, COMPARED, 7));
+        let cases = [
+            (3, Some(health(3, COMPARED, 7)), Support::Majority),
+            (3, Some(health(3, COMPARED, 0)), Support::Minority),
+            (3, Some(health(3, COMPARED, 8)), Support::Minority),
+            (3, Some(health(3, COMPARED - 1, 0)), Support::Undecided),
+            (3, None, Support::Undecided),
+            (2, Some(health(3, COMPARED, 7)), Support::Minority),
+            (5, Some(health(3, COMPARED, 7)), Support::Undecided),
+        ];
+        for (count, third, expected) in cases {
+            let voters = Vec::from_iter(1..=count);
+            let healths = Vec::from_iter([leader, own].into_iter().chain(third));
+            assert_eq!(
+                count_support(&voters, &healths, COMPARED, 7),
+                expected,
+                "{count} {third:?}"
+            );
+        }
+        let equal = [1, 2, 3].map(|id| health(id, COMPARED, 0));
+        assert_eq!(count_support(&[1, 2, 3], &equal, COMPARED, 0), Support::Minority);
+    }
 }

@@ -162,38 +162,67 @@ fn alter(replica: &LocalGroup, key: &str) {
     ALTERED.with_borrow_mut(|ids| ids.push(replica.running().expect("a member").id));
 }
 
+/// Alters a key at the leader, and at so many other members that they just remain a minority.
+fn outvote_leader(nodes: u64) {
+    with_one_and_several(nodes, |cluster, views| async move {
+        let view = views.last().expect("a group");
+        let (key, other) = (key_in(view, "a"), key_in(view, "b"));
+        insist(&cluster, &format!("set {key} 1")).await;
+        sleep(SECOND / 10).await;
+        let mut replicas = Vec::from_iter(
+            cluster.ids().into_iter().filter_map(|id| cluster.node(id).groups.replica(view.id)),
+        );
+        // After the leader come those that it would choose as successors.
+        replicas.reverse();
+        replicas.sort_by_key(|replica| !replica.leads());
+        let (wrong, right) = replicas.split_at(replicas.len() / 2);
+        wrong.iter().for_each(|replica| alter(replica, &key));
+        for done in 1..=15 {
+            assert_eq!(numbers(&insist(&cluster, &format!("incr {other}")).await), [done]);
+            sleep(SECOND).await;
+        }
+        ALTERED.take();
+        for id in cluster.ids() {
+            assert_eq!(begin(&cluster, id, format!("get {key}")).await, Ok(Ok(vec![1])), "at {id}");
+        }
+        assert!(replicas.iter().all(|replica| !replica.applied().is_loading()));
+        let kept = |replica: &LocalGroup| std::fs::read(replica.dir().join("diverged.rdb")).ok();
+        let saved = kept(&wrong[0]).expect("the data of the old leader");
+        assert!(saved.windows(key.len()).any(|bytes| bytes == key.as_bytes()));
+        assert!(right.iter().all(|replica| kept(replica).is_none()));
+        insist(&cluster, &format!("incr {other}")).await;
+        cluster.settle().await;
+    });
+}
+
 #[test]
-fn members_that_agree_against_the_leader_take_turns_and_keep_their_data() {
+fn a_leader_whose_data_differs_takes_that_of_the_majority() {
+    outvote_leader(3);
+}
+
+#[test]
+fn three_members_outvote_a_leader_and_a_follower_with_its_data() {
+    outvote_leader(5);
+}
+
+#[test]
+fn a_majority_keeps_its_data_if_the_leader_dies_before_it_is_outvoted() {
     with_one_and_several(3, |cluster, views| async move {
         let view = views.last().expect("a group");
         let (key, other) = (key_in(view, "a"), key_in(view, "b"));
-        insist(&cluster, &format!("set {other} 1")).await;
+        insist(&cluster, &format!("set {key} 1")).await;
         sleep(SECOND / 10).await;
-        let followers = [0, 1].map(|nth| {
-            cluster.node((view.leader + nth) % 3 + 1).groups.replica(view.id).expect("a replica")
-        });
-        followers.iter().for_each(|replica| alter(replica, &key));
-        let kept = |replica: &LocalGroup| std::fs::read(replica.dir().join("diverged.rdb")).ok();
-        for ms in 0..12_000 {
-            if ms % 1000 == 0 {
-                drop(begin(&cluster, view.leader, format!("incr {other}")));
-            }
-            sleep(SECOND / 1000).await;
-            let is_replacing = |replica: &Arc<LocalGroup>| {
-                replica.applied().is_loading() && kept(replica).is_some()
-            };
-            assert!(!followers.iter().all(is_replacing), "both replace their data at once");
+        let replica = |id| cluster.node(id).groups.replica(view.id).expect("a replica");
+        alter(&replica(view.leader), &key);
+        let follower = replica(view.leader % 3 + 1);
+        // Only a change makes the leader log digests again.
+        insist(&cluster, &format!("incr {other}")).await;
+        while !follower.applied().comparisons.differs() {
+            sleep(SECOND / 10_000).await;
         }
+        cluster.crash(view.leader);
         ALTERED.take();
-        for replica in &followers {
-            assert!(!replica.applied().is_loading());
-            assert!(
-                kept(replica)
-                    .expect("a file")
-                    .windows(key.len())
-                    .any(|bytes| bytes == key.as_bytes())
-            );
-        }
-        cluster.settle().await;
+        assert_eq!(numbers(&insist(&cluster, &format!("incr {other}")).await), [2]);
+        assert_eq!(numbers(&insist(&cluster, &format!("get {key}")).await), [1]);
     });
 }
