@@ -15,7 +15,7 @@ pub fn environment(dir: &Path) -> Result<Environment, String> {
     preload::environment(dir, "no_tcp_info", include_str!("no_tcp_info.c"), file)
 }
 
-/// From now on the process gets zeros for `TCP_INFO`.
+/// From now on the process gets zeros for `TCP_INFO`, and cannot ask who owns a socket.
 pub fn impose(dir: &Path) {
     preload::replace_file(&dir.join(FILE), "");
 }

@@ -1,6 +1,7 @@
 //! Linux: `/proc`, control groups, the boot clock and abstract sockets.
 
 mod lease;
+mod owner;
 mod tcp;
 
 use std::ops::Range;
@@ -14,6 +15,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::cpu::{Cpu, CpuTimes};
 pub use lease::is_open_only_here;
+pub use owner::is_tcp_peer_same_user;
 pub use tcp::{set_keepalive, tcp_delivery, tcp_input_age, tcp_silence, tcp_unacknowledged_len};
 
 /// Makes a part of a file read as zeros, without writing or freeing its blocks.

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::net::SocketAddrV4;
 use std::ops::Range;
 use std::os::fd::RawFd;
 use std::os::unix::net::SocketAddr;
@@ -33,6 +34,12 @@ pub fn tcp_unacknowledged_len(_: RawFd) -> Option<u64> {
 /// What has become of the written bytes is unknown.
 #[must_use]
 pub fn tcp_delivery(_: RawFd) -> Option<Delivery> {
+    None
+}
+
+/// The user at the other end of a connection is unknown.
+#[must_use]
+pub fn is_tcp_peer_same_user(_: SocketAddrV4, _: SocketAddrV4) -> Option<bool> {
     None
 }
 

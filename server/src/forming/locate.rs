@@ -2,6 +2,7 @@
 //!
 //! It proves that it knows `raft-secret`, and needs no ACL user. The proof can be replayed, so it
 //! opens nothing but addresses and [`Terms`]. The handshake with the leader admits the node.
+//! Without a secret, it proves a password instead, see [`logins`].
 
 use std::io;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use holdfast_raft::transport::socket::{Encryption, Mode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::admission::{self, Contact};
+use super::logins::{self, WRONG_PASSWORD};
 use super::terms::Terms;
 use crate::node::Node;
 use crate::outbound::{self, Client, put_command};
@@ -26,6 +28,8 @@ use crate::outbound::{self, Client, put_command};
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Limit on its answer, which has a few hundred bytes per member.
 const ANSWER_LEN_MAX: usize = 256 << 10;
+/// No release takes more proofs in one request.
+pub(crate) const PROOFS_MAX: usize = 2;
 pub(crate) const WRONG_SECRET: &str = "WRONGPASS raft-secret must be the same on all members";
 
 pub(crate) fn proof_of(secret: &Secret) -> u64 {
@@ -68,6 +72,7 @@ pub(crate) async fn ask_for_leader(
         _ if error.contains(WRONG_SECRET) => Err(failed(
             "it does not know this node's raft-secret: it must be the same on all members",
         )),
+        _ if error.contains(WRONG_PASSWORD) => Err(failed(logins::ADVICE)),
         _ => Err(failed(&format!("it does not run Raft, or does not let us in {error}"))),
     }
 }
@@ -113,7 +118,8 @@ fn contact(addr: &str, info: &str) -> Contact {
 
 /// Returns the other node's replies, with the fields of [`locate`] if it tells them.
 async fn ask(node: &Node, secret: &Secret, addr: &str) -> io::Result<Told> {
-    let proofs: Vec<String> = secret.each().map(|one| format!("{:016x}", proof_of(one))).collect();
+    let proofs = secret.each().map(proof_of).chain(logins::proofs(node)).take(PROOFS_MAX);
+    let proofs: Vec<String> = proofs.map(|proof| format!("{proof:016x}")).collect();
     let words = ["RAFT.CLUSTER", "LOCATE"].into_iter().chain(proofs.iter().map(String::as_str));
     let command: Vec<_> = words.map(str::as_bytes).collect();
     let mode = if node.settings.asks_peers_by_tls() { Mode::Required } else { Mode::Off };
@@ -154,6 +160,7 @@ pub(super) async fn ask_for_card(node: &Node, addr: &str) -> Result<(Card, Conta
     card(&told.text).map(|card| (card, contact(addr, &told.text))).ok_or_else(|| {
         match told.error.as_str() {
             error if error.contains(WRONG_SECRET) => "it has another raft-secret".to_owned(),
+            error if error.contains(WRONG_PASSWORD) => logins::ADVICE.to_owned(),
             error if error.starts_with("-DENIED") => {
                 "it is in protected mode: set requirepass on all nodes".to_owned()
             }

@@ -4,6 +4,7 @@ mod admission;
 mod found;
 mod join;
 pub(crate) mod locate;
+pub(crate) mod logins;
 mod peers;
 mod predecessor;
 pub(crate) mod terms;

@@ -18,6 +18,7 @@ use tokio::net::TcpListener;
 
 use super::bind_error::advice;
 use super::users::Configured;
+use crate::forming::logins;
 use crate::node::{Node, sentinel};
 use crate::observe::elections::Election;
 use crate::route::cluster::groups::{NodeFactory, attach};
@@ -83,8 +84,10 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     let settings = &node.settings;
     let Some(applied) = node.replica.log_time() else { return Ok(()) };
     let raft_port = acceptable(&node.config).map_err(StartError::Refused)?;
-    let secret =
-        Secret::new(&settings.raft_secret()).with_alternate(&settings.raft_secret_alternate());
+    let guarded = Arc::clone(node);
+    let secret = Secret::new(&settings.raft_secret())
+        .with_alternate(&settings.raft_secret_alternate())
+        .waived_while(move || logins::is_data_public(&guarded));
     let announce = String::from_utf8_lossy(&settings.raft_announce()).into_owned();
     let options = Options {
         dir: raft_dir(settings),
@@ -181,7 +184,7 @@ fn bind(node: &Node, port: u16, secret: &Secret) -> Result<Vec<TcpListener>, Sta
     if secret.is_empty() && node.settings.raft_tls() != TlsMode::Yes {
         tracing::warn!(
             "neither raft-secret nor 'raft-tls yes' is set: only members on this machine \
-             (127.0.0.1) can connect"
+             (127.0.0.1) that run as the same user can connect"
         );
         return Ok(vec![bind_one("127.0.0.1", port)?]);
     }

@@ -12,3 +12,4 @@ mod secrets;
 mod settings;
 pub(crate) mod upgrade;
 mod users;
+mod without_secret;

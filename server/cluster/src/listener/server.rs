@@ -12,7 +12,7 @@ use holdfast_raft::transport::channel::{Channel, Trunk};
 use holdfast_raft::transport::frame::Connection;
 use holdfast_raft::transport::handshake::{self, Hello, Purpose};
 use holdfast_raft::transport::socket::Socket;
-use holdfast_raft::transport::trunks;
+use holdfast_raft::transport::{local, trunks};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{answers, receiving, requests};
@@ -65,7 +65,13 @@ type Greeted = (Socket, (Hello, u8));
 
 /// Performs the handshake of the members.
 pub(crate) async fn greet(cluster: &Cluster, mut socket: Socket) -> io::Result<Greeted> {
-    let (node, judged) = (cluster.home(), |hello: &Hello| judge(cluster, hello));
+    let node = cluster.home();
+    // Before the handshake, which a peer cannot finish if it has closed its socket to hide its user.
+    let distrust = local::check(&socket, node.peers().secret())?;
+    let judged = |hello: &Hello| match distrust {
+        Some(distrust) => Err(distrust.reason()),
+        None => judge(cluster, hello),
+    };
     let shaken =
         handshake::accept(&mut socket, node.peers().secret(), node.peers().versions(), judged)
             .await?;

@@ -3,8 +3,9 @@
 
 #![allow(unsafe_code)]
 
+use std::fs::File;
 use std::io;
-use std::os::fd::RawFd;
+use std::os::fd::{FromRawFd, RawFd};
 use std::time::Duration;
 
 use crate::tcp::{Delivery, Keepalive, Silence};
@@ -60,6 +61,15 @@ pub fn tcp_delivery(socket: RawFd) -> Option<Delivery> {
     let is_held_here = info.tcpi_snd_wnd > 0 && tcp_unacknowledged_len(socket)? > 0;
     let is_waiting = info.tcpi_unacked > 0 || is_held_here;
     Some(Delivery { acknowledged_len: info.tcpi_bytes_acked, is_waiting })
+}
+
+/// Opens the kernel's service that describes sockets. It answers within the write of a request, so no read waits.
+pub(super) fn open_sock_diag() -> Option<File> {
+    let kind = libc::SOCK_DGRAM | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
+    // SAFETY: the call takes no pointer.
+    let socket = unsafe { libc::socket(libc::AF_NETLINK, kind, libc::NETLINK_SOCK_DIAG) };
+    // SAFETY: the descriptor is new, so nothing else owns it.
+    (socket >= 0).then(|| unsafe { File::from_raw_fd(socket) })
 }
 
 /// Changes the schedule of a socket that has keep-alives. One that is silent for long enough already is probed at once.

@@ -14,6 +14,7 @@ use super::channel::{Channel, Incoming, Outgoing};
 use super::gauge::Gauge;
 use super::handshake::{self, Hello, Purpose, Secret};
 use super::links::{self, Direction, Link};
+use super::local;
 use super::socket::{Encryption, Socket};
 use crate::peers::breaker::Breaker;
 use crate::runtime::notices;
@@ -187,8 +188,15 @@ pub async fn open_socket(
     encryption: &Encryption,
 ) -> io::Result<(Socket, u8)> {
     let mut socket = encryption.open(addr).await?;
-    let shaken = handshake::connect(&mut socket, hello, secret).await;
-    let version = shaken.inspect_err(|error| {
+    let shaken = async {
+        let version = handshake::connect(&mut socket, hello, secret).await?;
+        // Only now is it certain that the other process has accepted the connection.
+        match local::check(&socket, secret)? {
+            Some(distrust) => Err(handshake::refused(distrust.reason())),
+            None => Ok(version),
+        }
+    };
+    let version = shaken.await.inspect_err(|error| {
         // A joining node reports this to its operator instead.
         if error.kind() == io::ErrorKind::PermissionDenied
             && hello.purpose != Purpose::Join

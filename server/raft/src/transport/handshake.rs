@@ -11,6 +11,7 @@
 //! together.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hmac::{Hmac, KeyInit, Mac};
@@ -101,7 +102,11 @@ pub struct Hello {
 /// A node that accepts a connection proves and demands only its own secret. The connecting node
 /// answers with whichever of its two the other has proved.
 #[derive(Clone)]
-pub struct Secret(Vec<u8>, Option<Box<Self>>);
+pub struct Secret {
+    text: Vec<u8>,
+    alternate: Option<Box<Self>>,
+    is_data_public: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
+}
 
 impl std::fmt::Debug for Secret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -113,29 +118,40 @@ impl Secret {
     /// Creates a secret. An empty one proves nothing, see [`Secret::is_empty`].
     #[must_use]
     pub fn new(text: &[u8]) -> Self {
-        Self(text.to_vec(), None)
+        Self { text: text.to_vec(), alternate: None, is_data_public: None }
     }
 
     /// Also connects to nodes whose secret is `text`, unless that is empty.
     #[must_use]
     pub fn with_alternate(self, text: &[u8]) -> Self {
-        Self(self.0, (!text.is_empty()).then(|| Box::new(Self::new(text))))
+        Self { alternate: (!text.is_empty()).then(|| Box::new(Self::new(text))), ..self }
+    }
+
+    /// If this secret is empty, trusts peers of an unknown user while `is_data_public` says that any client may do
+    /// anything.
+    #[must_use]
+    pub fn waived_while(self, is_data_public: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { is_data_public: Some(Arc::new(is_data_public)), ..self }
+    }
+
+    pub(super) fn is_data_public(&self) -> bool {
+        self.is_data_public.as_ref().is_some_and(|is_public| is_public())
     }
 
     /// This secret, and the alternate one.
     pub fn each(&self) -> impl Iterator<Item = &Self> {
-        std::iter::once(self).chain(self.1.as_deref())
+        std::iter::once(self).chain(self.alternate.as_deref())
     }
 
-    /// Whether there is no secret. Then only nodes on this machine may connect.
+    /// Whether there is no secret. Then a certificate or [`local`](super::local) decides who is a member.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.text.is_empty()
     }
 
     fn mac(&self, parts: &[&[u8]]) -> Hmac<Sha256> {
         // Infallible: HMAC takes keys of any length.
-        let mut mac = match Hmac::<Sha256>::new_from_slice(&self.0) {
+        let mut mac = match Hmac::<Sha256>::new_from_slice(&self.text) {
             Ok(mac) => mac,
             Err(error) => unreachable!("Invariant: HMAC takes any key: {error}"),
         };
@@ -206,7 +222,7 @@ fn decode(bytes: &[u8; HELLO_LEN]) -> Result<Hello, Malformed> {
     })
 }
 
-fn refused(text: String) -> io::Error {
+pub(super) fn refused(text: String) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, text)
 }
 

@@ -5,28 +5,28 @@ use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
 
-use crate::forming::locate::{WRONG_SECRET, proof_of};
+use crate::forming::locate::{PROOFS_MAX, WRONG_SECRET, proof_of};
+use crate::forming::logins::{self, WRONG_PASSWORD};
 use crate::forming::terms::Terms;
 use crate::observe::Counter;
 use crate::route::{Answer, At, Call, ServerCommand};
 
 /// `RAFT.CLUSTER LOCATE proof [proof]`: the fields of INFO that a joining node needs. It sends a
-/// second proof if it has `raft-secret-alternate`.
+/// second proof if it has `raft-secret-alternate`, or a password and no secret.
 fn locate(call: &mut Call<'_>) -> Answer {
     let Some(raft) = call.node.replica.raft() else {
         return CommandError::known("ERR Raft is off on this node").into();
     };
-    if call.args.len() > 4 {
+    if call.args.len() > 2 + PROOFS_MAX {
         return CommandError::SYNTAX.into();
     }
     let parse = |text: &&[u8]| u64::from_str_radix(str::from_utf8(text).ok()?, 16).ok();
-    if !call.args[2..]
-        .iter()
-        .filter_map(parse)
-        .any(|proof| proof == proof_of(raft.peers().secret()))
-    {
+    let proofs: Vec<u64> = call.args[2..].iter().filter_map(parse).collect();
+    let knows_secret = proofs.contains(&proof_of(raft.peers().secret()));
+    if !knows_secret || !logins::admits(call.node, &proofs) {
         call.node.observe.stats.count(Counter::AuthFailures);
-        return CommandError::known(WRONG_SECRET).into();
+        return CommandError::known(if knows_secret { WRONG_PASSWORD } else { WRONG_SECRET })
+            .into();
     }
     let status = raft.monitor.status();
     let leader = status.leader.as_ref().map_or("", |(_, leader)| &leader.raft_addr);

@@ -1,0 +1,47 @@
+//! What a node without `raft-secret` proves to be told where the leader is: a password of the cluster.
+//!
+//! It keeps a server that lacks the password from joining. The Raft port has its own guard, which does not change with
+//! the passwords (`holdfast_raft::transport::local`), so a member never needs this proof to stay one.
+
+use holdfast_config::settings::TlsMode;
+use holdfast_raft::transport::handshake::Secret;
+
+use super::locate::proof_of;
+use crate::node::Node;
+
+pub(crate) const WRONG_PASSWORD: &str =
+    "WRONGPASS without raft-secret, a node needs a password of the cluster to join it";
+/// What a joining node makes of that error.
+pub(super) const ADVICE: &str = "its clients must log in, and this node has another password or none: start it \
+                                 with the current requirepass or users, or give all nodes a raft-secret";
+
+fn is_default_user_open(node: &Node) -> bool {
+    let user = node.acl.default_user();
+    user.is_enabled() && user.takes_any_password() && user.is_unrestricted()
+}
+
+/// Whether any process of this machine may do anything as a client, without a password or a certificate.
+pub(crate) fn is_data_public(node: &Node) -> bool {
+    let settings = &node.settings;
+    let has_open_tls = settings.tls_port() != 0 && settings.tls_auth_clients() != TlsMode::Yes;
+    (settings.port() != 0 || has_open_tls) && is_default_user_open(node)
+}
+
+/// One proof for each password that works on this node, beginning with those of `default`. There is none if members
+/// have a secret or certificates.
+pub(super) fn proofs(node: &Node) -> Vec<u64> {
+    if !node.settings.raft_secret().is_empty() || node.settings.raft_tls() == TlsMode::Yes {
+        return Vec::new();
+    }
+    let mut users = node.acl.all();
+    users.retain(|user| user.is_enabled());
+    users.sort_by_key(|user| !user.is_default());
+    let hashes = users.iter().flat_map(|user| user.passwords());
+    hashes.map(|hash| proof_of(&Secret::new(hash))).collect()
+}
+
+/// Whether a node that has sent these proofs has shown a password, or needs none.
+pub(crate) fn admits(node: &Node, sent: &[u64]) -> bool {
+    let own = proofs(node);
+    own.is_empty() || is_default_user_open(node) || own.iter().any(|proof| sent.contains(proof))
+}
