@@ -2,6 +2,9 @@
 //!
 //! Syncs in a row serve few clients each, and take processor time from them. So the writer waits a moment
 //! for nearly as many clients as were waiting at the end of the last sync. A lone client never waits.
+//!
+//! If all of them come back sooner than a sync takes, one sync for all is faster than two for half of them each.
+//! The writer tries that for as long as it pays.
 
 use std::time::Duration;
 
@@ -9,22 +12,98 @@ use std::time::Duration;
 /// a very fast disk, where another sync costs little, and longer on a slow one.
 const RETURN: Duration = Duration::from_micros(300);
 
-/// How many clients to wait for, and for how long at most. `waited` clients were waiting at the end of the
-/// last sync.
-pub(super) fn goal(waited: usize, sync_took: Duration) -> Option<(usize, Duration)> {
-    (waited > 1).then(|| (waited - waited / 4, RETURN.clamp(sync_took / 4, sync_took * 2)))
+/// A wait for all clients that fails wastes the time of one sync. So many syncs then go without one.
+const MISS_COST: u32 = 64;
+/// One that succeeds saves about a quarter of that time.
+const HIT_GAIN: u32 = MISS_COST / 4;
+/// A few misses in a row are forgiven, because any client is late now and then.
+const CREDIT_MAX: u32 = 4 * MISS_COST;
+
+/// What the writer waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Goal {
+    pub(super) clients: usize,
+    pub(super) timeout: Duration,
+}
+
+/// How well waiting for all clients has paid.
+#[derive(Debug, Default)]
+pub(super) struct Gathering {
+    credit: u32,
+}
+
+impl Gathering {
+    /// Calls `wait`, which tells whether its goal was met. `waited` clients were waiting at the end of the last sync.
+    pub(super) fn gather(
+        &mut self,
+        waited: usize,
+        sync_took: Duration,
+        wait: impl FnOnce(Goal) -> bool,
+    ) {
+        if waited <= 1 || sync_took.is_zero() {
+            return;
+        }
+        let moment = RETURN.clamp(sync_took / 4, sync_took * 2);
+        if self.credit < MISS_COST || sync_took <= moment {
+            wait(Goal { clients: waited - waited / 4, timeout: moment });
+            self.earn(1);
+        } else if wait(Goal { clients: waited, timeout: sync_took }) {
+            self.earn(HIT_GAIN);
+        } else {
+            self.credit -= MISS_COST;
+        }
+    }
+
+    fn earn(&mut self, credit: u32) {
+        self.credit = CREDIT_MAX.min(self.credit + credit);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// The goal of the next round, which is met or not.
+    fn round(gathering: &mut Gathering, waited: usize, sync_us: u64, hit: Hit) -> Option<Goal> {
+        let mut asked = None;
+        gathering.gather(waited, Duration::from_micros(sync_us), |goal| {
+            asked = Some(goal);
+            hit == Hit::Yes
+        });
+        asked
+    }
+
+    #[derive(PartialEq, Clone, Copy)]
+    enum Hit {
+        Yes,
+        No,
+    }
+
     #[test]
     fn it_waits_for_the_clients_of_the_last_sync_as_long_as_another_sync_would_cost() {
-        let us = Duration::from_micros;
-        assert_eq!(goal(1, us(200)), None);
-        assert_eq!(goal(2, us(200)), Some((2, RETURN)));
-        assert_eq!(goal(8, us(20)), Some((6, us(40))));
-        assert_eq!(goal(8, us(8000)), Some((6, us(2000))));
+        for (credit, waited, sync_us, expected) in [
+            (CREDIT_MAX, 1, 8000, None),
+            (CREDIT_MAX, 8, 0, None),
+            (CREDIT_MAX, 2, 200, Some((2, 300))),
+            (CREDIT_MAX, 8, 20, Some((6, 40))),
+            (CREDIT_MAX, 8, 8000, Some((8, 8000))),
+            (0, 8, 8000, Some((6, 2000))),
+        ] {
+            let goal = |(clients, us)| Goal { clients, timeout: Duration::from_micros(us) };
+            let asked = round(&mut Gathering { credit }, waited, sync_us, Hit::Yes);
+            assert_eq!(asked, expected.map(goal), "{credit} {waited} {sync_us}");
+        }
+    }
+
+    #[test]
+    fn it_goes_on_waiting_for_all_only_if_they_come() {
+        let mut gathering = Gathering::default();
+        let mut waits_for_all = |hit| {
+            let goals = (0..1000).filter_map(|_| round(&mut gathering, 8, 8000, hit));
+            goals.filter(|goal| goal.clients == 8).count()
+        };
+        assert!(waits_for_all(Hit::Yes) > 900);
+        assert!(waits_for_all(Hit::No) <= 20);
+        assert!(waits_for_all(Hit::Yes) > 900);
     }
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
 use holdfast_alloc::buffers::{Buffer, Charge};
 
+use super::gather::Goal;
 use super::log_file::LogFile;
 use super::tap::Tap;
 use crate::durations::Durations;
@@ -294,13 +294,14 @@ impl Journal {
         self.waiters.lock().remove(&client);
     }
 
-    /// Blocks until `count` clients are waiting for a sync, or `patience` has passed.
-    pub(super) fn wait_for_clients(&self, count: usize, patience: Duration) {
+    /// Blocks until enough clients are waiting for a sync, or the time is over. Returns whether they are.
+    pub(super) fn wait_for_clients(&self, Goal { clients, timeout }: Goal) -> bool {
         let mut waiters = self.waiters.lock();
-        if waiters.len() < count {
-            self.wanted.store(count, Relaxed);
-            self.gathered.wait_for(&mut waiters, patience);
+        if waiters.len() < clients {
+            self.wanted.store(clients, Relaxed);
+            self.gathered.wait_for(&mut waiters, timeout);
         }
+        waiters.len() >= clients
     }
 
     /// Wakes the clients whose target is reached; all of them while writing fails. Returns how many waited.

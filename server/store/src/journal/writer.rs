@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_alloc::buffers::{Buffer, Charge};
 
-use super::gather;
+use super::gather::Gathering;
 use super::log_file::LogFile;
 use super::queue::{Journal, OnFailure, Policy};
 
@@ -70,6 +70,7 @@ pub(super) fn run(journal: &Arc<Journal>, mut file: LogFile, on_failure: &dyn Fn
     let (mut taken, mut frames) = (Vec::new(), Vec::new());
     let (mut taken_charge, mut frames_charge) = (Charge::default(), Charge::default());
     let mut syncs = Syncs { journal, last: Instant::now(), running: None };
+    let mut gathering = Gathering::default();
     loop {
         let next = take(journal, &mut taken, &mut taken_charge, syncs.next_periodic());
         if !taken.is_empty() {
@@ -101,15 +102,9 @@ pub(super) fn run(journal: &Arc<Journal>, mut file: LogFile, on_failure: &dyn Fn
         } else {
             syncs.begin_periodic(&file);
         }
-        let goal = gather::goal(journal.wake_waiters(), took);
+        let waited = journal.wake_waiters();
         match next {
-            Next::GoOn => {
-                if let Some((clients, patience)) = goal
-                    && !patience.is_zero()
-                {
-                    journal.wait_for_clients(clients, patience);
-                }
-            }
+            Next::GoOn => gathering.gather(waited, took, |goal| journal.wait_for_clients(goal)),
             Next::Switch(other) => {
                 file.close();
                 journal.older_len.fetch_add(file.len(), Relaxed);
