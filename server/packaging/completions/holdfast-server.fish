@@ -160,7 +160,7 @@ complete --command holdfast-server --long-option raft-announce --require-paramet
 complete --command holdfast-server --long-option raft-election-timeout --require-parameter --description 'Base of the timers between members, in milliseconds'
 complete --command holdfast-server --long-option raft-wait-timeout --require-parameter --description 'Milliseconds for which a command waits for a leader and a majority'
 complete --command holdfast-server --long-option raft-compare-interval --require-parameter --description 'Seconds between two comparisons of the members'\'' data, if it has changed'
-complete --command holdfast-server --long-option redeliver-keys --require-parameter --description 'Glob patterns of the lists and sorted sets that hold jobs, empty for none'
+complete --command holdfast-server --long-option redeliver-keys --require-parameter --description 'Glob patterns of further lists and sorted sets that hold jobs'
 complete --command holdfast-server --long-option raft-snapshot-log-size --require-parameter --description 'Bytes appended to the Raft log after which a snapshot is taken'
 complete --command holdfast-server --long-option raft-stale-reads --exclusive --arguments 'yes no' --description 'Let READONLY clients read a follower'\''s data without asking the leader'
 complete --command holdfast-server --long-option raft-lease-reads --exclusive --arguments 'yes no' --description 'Let the leader answer reads without asking a majority'
