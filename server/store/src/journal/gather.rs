@@ -12,7 +12,10 @@ use std::time::Duration;
 /// a very fast disk, where another sync costs little, and longer on a slow one.
 const RETURN: Duration = Duration::from_micros(300);
 
-/// A wait for all clients that fails wastes the time of one sync. So many syncs then go without one.
+/// Each of many clients adds this much at most, if they write again at once. One that pauses is not waited for.
+const RETURN_EACH: Duration = Duration::from_micros(40);
+
+/// A wait for all clients that fails wastes up to the time of one sync. So many syncs then go without one.
 const MISS_COST: u32 = 64;
 /// One that succeeds saves about a quarter of that time.
 const HIT_GAIN: u32 = MISS_COST / 4;
@@ -26,10 +29,12 @@ pub(super) struct Goal {
     pub(super) timeout: Duration,
 }
 
-/// How well waiting for all clients has paid.
+/// What the writer has learnt from earlier syncs.
 #[derive(Debug, Default)]
 pub(super) struct Gathering {
+    /// How well waiting for all clients has paid.
     credit: u32,
+    last_sync: Duration,
 }
 
 impl Gathering {
@@ -40,14 +45,17 @@ impl Gathering {
         sync_took: Duration,
         wait: impl FnOnce(Goal) -> bool,
     ) {
+        // One stall of the disk says nothing about the next sync.
+        let sync_took = sync_took.min(std::mem::replace(&mut self.last_sync, sync_took));
         if waited <= 1 || sync_took.is_zero() {
             return;
         }
         let moment = RETURN.clamp(sync_took / 4, sync_took * 2);
-        if self.credit < MISS_COST || sync_took <= moment {
+        let for_all = sync_took.min(RETURN_EACH * u32::try_from(waited).unwrap_or(u32::MAX));
+        if self.credit < MISS_COST || for_all <= moment {
             wait(Goal { clients: waited - waited / 4, timeout: moment });
             self.earn(1);
-        } else if wait(Goal { clients: waited, timeout: sync_took }) {
+        } else if wait(Goal { clients: waited, timeout: for_all }) {
             self.earn(HIT_GAIN);
         } else {
             self.credit -= MISS_COST;
@@ -86,11 +94,15 @@ mod tests {
             (CREDIT_MAX, 8, 0, None),
             (CREDIT_MAX, 2, 200, Some((2, 300))),
             (CREDIT_MAX, 8, 20, Some((6, 40))),
-            (CREDIT_MAX, 8, 8000, Some((8, 8000))),
-            (0, 8, 8000, Some((6, 2000))),
+            (CREDIT_MAX, 8, 8000, Some((6, 2000))),
+            (CREDIT_MAX, 100, 8000, Some((100, 4000))),
+            (CREDIT_MAX, 48, 1200, Some((48, 1200))),
+            (0, 48, 1200, Some((36, 300))),
+            (CREDIT_MAX, 2, 2_000_000, Some((2, 2000))),
         ] {
             let goal = |(clients, us)| Goal { clients, timeout: Duration::from_micros(us) };
-            let asked = round(&mut Gathering { credit }, waited, sync_us, Hit::Yes);
+            let mut gathering = Gathering { credit, last_sync: Duration::from_millis(8) };
+            let asked = round(&mut gathering, waited, sync_us, Hit::Yes);
             assert_eq!(asked, expected.map(goal), "{credit} {waited} {sync_us}");
         }
     }
@@ -99,8 +111,8 @@ mod tests {
     fn it_goes_on_waiting_for_all_only_if_they_come() {
         let mut gathering = Gathering::default();
         let mut waits_for_all = |hit| {
-            let goals = (0..1000).filter_map(|_| round(&mut gathering, 8, 8000, hit));
-            goals.filter(|goal| goal.clients == 8).count()
+            let goals = (0..1000).filter_map(|_| round(&mut gathering, 48, 1200, hit));
+            goals.filter(|goal| goal.clients == 48).count()
         };
         assert!(waits_for_all(Hit::Yes) > 900);
         assert!(waits_for_all(Hit::No) <= 20);
