@@ -85,6 +85,12 @@ impl JobKeys {
     }
 }
 
+/// Whether the pop with these arguments is that of a Celery worker, which records its task on a second connection.
+#[must_use]
+pub fn is_of_celery(args: Args<'_>) -> bool {
+    args.iter().any(|arg| arg.starts_with(b"celery") || is_priority_key(arg))
+}
+
 /// The priority must end the key, because a binary key can contain the separator by chance.
 fn is_priority_key(key: &[u8]) -> bool {
     let digits = key.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();

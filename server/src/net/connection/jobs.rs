@@ -9,6 +9,8 @@ use std::task::Context;
 use std::time::Duration;
 
 use holdfast_cluster::{Delivery, DeliveryEnd};
+use holdfast_engine::command::Args;
+use holdfast_engine::job_keys::is_of_celery;
 use holdfast_resp::Output;
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -42,6 +44,9 @@ enum Transfer {
 /// Whether a worker can record its job at the other members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Members {
+    /// It uses none of them. If their failure returned its job, a worker that closes after each pop would get that job
+    /// again and again.
+    Unused,
     Answering,
     /// One is silent, or was so a moment ago.
     Silent,
@@ -64,6 +69,8 @@ pub(super) enum Sign {
 
 /// Returns `None` while the delivery goes on.
 fn decide(transfer: Transfer, sign: Sign, members: Members) -> Option<DeliveryEnd> {
+    let closed =
+        if members == Members::Unused { DeliveryEnd::Presumed } else { DeliveryEnd::Closed };
     match (transfer, sign) {
         // The connection on which a worker records its job has probably gone too.
         (_, Sign::Abort) => Some(DeliveryEnd::Failed),
@@ -77,18 +84,30 @@ fn decide(transfer: Transfer, sign: Sign, members: Members) -> Option<DeliveryEn
         }
         (Transfer::Acknowledged(_), Sign::Silence) if members == Members::Silent => None,
         (Transfer::Acknowledged(_), Sign::Silence) => Some(DeliveryEnd::Presumed),
-        (Transfer::Acknowledged(_) | Transfer::Followed(_), _) => Some(DeliveryEnd::Closed),
+        (Transfer::Acknowledged(_) | Transfer::Followed(_), _) => Some(closed),
         // Clients such as Jedis close with a reset, which takes the place of their last acknowledgement.
-        (Transfer::Unacknowledged(age), Sign::Reset) if age < ACKNOWLEDGEMENT_TIME => {
-            Some(DeliveryEnd::Closed)
-        }
+        (Transfer::Unacknowledged(age), Sign::Reset) if age < ACKNOWLEDGEMENT_TIME => Some(closed),
         (_, Sign::Reset) => Some(DeliveryEnd::Failed),
         _ => None,
     }
 }
 
+/// Jobs on their way to a worker.
+pub(super) struct WorkerDelivery {
+    delivery: Delivery,
+    may_record_elsewhere: bool,
+}
+
+impl WorkerDelivery {
+    /// `args` are those of the pop.
+    pub(super) fn new(delivery: Delivery, args: Args<'_>) -> Self {
+        Self { delivery, may_record_elsewhere: is_of_celery(args) }
+    }
+}
+
 struct JobReply {
     delivery: Delivery,
+    may_record_elsewhere: bool,
     /// The [`Output::sent_len`] at its end.
     end: u64,
     written_at: Option<Instant>,
@@ -111,9 +130,10 @@ impl JobReplies {
     }
 
     /// Adds the delivery of the reply with which the output ends.
-    pub(super) fn push(&mut self, delivery: Delivery, output: &Output) {
+    pub(super) fn push(&mut self, delivery: WorkerDelivery, output: &Output) {
+        let WorkerDelivery { delivery, may_record_elsewhere } = delivery;
         let end = output.sent_len() + output.len() as u64;
-        self.replies.push_back(JobReply { delivery, end, written_at: None });
+        self.replies.push_back(JobReply { delivery, may_record_elsewhere, end, written_at: None });
     }
 
     /// Ends the deliveries that time has decided, and has the task woken for the others. Call it after each write.
@@ -174,8 +194,13 @@ impl JobReplies {
                 Some(_) if stream.is_resending() => Transfer::Overdue,
                 Some(_) => Transfer::Unacknowledged(reply.delivery.age()),
             };
-            let is_held_up = sign == Sign::Silence && reply.delivery.may_be_held_up();
-            let members = if is_held_up { Members::Silent } else { Members::Answering };
+            let members = if !reply.may_record_elsewhere {
+                Members::Unused
+            } else if sign == Sign::Silence && reply.delivery.may_be_held_up() {
+                Members::Silent
+            } else {
+                Members::Answering
+            };
             match decide(transfer, sign, members) {
                 Some(end) => reply.delivery.end(end),
                 None => return self.replies.push_front(reply),
@@ -214,6 +239,9 @@ mod tests {
             let signs = [Sign::Silence, Sign::Command, Sign::Dismissal, Sign::Close, Sign::Reset];
             let ends = |members| signs.map(|sign| decide(transfer, sign, members));
             assert_eq!(ends(Members::Answering), expected, "{transfer:?}");
+            let presumed =
+                expected.map(|end| if end == Some(Closed) { Some(Presumed) } else { end });
+            assert_eq!(ends(Members::Unused), presumed, "{transfer:?}");
             // While a member is silent, time alone confirms nothing.
             expected[0] = None;
             assert_eq!(ends(Members::Silent), expected, "{transfer:?}");

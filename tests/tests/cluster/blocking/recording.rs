@@ -84,6 +84,19 @@ fn while_another_node_hangs_only_the_next_command_confirms_a_task() {
 }
 
 #[test]
+fn the_failure_of_another_node_repeats_no_job_of_other_workers_that_close() {
+    // On a slow machine the worker's own node can lose its majority for a moment, which repeats a job.
+    wait_until("no job is repeated", || {
+        let (mut cluster, [leader, _, other]) = three();
+        cluster.nodes[other].kill();
+        let own = &cluster.nodes[leader];
+        own.client().line("LPUSH queue:mail job");
+        assert_eq!(own.client().line("BRPOP queue:mail 0").texts(), ["queue:mail", "job"]);
+        returned_jobs(own) == 0
+    });
+}
+
+#[test]
 fn a_deploy_during_the_stop_of_another_node_repeats_nothing() {
     // On a slow machine a node can be silent for a second, which is a failure.
     wait_until("no job is repeated", || {

@@ -19,6 +19,7 @@ use holdfast_raft::runtime::tasks;
 use super::client_watch::ClientWatch;
 use super::last_ids;
 use super::queue::{CommandQueue, Sent, Slot};
+use crate::net::connection::jobs::WorkerDelivery;
 use crate::net::connection::outage::owed_replies;
 use crate::net::connection::presence::{Delay, HELD_MAX, Stage, Verdict, decide};
 use crate::net::connection::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
@@ -248,6 +249,8 @@ impl InFlight {
                 self.abandon_with(results.collect());
                 return Err(if verdict == Verdict::Close { End::Left } else { End::Reset });
             }
+            let delivery =
+                delivery.map(|delivery| WorkerDelivery::new(delivery, &sent.command.args()));
             connection.owes_reply = results.len() >= unowed + usize::from(is_refused);
             connection
                 .answer(&self.cluster, &mut sent, result, self.pipeline.take_queued())

@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_cluster::protocol::message::Publication;
-use holdfast_cluster::{
-    Cluster, CommandResult, Completion, Delivery, Queued, Reason, Refusal, liveness,
-};
+use holdfast_cluster::{Cluster, CommandResult, Completion, Queued, Reason, Refusal, liveness};
 use holdfast_commands::lock::hold::RENEW;
 use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::park_while;
 
 use super::queue::{Sent, Slot};
+use crate::net::connection::jobs::WorkerDelivery;
 use crate::net::connection::state::{Connection, End, owned};
 use crate::observe::Counter;
 use crate::route::exec::{self, Transaction};
@@ -244,7 +243,7 @@ impl Connection {
 
     /// Follows the jobs in the reply that was just written. If that was dropped, they go back.
     #[inline]
-    pub(super) fn follow_delivery(&mut self, delivery: Option<Delivery>) {
+    pub(super) fn follow_delivery(&mut self, delivery: Option<WorkerDelivery>) {
         if let Some(delivery) = delivery
             && !self.has_dropped_reply
         {

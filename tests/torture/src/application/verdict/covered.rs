@@ -75,27 +75,18 @@ pub(super) fn judge(
             }
         }
         for (id, job) in jobs.iter().filter(|(_, job)| job.copies() > 1) {
-            judge_repeats(id, job, &pops, excuses, verdict);
+            judge_repeats(id, job, excuses, verdict);
         }
         judge_losses(&jobs, &pops, history, excuses, verdict);
     }
 }
 
 /// Each further copy needs a delivery of its own that a fault has left unconfirmed.
-fn judge_repeats(
-    id: &str,
-    job: &Job<'_>,
-    pops: &[&Call],
-    excuses: &Excuses<'_>,
-    verdict: &mut Verdict,
-) {
+fn judge_repeats(id: &str, job: &Job<'_>, excuses: &Excuses<'_>, verdict: &mut Verdict) {
     let repeats = job.copies() - 1;
     let earlier = job.deliveries.iter().filter(|pop| job.has_copy_after(pop));
-    let excuse = |pop: &&Call| match excuses.for_redelivery(pop) {
-        None if is_last_of_connection(pop, pops) => excuses.for_last_job(pop),
-        excuse => excuse,
-    };
-    let found: Vec<Excuse> = earlier.filter_map(excuse).take(repeats).collect();
+    let found: Vec<Excuse> =
+        earlier.filter_map(|pop| excuses.for_redelivery(pop)).take(repeats).collect();
     if found.len() < repeats {
         return verdict.reject(
             REPEATED,
@@ -104,14 +95,6 @@ fn judge_repeats(
         );
     }
     found.into_iter().for_each(|excuse| verdict.excuse(REPEATED, excuse));
-}
-
-fn is_last_of_connection(pop: &Call, pops: &[&Call]) -> bool {
-    let later =
-        pops.iter().filter(|other| other.client == pop.client && !std::ptr::eq(**other, pop));
-    !later
-        .filter_map(|other| other.attempts.first())
-        .any(|it| Some(it.idle_since) == pop.answered())
 }
 
 /// Each loss needs a pop of its own whose worker was cut off from a healthy node while the job was in its list.

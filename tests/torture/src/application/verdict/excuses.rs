@@ -20,8 +20,6 @@ const BLOCK_MAX: Duration = Duration::from_secs(10);
 const STUCK_MAX: Duration = Duration::from_secs(5);
 /// A node must hold a command for this long before it may drop it.
 const HOLD_MIN: Duration = Duration::from_secs(2);
-/// For this long after a node has failed, the others return the job of a worker that closes.
-const FAILURE_NOTICE: Duration = Duration::from_secs(3);
 /// A follower suspects no command of a crash before it has waited this long for the reply.
 const LONG_RUN: Duration = Duration::from_millis(500);
 
@@ -39,7 +37,6 @@ pub(super) enum Reason {
     Delayed,
     Queued,
     Suspected,
-    Left,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -69,7 +66,6 @@ impl fmt::Display for Excuse {
             Reason::Delayed => "its subscriber's node was late",
             Reason::Queued => "it waited for its turn at a busy node",
             Reason::Suspected => "its leader died while it ran for long",
-            Reason::Left => "its worker left as another node failed",
         };
         write!(out, "{reason} ({})", self.cause)
     }
@@ -193,19 +189,6 @@ impl<'a> Excuses<'a> {
             (Reason::Dropped, self.cause_of_drop(pop, node, span)),
         ]);
         excuse.filter(|excuse| excuse.cause != PLANNED_STOP)
-    }
-
-    /// Which fault of another node may have kept the worker from recording this job. It must have left after the pop.
-    pub(super) fn for_last_job(&self, pop: &Call) -> Option<Excuse> {
-        let Attempt { node, span, .. } = *pop.attempts.last()?;
-        let to = self.service.settled(node, span.to);
-        let span = Span { from: span.to.saturating_sub(FAILURE_NOTICE + MARGIN), to };
-        let others = (0..NODES).filter(|other| *other != node);
-        let troubles = [Trouble::Dying, Trouble::Paused, Trouble::Hindered];
-        let incidents =
-            others.flat_map(|other| troubles.map(|it| self.incidents.during(other, it, span)));
-        let cause = incidents.flatten().map(|it| it.cause).find(|cause| *cause != PLANNED_STOP)?;
-        Some(Reason::Left.by(cause))
     }
 
     /// Until when this attempt may land without an excuse. As in Redis, it can still be on its way when it ends.

@@ -46,7 +46,7 @@ fn a_cut_from_a_healthy_node_excuses_one_loss_for_each_pop_that_it_meets() {
 
 #[test]
 fn a_repeat_needs_a_fault_of_the_node_that_has_just_delivered_the_job() {
-    let once = format!("{FETCH}; 10 w@proxy ok 1; 10 w@proxy fetch queue:q");
+    let once = format!("{FETCH}; 10 w@proxy ok 1");
     let twice = format!("{once}; 30 x@3 open 3; 30 x@3 fetch queue:q; 30 x@3 ok 1");
     let outage = || Run::outage(10.0..25.0);
     let table = [
@@ -68,16 +68,6 @@ fn a_repeat_needs_a_fault_of_the_node_that_has_just_delivered_the_job() {
         assert_eq!(run.judge(&once, "queue:q 2 1"), *expected, "row {row}");
         assert_eq!(run.judge(&twice, "queue:q 2"), *expected, "row {row}");
         assert_eq!(run.judge(&twice, "queue:q 2 1"), REPEATED, "row {row}");
-    }
-}
-
-#[test]
-fn a_fault_of_another_node_excuses_the_repeat_of_a_job_whose_worker_has_left() {
-    let left = format!("{FETCH}; 10 w@proxy ok 1");
-    let excused = "excused: covered job repeated, its worker left as another node failed (fault)";
-    assert_eq!(death(2, 10.0).judge(&left, "queue:q 2 1"), excused);
-    for run in [Run::calm().stopped(2, 10.0..11.0), death(2, 2.0), death(2, 15.0)] {
-        assert_eq!(run.judge(&left, "queue:q 2 1"), REPEATED);
     }
 }
 
