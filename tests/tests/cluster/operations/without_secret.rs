@@ -161,7 +161,7 @@ fn roll(nodes: &mut [Node], password: &str) {
 fn assert_all_serve(nodes: &[Node], password: &str) {
     for node in nodes {
         wait_until("the node takes a write", || {
-            log_in(node, "default", password).line("SET k v").is_ok()
+            log_in(node, "default", password).succeeds("SET k v")
         });
     }
 }
@@ -174,7 +174,7 @@ fn a_password_that_is_set_and_changed_splits_no_cluster() {
     cluster.nodes[2].kill();
     wait_until("the password is changed without one member", || {
         let mut client = log_in(&cluster.nodes[0], "default", "old");
-        client.line("CONFIG SET requirepass new");
+        client.attempt("CONFIG SET requirepass new");
         client.line("AUTH new").is_ok()
     });
     cluster.nodes[2].start();

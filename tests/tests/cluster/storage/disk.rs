@@ -302,10 +302,12 @@ fn with_all_disks_full_reads_and_the_way_out_stay_open() {
     }
     let mut client = cluster.client();
     // The node that has restarted may lead, and takes writes into its reserve until the others have reported.
-    wait_until("the leader knows all disks", || client.line("SET k v").is_error("MISCONF"));
+    wait_until("the leader knows all disks", || {
+        client.attempt("SET k v").is_some_and(|reply| reply.is_error("MISCONF"))
+    });
     assert!(client.line("FLUSHALL").is_ok());
     wait_until("it saves", || client.line("SAVE").is_ok());
-    wait_until("the log has made room", || client.line("SET k v").is_ok());
+    wait_until("the log has made room", || client.succeeds("SET k v"));
     drop(cluster);
 }
 
