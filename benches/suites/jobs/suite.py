@@ -165,6 +165,7 @@ def die_behind_service(queue: Queue, node: Node, endpoints: service.Endpoints) -
 
 
 def kill_behind_service(queue: Queue, node: Node, _endpoints: service.Endpoints) -> None:
+    assert isinstance(queue.cluster, ProductionCluster)
     make_busy(queue)
     events.kill(queue.cluster, node)
 

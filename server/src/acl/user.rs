@@ -106,6 +106,12 @@ impl User {
         self.unrestricted
     }
 
+    /// Whether anybody may log in as this user, and then do anything.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.is_enabled() && self.takes_any_password() && self.is_unrestricted()
+    }
+
     /// Applies one rule.
     ///
     /// # Errors

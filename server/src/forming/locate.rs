@@ -19,7 +19,7 @@ use holdfast_raft::transport::socket::{Encryption, Mode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::admission::{self, Contact};
-use super::logins::{self, WRONG_PASSWORD};
+use super::logins::{self, WRONG_PASSWORD, proof_of};
 use super::terms::Terms;
 use crate::node::Node;
 use crate::outbound::{self, Client, put_command};
@@ -31,10 +31,6 @@ const ANSWER_LEN_MAX: usize = 256 << 10;
 /// No release takes more proofs in one request.
 pub(crate) const PROOFS_MAX: usize = 2;
 pub(crate) const WRONG_SECRET: &str = "WRONGPASS raft-secret must be the same on all members";
-
-pub(crate) fn proof_of(secret: &Secret) -> u64 {
-    secret.derive(b"locate the leader")
-}
 
 /// Asks the node whose clients connect to `addr` where the leader listens for members, and checks that
 /// this node may join there. Returns the cluster's id too, or 0 if the node does not tell it.

@@ -6,7 +6,6 @@
 use holdfast_config::settings::TlsMode;
 use holdfast_raft::transport::handshake::Secret;
 
-use super::locate::proof_of;
 use crate::node::Node;
 
 pub(crate) const WRONG_PASSWORD: &str =
@@ -15,16 +14,8 @@ pub(crate) const WRONG_PASSWORD: &str =
 pub(super) const ADVICE: &str = "its clients must log in, and this node has another password or none: start it \
                                  with the current requirepass or users, or give all nodes a raft-secret";
 
-fn is_default_user_open(node: &Node) -> bool {
-    let user = node.acl.default_user();
-    user.is_enabled() && user.takes_any_password() && user.is_unrestricted()
-}
-
-/// Whether any process of this machine may do anything as a client, without a password or a certificate.
-pub(crate) fn is_data_public(node: &Node) -> bool {
-    let settings = &node.settings;
-    let has_open_tls = settings.tls_port() != 0 && settings.tls_auth_clients() != TlsMode::Yes;
-    (settings.port() != 0 || has_open_tls) && is_default_user_open(node)
+pub(crate) fn proof_of(secret: &Secret) -> u64 {
+    secret.derive(b"locate the leader")
 }
 
 /// One proof for each password that works on this node, beginning with those of `default`. There is none if members
@@ -43,5 +34,7 @@ pub(super) fn proofs(node: &Node) -> Vec<u64> {
 /// Whether a node that has sent these proofs has shown a password, or needs none.
 pub(crate) fn admits(node: &Node, sent: &[u64]) -> bool {
     let own = proofs(node);
-    own.is_empty() || is_default_user_open(node) || own.iter().any(|proof| sent.contains(proof))
+    own.is_empty()
+        || node.acl.default_user().is_open()
+        || own.iter().any(|proof| sent.contains(proof))
 }

@@ -18,7 +18,6 @@ use tokio::net::TcpListener;
 
 use super::bind_error::advice;
 use super::users::Configured;
-use crate::forming::logins;
 use crate::node::{Node, sentinel};
 use crate::observe::elections::Election;
 use crate::route::cluster::groups::{NodeFactory, attach};
@@ -87,7 +86,7 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     let guarded = Arc::clone(node);
     let secret = Secret::new(&settings.raft_secret())
         .with_alternate(&settings.raft_secret_alternate())
-        .waived_while(move || logins::is_data_public(&guarded));
+        .waived_while(move || is_data_public(&guarded));
     let announce = String::from_utf8_lossy(&settings.raft_announce()).into_owned();
     let options = Options {
         dir: raft_dir(settings),
@@ -125,6 +124,13 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
         tracing::info!("this node belongs to no cluster yet: RAFT.CLUSTER INIT or JOIN");
     }
     Ok(())
+}
+
+/// Whether any process of this machine may do anything as a client, without a password or a certificate.
+fn is_data_public(node: &Node) -> bool {
+    let settings = &node.settings;
+    let has_open_tls = settings.tls_port() != 0 && settings.tls_auth_clients() != TlsMode::Yes;
+    (settings.port() != 0 || has_open_tls) && node.acl.default_user().is_open()
 }
 
 /// Stuck links and cut paths are found by the kernel's figures of a connection, which not every system has.

@@ -43,6 +43,7 @@ const BUILD: &[&str] = &[
     "cluster/src/multi/program/reserve.rs",
     "engine/src/engine.rs",
     "engine/src/engine/compact.rs",
+    "engine/src/engine/jobs.rs",
     "engine/src/keyspace/newer.rs",
     "engine/src/keyspace/told.rs",
     "engine/src/keyspace/view/feeding.rs",
