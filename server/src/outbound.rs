@@ -18,6 +18,11 @@ pub(crate) const READ_LEN: usize = 64 * 1024;
 /// Maximum depth of nested arrays in a reply.
 const DEPTH_MAX: u32 = 8;
 
+/// The error for an unknown command repeats its arguments, which may be secret.
+pub(crate) fn without_arguments(error: &str) -> &str {
+    error.split(", with args").next().unwrap_or_default().trim_end_matches('.')
+}
+
 /// A reply in RESP2.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Reply {

@@ -9,7 +9,7 @@ use super::error::{ConfigError, Origin};
 use super::load::Draft;
 use super::migration::{self, Migration};
 use super::plan::{self, Plan};
-use super::words;
+use super::{secrets, words};
 
 /// What the command line asks for.
 #[derive(Debug)]
@@ -198,6 +198,7 @@ fn is(words: &[Vec<u8>], name: &str) -> bool {
 }
 
 fn wrong(words: &[Vec<u8>], reason: &'static str) -> ConfigError {
+    let words = secrets::hide(words);
     let text = words.iter().map(|word| String::from_utf8_lossy(word)).collect::<Vec<_>>().join(" ");
     let text = format!("--{text}");
     ConfigError::Line { place: Origin::CommandLine, text, reason: reason.into() }
@@ -281,7 +282,7 @@ fn directives(options: &[Vec<u8>]) -> Result<Vec<Vec<Vec<u8>>>, ConfigError> {
                 None => {
                     return Err(ConfigError::Line {
                         place: Origin::CommandLine,
-                        text: String::from_utf8_lossy(option).into_owned(),
+                        text: secrets::without_values(&String::from_utf8_lossy(option)),
                         reason: "an option begins with --, and a configuration file comes first; \
                                  see --help"
                             .into(),

@@ -5,6 +5,7 @@
 //! - [`value`] and [`types`]: their values; `form` and [`special`]: reading and printing them.
 //! - [`settings`]: the typed getters the rest of the server reads while serving.
 //! - [`words`] (text and quoting); `load` (files), `args` (the command line), [`plan`] (that of `--new-cluster`), [`migration`], `help`.
+//! - [`secrets`]: which arguments must not be shown.
 //! - [`commands`]: CONFIG GET and SET as pure functions; [`rewrite`]: CONFIG REWRITE.
 //!
 //! Invariant: [`Settings`] and the values CONFIG GET prints change together, under one lock.
@@ -25,6 +26,7 @@ pub mod migration;
 pub mod plan;
 mod ports;
 pub mod rewrite;
+pub mod secrets;
 pub mod settings;
 pub mod special;
 pub mod table;

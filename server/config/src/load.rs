@@ -12,6 +12,7 @@ use holdfast_engine::value::glob::{Case, glob_matches};
 
 use super::directive::{Class, Directive, Kind};
 use super::error::{ConfigError, Origin};
+use super::secrets::{self, HIDDEN};
 use super::special::{self, reason_of};
 use super::table::{find, is_sensitive, rows};
 use super::value::{Lines, Value};
@@ -39,11 +40,7 @@ impl Line {
     /// The line with only its first word, because a line that is not understood may hold a
     /// password.
     fn without_values(&self) -> Self {
-        let text = match self.text.split_once(|c: char| c.is_whitespace() || "=:\"'".contains(c)) {
-            Some((name, _)) => format!("{name} (hidden)"),
-            None => self.text.clone(),
-        };
-        Self { place: self.place.clone(), text }
+        Self { place: self.place.clone(), text: secrets::without_values(&self.text) }
     }
 
     pub(super) fn error(&self, reason: impl Into<String>) -> ConfigError {
@@ -134,14 +131,17 @@ impl Draft {
         depth: usize,
     ) -> Result<(), ConfigError> {
         let [name, rest @ ..] = words else { return Ok(()) };
-        let rest: Vec<&[u8]> = rest.iter().map(Vec::as_slice).collect();
         let mut line = Line { place, text };
+        if secrets::hide(rest) != rest {
+            line = line.without_values();
+        }
+        let rest: Vec<&[u8]> = rest.iter().map(Vec::as_slice).collect();
         let Some(index) = find(name) else {
             return self.read_statement(name, &rest, &line, depth);
         };
         let row = rows()[index];
         if row.sensitive {
-            line.text = format!("{} (hidden)", row.name);
+            line.text = format!("{} {HIDDEN}", row.name);
         }
         let pieces;
         // A single argument that holds several, as in `--save "900 1"`.
@@ -205,18 +205,22 @@ impl Draft {
                 Ok(())
             }
             (b"user", [name, ..]) => {
+                // The rules may contain passwords, and a name in quotes may contain the rules.
+                let shown = name.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+                let text = format!("user {} {HIDDEN}", String::from_utf8_lossy(shown));
+                let line = Line { place: line.place.clone(), text };
                 if self.users.iter().any(|(_, known)| known.first().is_some_and(|n| n == name)) {
                     return Err(line.error(
                         "Duplicate user found. A user can only be defined once in config files",
                     ));
                 }
-                let words = rest.iter().map(|word| word.to_vec()).collect();
-                // The rules may contain passwords.
-                let text = format!("user {} (hidden)", String::from_utf8_lossy(name));
-                self.users.push((Line { place: line.place.clone(), text }, words));
+                self.users.push((line, rest.iter().map(|word| word.to_vec()).collect()));
                 Ok(())
             }
-            (b"loadmodule", [_, ..]) => {
+            (b"loadmodule", [path, ..]) => {
+                // A module's arguments may contain passwords.
+                let text = format!("loadmodule {}", String::from_utf8_lossy(path));
+                let line = Line { place: line.place.clone(), text };
                 Err(line.error("modules cannot be loaded here: remove the line"))
             }
             (b"sentinel", _) => {

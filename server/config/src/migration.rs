@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use super::secrets::without_values;
+
 const IN: &str = "--migrate";
 const BACK: &str = "--migrate-back";
 /// The pause must cover the cut-over itself.
@@ -75,7 +77,8 @@ fn parse(
             }
             _ if arg.starts_with('-') => {
                 return Err(format!(
-                    "{arg} is no option here. Logins and TLS go into the variables that --help names"
+                    "{} is no option here. Logins and TLS go into the variables that --help names",
+                    without_values(&arg)
                 ));
             }
             _ => servers.push(arg),

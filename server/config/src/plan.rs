@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use super::config::Config;
 use super::error::{ConfigError, Origin};
 use super::load::Draft;
+use super::secrets::without_values;
 use super::special::{self, PEERS_MAX};
 use super::value::{Lines, Value};
 
@@ -158,7 +159,7 @@ impl Options {
         let mut options = BTreeMap::new();
         for words in args.chunk_by(|_, next| !next.starts_with("--")) {
             if options.insert(words[0].clone(), words[1..].to_vec()).is_some() {
-                return Err(format!("{} is given twice", words[0]));
+                return Err(format!("{} is given twice", without_values(&words[0])));
             }
         }
         Ok(Self(options))
@@ -168,7 +169,8 @@ impl Options {
         for (name, values) in &self.0 {
             if name != command && !allowed.contains(&name.as_str()) {
                 return Err(format!(
-                    "{command} does not take {name}, only {}. Put other directives into the files that it writes",
+                    "{command} does not take {}, only {}. Put other directives into the files that it writes",
+                    without_values(name),
                     allowed.join(", ")
                 ));
             }

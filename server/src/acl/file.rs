@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use holdfast_config::rewrite::replace;
+use holdfast_config::secrets::without_values;
 use holdfast_config::special::reason_of;
 use holdfast_config::words;
 
@@ -144,11 +145,9 @@ pub fn begin(users: &Users, lines: &[Vec<Vec<u8>>], aclfile: &[u8]) -> Result<()
 fn configure(users: &Users, lines: &[Vec<Vec<u8>>]) -> Result<(), String> {
     for line in lines {
         let [name, rules @ ..] = &line[..] else { continue };
-        let mut all: Vec<&[u8]> = vec![b"reset"];
-        all.extend(rules.iter().map(Vec::as_slice));
-        let user = users.set(name, &all).map_err(|error| {
-            let reason = error.text().strip_prefix("ERR ").unwrap_or(error.text());
-            format!("Error loading the ACL user '{}': {reason}", String::from_utf8_lossy(name))
+        let user = configured_user(users, name, rules).map_err(|reason| {
+            let name = without_values(&String::from_utf8_lossy(name));
+            format!("Error loading the ACL user '{name}': {reason}")
         })?;
         if !user.is_enabled() {
             tracing::info!(
@@ -157,8 +156,29 @@ fn configure(users: &Users, lines: &[Vec<Vec<u8>>]) -> Result<(), String> {
                 user.shown_name()
             );
         }
+        users.insert(Arc::new(user));
     }
     Ok(())
+}
+
+/// The user of a `user` line. An error gives the number of a rule, because a mistyped one may be a password.
+fn configured_user(users: &Users, name: &[u8], rules: &[Vec<u8>]) -> Result<User, String> {
+    if has_spaces(name) {
+        return Err("Usernames can't contain spaces or null characters".to_owned());
+    }
+    let rules: Vec<&[u8]> = rules.iter().map(Vec::as_slice).collect();
+    let rules = merge_selectors(&rules).or(Err("Unmatched parenthesis in selector definition"))?;
+    let reading = users.reading();
+    let mut user = User::new(name, &reading);
+    for (number, rule) in (1..).zip(&rules) {
+        user.apply(rule, &reading).map_err(|error| match error {
+            RuleError::Unknown => {
+                format!("Error in the rule '{}': {}", String::from_utf8_lossy(rule), error.text())
+            }
+            _ => format!("Error in rule number {number}: {}", error.text()),
+        })?;
+    }
+    Ok(user)
 }
 
 /// The `user` lines for CONFIG REWRITE. `default` is omitted if `requirepass` alone yields the same

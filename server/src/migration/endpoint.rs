@@ -1,6 +1,6 @@
 //! The address, login and TLS of one side. The last two come from the environment, because others can read a command line.
 
-use holdfast_config::words;
+use holdfast_config::{secrets, words};
 use holdfast_tls::ToolOptions;
 
 use super::error::MigrationError;
@@ -86,7 +86,8 @@ impl Endpoint {
                 "-n" | "-t" | "--tls-ciphers" => drop(value()?),
                 _ => {
                     return Err(format!(
-                        "{option} is not supported. Use -h, -p, -s, --user, --tls, --cacert, --cacertdir, --cert, --key, --sni or --insecure"
+                        "{} is not supported. Use -h, -p, -s, --user, --tls, --cacert, --cacertdir, --cert, --key, --sni or --insecure",
+                        secrets::without_values(&option)
                     ));
                 }
             }

@@ -11,7 +11,7 @@ use super::endpoint::{Endpoint, parse_address};
 use super::error::MigrationError::{self, Refused, Stopped, Unanswered};
 use super::info::Info;
 use super::stream::{Route, Stream};
-use crate::outbound::{Client, Reply, put_command};
+use crate::outbound::{Client, Reply, put_command, without_arguments};
 
 /// Time for connecting, and for each reply. A cluster without a majority answers sooner.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -212,11 +212,6 @@ fn refusal(reply: &Reply) -> Option<String> {
     let passes = ["LOADING", "BUSY", "NOMASTERLINK", "MASTERDOWN", "TRYAGAIN", "CLUSTERDOWN"];
     let is_temporary = passes.iter().any(|code| error.starts_with(code));
     (!has_run && !is_temporary).then(|| without_arguments(error).to_owned())
-}
-
-/// The error for an unknown command repeats its arguments, which may be secret.
-fn without_arguments(error: &str) -> &str {
-    error.split(", with args").next().unwrap_or_default().trim_end_matches('.')
 }
 
 /// What to check if a server does not answer.

@@ -2,6 +2,7 @@
 
 use super::wire::{Failure, Wire};
 use crate::node::Node;
+use crate::outbound::without_arguments;
 
 /// The command with which a replica tells its source about itself.
 pub(super) const REPLCONF: &[u8] = b"REPLCONF";
@@ -46,6 +47,7 @@ pub(super) fn log_in(node: &Node, wire: &mut Wire) -> Result<(), Failure> {
         }
         let answer = wire.line()?;
         if !answer.starts_with('+') {
+            let answer = without_arguments(&answer);
             return Err(Failure::Lost(format!("it refused masterauth: '{answer}'")));
         }
     }

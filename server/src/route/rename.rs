@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_config::Renaming;
+use holdfast_config::secrets::HIDDEN;
 use holdfast_engine::handler::{NAME_LEN_MAX, Renamed};
 
 /// Applies the configured names. Call it once, before any command is looked up.
@@ -29,7 +30,8 @@ fn renamed(renamings: &[Renaming]) -> Result<Renamed, String> {
         own.iter().map(|name| ((*name).to_owned(), *name)).collect();
     for (from, to) in renamings {
         let (from, to) = (lower(from), lower(to));
-        let line = |reason: &str| format!("'rename-command {from} \"{to}\"': {reason}");
+        // The new name serves as a password.
+        let line = |reason: &str| format!("'rename-command {from} {HIDDEN}': {reason}");
         let Some(name) = by_name.remove(&from) else {
             return Err(line("No such command in rename-command"));
         };
@@ -90,15 +92,15 @@ mod tests {
     fn what_cannot_be_done_is_told_with_its_line() {
         assert_eq!(
             of(&[("nosuch", "x")]),
-            Err("'rename-command nosuch \"x\"': No such command in rename-command".to_owned())
+            Err("'rename-command nosuch (hidden)': No such command in rename-command".to_owned())
         );
         assert_eq!(
             of(&[("flushall", ""), ("flushall", "x")]),
-            Err("'rename-command flushall \"x\"': No such command in rename-command".to_owned())
+            Err("'rename-command flushall (hidden)': No such command in rename-command".to_owned())
         );
         assert_eq!(
             of(&[("get", "SET")]),
-            Err("'rename-command get \"set\"': Target command name already exists".to_owned())
+            Err("'rename-command get (hidden)': Target command name already exists".to_owned())
         );
         assert!(of(&[("get", &"x".repeat(65))]).is_err_and(|error| error.contains("64 bytes")));
     }

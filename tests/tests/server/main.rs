@@ -36,6 +36,7 @@ mod redis_rs;
 mod releases;
 mod replicaof;
 mod runaway_scripts;
+mod secrets;
 mod streams;
 mod sync;
 mod tls;

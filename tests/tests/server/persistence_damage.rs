@@ -293,7 +293,7 @@ fn check_refuses_what_a_start_would() {
         (vec!["--raft", "yes", "--rename-command", "GET", "OTHER"], Some("rename-command")),
         (vec!["--raft", "yes", "--port", "60000"], Some("Raft port")),
         (vec!["--rename-command", "NOSUCH", "OTHER"], Some("No such command")),
-        (vec!["--user", "x", "nonsense"], Some("nonsense")),
+        (vec!["--user", "x", "nonsense"], Some("user 'x': Error in rule number 1")),
         (vec!["--aclfile", "users.acl"], Some("users.acl")),
     ];
     std::fs::create_dir_all(server.dir().join("member/raft/log")).unwrap();
