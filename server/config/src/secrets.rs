@@ -41,7 +41,9 @@ pub fn hide(args: &[Vec<u8>]) -> Vec<Vec<u8>> {
         if !is_first_value && arg.starts_with(b"--") {
             public_count = usize::MAX;
         }
-        let is_secret = public_count == 0 && !arg.is_empty() || is_url_with_login(arg);
+        // A lone `-` names standard input.
+        let is_value = !matches!(arg.as_slice(), b"" | b"-");
+        let is_secret = public_count == 0 && is_value || is_url_with_login(arg);
         shown.push(if is_secret { HIDDEN.into() } else { arg.clone() });
         public_count = public_count.saturating_sub(1);
         is_first_value = false;
@@ -74,7 +76,7 @@ mod tests {
     #[test]
     fn only_secrets_are_hidden() {
         for (given, shown) in [
-            ("a.conf,--port,1,--requirepass,,-", "a.conf,--port,1,--requirepass,,(hidden)"),
+            ("a.conf,--port,1,--requirepass,x,-", "a.conf,--port,1,--requirepass,(hidden),-"),
             ("--RequirePass,x,--port,1", "--RequirePass,(hidden),--port,1"),
             ("--primaryauth,--x,--port,1", "--primaryauth,(hidden),--port,1"),
             ("--requirepass,requirepass,--port,1", "--requirepass,(hidden),--port,1"),

@@ -11,6 +11,8 @@ use std::{env, io};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
+use crate::program::command_line;
+
 /// Set in the environment of a start that must not use the Raft directory.
 const WITHOUT_FILES: &str = "HOLDFAST_WITHOUT_FILES";
 
@@ -46,7 +48,8 @@ pub fn restart(files: Files) -> ! {
 fn execute(files: Files) -> io::Result<Infallible> {
     let (program, dir) = origin().as_ref().map_err(io::Error::other)?;
     let mut command = Command::new(program);
-    command.args(env::args_os().skip(1)).current_dir(dir).env_remove(WITHOUT_FILES);
+    // The file may be another release by now, so it gets the real arguments.
+    command.args(command_line::arguments()).current_dir(dir).env_remove(WITHOUT_FILES);
     if let Some(directives) = holdfast_config::standard_input() {
         // In memory, because a container passes its secrets this way.
         let input = File::from(memfd_create("directives", MemfdFlags::CLOEXEC)?);

@@ -2,6 +2,7 @@
 //!
 //! It is in the library, because a binary compiles every `async fn` that it awaits once more.
 
+pub(crate) mod command_line;
 mod directories;
 mod image;
 mod new_cluster;
@@ -28,9 +29,10 @@ const DRAIN: Duration = Duration::from_millis(200);
 /// Runs the program to its end.
 #[must_use]
 pub fn main() -> ExitCode {
+    let argv = command_line::hide_secrets();
     crate::commands::install();
     lifecycle::restart::origin();
-    let config = match Config::from_args(std::env::args_os()) {
+    let config = match argv.and_then(Config::from_args) {
         Ok(Request::Serve(config)) => *config,
         Ok(Request::RepairJournal(dir)) => return repair_journal(dir),
         Ok(Request::CheckMigration(address)) => return check_migration(&address),

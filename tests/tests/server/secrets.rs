@@ -3,8 +3,11 @@
 
 use std::fs;
 
-use holdfast_tests::program::run;
-use holdfast_tests::server::{Kind, Server};
+use holdfast_tests::client::Client;
+use holdfast_tests::process::signal;
+use holdfast_tests::program::{run, succeeded};
+use holdfast_tests::server::{Kind, Server, free_port};
+use holdfast_tests::wait::wait_until;
 
 const SECRET: &str = "sesame";
 
@@ -59,4 +62,52 @@ fn a_source_that_repeats_the_password_does_not_bring_it_into_the_log() {
     replica.wait_logged("it refused masterauth");
     let shown = replica.log() + &replica.client().line("INFO").text();
     assert!(!shown.contains(SECRET), "{shown}");
+}
+
+fn listed(pid: &str) -> String {
+    fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap().replace('\0', " ")
+}
+
+#[test]
+fn the_process_list_has_no_secret_and_all_other_arguments() {
+    let password = "--sesame \"\u{e9}\\\n";
+    let others = "--masterauth sesame1 --admin-token sesame2 --metrics-token sesame3 \
+                  --user ann on >sesame4 +ping --raft-secret sesame5sesame5sesame5 \
+                  --raft-secret-alternate sesame6sesame6sesame6";
+    for mode in [["--rename-command", "KEYS", "sesame7"], ["--raft", "yes", "--masterauth sesame8"]]
+    {
+        let args: Vec<_> =
+            ["--requirepass", password].into_iter().chain(others.split(' ')).chain(mode).collect();
+        let server = Server::start(Kind::Ours, &args);
+        let shown = listed(&server.pid().to_string());
+        assert!(!shown.contains(SECRET), "{shown}");
+        let port = server.addr().port();
+        assert!(shown.contains(&format!("holdfast-server --port {port} ")), "{shown}");
+        assert!(shown.contains("--requirepass (hidden) --masterauth (hidden) "), "{shown}");
+        let mut client = server.client();
+        assert!(client.line("AUTH (hidden)").is_error("WRONGPASS"));
+        assert!(client.cmd(&["AUTH", password]).is_ok());
+        assert_eq!(client.line("CONFIG GET admin-token").texts(), ["admin-token", "sesame2"]);
+        assert!(client.line("AUTH ann sesame4").is_ok());
+    }
+    assert!(refusal(&["--check", "--requirepass", "(hidden)"]).contains("give the real value"));
+}
+
+#[test]
+fn a_server_in_the_background_has_its_password_and_hides_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let port = free_port();
+    let args = format!(
+        "--port {port} --bind 127.0.0.1 --daemonize yes --pidfile pid --requirepass {SECRET} --dir"
+    );
+    succeeded(&run(&args.split(' ').chain(dir.path().to_str()).collect::<Vec<_>>()));
+    let connect = || Client::connect(([127, 0, 0, 1], port).into());
+    wait_until("it listens", || connect().is_ok());
+    let mut client = connect().unwrap();
+    let login = client.cmd(&["AUTH", SECRET]);
+    let pid = client.info("server", "process_id");
+    let shown = listed(&pid);
+    signal(pid.parse().unwrap(), "KILL");
+    assert!(login.is_ok(), "{login:?}");
+    assert!(shown.contains("--requirepass (hidden)") && !shown.contains(SECRET), "{shown}");
 }

@@ -9,7 +9,7 @@ const NO_ENCRYPTED_KEYS: &str = "encrypted keys cannot be read: decrypt the key 
 const NO_TLS_SESSIONS: &str = "rustls decides how sessions are resumed";
 const NO_MODULES: &str = "modules cannot be loaded";
 const NO_PINNING: &str = "threads are not pinned to cores; use taskset or systemd's CPUAffinity";
-const NO_TITLE: &str = "the process title is left as the command line";
+const NO_TITLE: &str = "the process title is the command line, without its secrets";
 
 const LOG_LEVELS: Words =
     &[("debug", 0), ("verbose", 1), ("notice", 2), ("warning", 3), ("nothing", 4)];
