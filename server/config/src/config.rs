@@ -7,9 +7,9 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::{Mutex, RwLock};
 
 use super::directive::Directive;
-use super::error::ConfigError;
+use super::error::{ConfigError, Origin};
 use super::implied;
-use super::load::{Draft, Renaming, default_of};
+use super::load::{Draft, Renaming, UserLine, default_of};
 use super::settings::Settings;
 use super::table::{find, rows};
 use super::value::{Lines, Value};
@@ -30,12 +30,12 @@ pub struct Config {
     /// Held during a whole CONFIG SET or REWRITE, so that two never interleave.
     pub(super) changing: Mutex<()>,
     path: Option<PathBuf>,
-    /// For each directive, whether a line or an option has set it.
-    given: Vec<bool>,
+    /// For each directive, the last line or option that has set it.
+    places: Vec<Option<Origin>>,
     /// Whether a CONFIG SET has named `save`.
     pub(super) has_set_save: AtomicBool,
     renamed: Vec<Renaming>,
-    users: Vec<Vec<Vec<u8>>>,
+    users: Vec<UserLine>,
     warnings: Vec<String>,
 }
 
@@ -71,10 +71,10 @@ impl Config {
             hooks: RwLock::default(),
             changing: Mutex::new(()),
             path,
-            given: draft.lines.iter().map(Option::is_some).collect(),
+            places: draft.lines.into_iter().map(|line| Some(line?.place)).collect(),
             has_set_save: AtomicBool::new(false),
             renamed: draft.renamed,
-            users: draft.users.into_iter().map(|(_, words)| words).collect(),
+            users: draft.users.into_iter().map(|(_, user)| user).collect(),
             warnings,
         }
     }
@@ -103,7 +103,13 @@ impl Config {
     /// Whether a file or the command line has set this directive, even if to its default.
     #[must_use]
     pub fn is_given(&self, name: &str) -> bool {
-        find(name.as_bytes()).is_some_and(|index| self.given[index])
+        self.place_of(name).is_some()
+    }
+
+    /// Where a file or the command line has set this directive.
+    #[must_use]
+    pub fn place_of(&self, name: &str) -> Option<&Origin> {
+        self.places[find(name.as_bytes())?].as_ref()
     }
 
     /// The `rename-command` lines, in order.
@@ -112,9 +118,9 @@ impl Config {
         &self.renamed
     }
 
-    /// The `user` lines, in order: each a name and its rules.
+    /// The `user` lines, in order.
     #[must_use]
-    pub fn users(&self) -> &[Vec<Vec<u8>>] {
+    pub fn users(&self) -> &[UserLine] {
         &self.users
     }
 

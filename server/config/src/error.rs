@@ -11,6 +11,20 @@ pub enum Origin {
     CommandLine,
 }
 
+impl Origin {
+    /// The place as a part of a sentence.
+    #[must_use]
+    pub fn shown(&self) -> String {
+        match self {
+            Self::File(path, line) if path.as_os_str() == "-" => {
+                format!("line {line} of standard input")
+            }
+            Self::File(path, line) => format!("line {line} of {}", path.display()),
+            Self::CommandLine => "the command line".to_owned(),
+        }
+    }
+}
+
 impl std::fmt::Display for Origin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

@@ -39,7 +39,7 @@ pub mod words;
 pub use args::{BackupTask, Request, Target};
 pub use config::Config;
 pub use error::{ConfigError, Origin};
-pub use load::{Renaming, standard_input};
+pub use load::{Renaming, UserLine, standard_input};
 pub use settings::Settings;
 
 /// The Redis version that we report as ours in RDB files, and to clients by default.

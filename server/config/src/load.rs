@@ -55,14 +55,23 @@ impl Line {
 /// A command's old and new name. An empty new name removes the command.
 pub type Renaming = (Vec<u8>, Vec<u8>);
 
+/// A `user` line. It has no `Debug`, because its rules may contain passwords.
+pub struct UserLine {
+    /// Where it stands.
+    pub place: Origin,
+    /// The user's name.
+    pub name: Vec<u8>,
+    /// The words after the name.
+    pub rules: Vec<Vec<u8>>,
+}
+
 /// A configuration that is still being read.
 pub(super) struct Draft {
     pub(super) values: Vec<Value>,
     /// The line that last set each value.
     pub(super) lines: Vec<Option<Line>>,
     pub(super) renamed: Vec<Renaming>,
-    /// The `user` lines, each a name and its rules.
-    pub(super) users: Vec<(Line, Vec<Vec<u8>>)>,
+    pub(super) users: Vec<(Line, UserLine)>,
     /// About the arguments that are in effect, each with the index of its directive.
     warnings: Vec<(usize, String)>,
 }
@@ -204,17 +213,19 @@ impl Draft {
                 self.renamed.push((from.to_vec(), to.to_vec()));
                 Ok(())
             }
-            (b"user", [name, ..]) => {
+            (b"user", [name, rules @ ..]) => {
                 // The rules may contain passwords, and a name in quotes may contain the rules.
                 let shown = name.split(u8::is_ascii_whitespace).next().unwrap_or_default();
                 let text = format!("user {} {HIDDEN}", String::from_utf8_lossy(shown));
                 let line = Line { place: line.place.clone(), text };
-                if self.users.iter().any(|(_, known)| known.first().is_some_and(|n| n == name)) {
+                if self.users.iter().any(|(_, known)| known.name == *name) {
                     return Err(line.error(
                         "Duplicate user found. A user can only be defined once in config files",
                     ));
                 }
-                self.users.push((line, rest.iter().map(|word| word.to_vec()).collect()));
+                let rules = rules.iter().map(|word| word.to_vec()).collect();
+                let user = UserLine { place: line.place.clone(), name: name.to_vec(), rules };
+                self.users.push((line, user));
                 Ok(())
             }
             (b"loadmodule", [path, ..]) => {

@@ -1,15 +1,18 @@
 //! Users as lines of text: in `aclfile`, and in the `user` lines of a configuration file.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use holdfast_config::rewrite::replace;
 use holdfast_config::secrets::without_values;
 use holdfast_config::special::reason_of;
-use holdfast_config::words;
+use holdfast_config::{Config, Origin, UserLine, words};
 
-use super::users::ByName;
 use super::{RuleError, User, Users, has_spaces, merge_selectors};
+
+/// Users by name, each with the number of its line.
+type Numbered = BTreeMap<Vec<u8>, (usize, Arc<User>)>;
 
 /// Replaces all users by those of a file. If the file does not name `default`, that user has all
 /// rights, and the password of `requirepass`.
@@ -17,7 +20,12 @@ use super::{RuleError, User, Users, has_spaces, merge_selectors};
 /// # Errors
 /// All errors in the file, in Redis's words. The users are then unchanged.
 pub fn load(users: &Users, path: &Path) -> Result<(), String> {
-    let read = read(users, path)?;
+    load_beside(users, path, None)
+}
+
+/// As [`load`]. An error can name the place of `requirepass`.
+fn load_beside(users: &Users, path: &Path, requirepass: Option<&Origin>) -> Result<(), String> {
+    let read = read_beside(users, path, requirepass)?;
     users.replace(read.into_iter().map(|user| (user.name().to_vec(), user)).collect());
     Ok(())
 }
@@ -27,11 +35,43 @@ pub fn load(users: &Users, path: &Path) -> Result<(), String> {
 /// # Errors
 /// As [`load`].
 pub fn read(users: &Users, path: &Path) -> Result<Vec<Arc<User>>, String> {
-    let mut all = read_named(users, path)?;
+    read_beside(users, path, None)
+}
+
+fn read_beside(
+    users: &Users,
+    path: &Path,
+    requirepass: Option<&Origin>,
+) -> Result<Vec<Arc<User>>, String> {
+    let mut all = Vec::new();
+    for (number, user) in read_numbered(users, path)? {
+        check_password(users, &user, &Origin::File(path.to_owned(), number), requirepass)?;
+        all.push(user);
+    }
     if !all.iter().any(|user| user.is_default()) {
         all.push(Arc::new(users.configured_default()));
     }
     Ok(all)
+}
+
+/// Refuses a user `default` that needs no password while `requirepass` names one. Redis's CONFIG REWRITE writes that
+/// user into the file of a server without a password, and whoever adds `requirepass` later believes that it is closed.
+fn check_password(
+    users: &Users,
+    user: &User,
+    place: &Origin,
+    requirepass: Option<&Origin>,
+) -> Result<(), String> {
+    if !user.admits_everybody() || users.configured_default().admits_everybody() {
+        return Ok(());
+    }
+    let other = requirepass.map_or_else(|| "the running configuration".to_owned(), Origin::shown);
+    Err(format!(
+        "'user default on nopass' in {} would let everybody in without the password of \
+         'requirepass' in {other}. Remove that user's line, or replace its 'nopass' by \
+         '>PASSWORD'. For a server without a password, remove 'requirepass'",
+        place.shown()
+    ))
 }
 
 /// The users that a file names.
@@ -39,6 +79,11 @@ pub fn read(users: &Users, path: &Path) -> Result<Vec<Arc<User>>, String> {
 /// # Errors
 /// As [`load`].
 pub fn read_named(users: &Users, path: &Path) -> Result<Vec<Arc<User>>, String> {
+    Ok(read_numbered(users, path)?.into_iter().map(|(_, user)| user).collect())
+}
+
+/// The users that a file names, each with the number of its line.
+fn read_numbered(users: &Users, path: &Path) -> Result<Vec<(usize, Arc<User>)>, String> {
     let shown = path.display().to_string();
     let content = std::fs::read(path).map_err(|error| {
         format!("Error loading ACLs, opening file '{shown}': {}", reason_of(&error))
@@ -46,14 +91,14 @@ pub fn read_named(users: &Users, path: &Path) -> Result<Vec<Arc<User>>, String> 
     let content = words::text_of(&content)
         .map_err(|reason| format!("Error loading ACLs, opening file '{shown}': {reason}"))?;
     let mut errors = String::new();
-    let mut by_name = ByName::new();
+    let mut by_name = Numbered::new();
     for (number, line) in content.split(|byte| *byte == b'\n').enumerate() {
         let line = line.trim_ascii();
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
         match read_line(users, line, &by_name, (&shown, number + 1)) {
-            Ok(user) => drop(by_name.insert(user.name().to_vec(), Arc::new(user))),
+            Ok(user) => drop(by_name.insert(user.name().to_vec(), (number + 1, Arc::new(user)))),
             Err(error) => {
                 errors.push_str(&error);
                 errors.extend(words::hidden_cause(line).map(|cause| format!("{cause}. ")));
@@ -71,7 +116,7 @@ pub fn read_named(users: &Users, path: &Path) -> Result<Vec<Arc<User>>, String> 
 fn read_line(
     users: &Users,
     line: &[u8],
-    known: &ByName,
+    known: &Numbered,
     (path, number): (&str, usize),
 ) -> Result<User, String> {
     let text = String::from_utf8_lossy;
@@ -134,21 +179,27 @@ pub fn save(users: &Users, path: &Path) -> std::io::Result<()> {
 ///
 /// # Errors
 /// An error in the users' rules. The server must not start then.
-pub fn begin(users: &Users, lines: &[Vec<Vec<u8>>], aclfile: &[u8]) -> Result<(), String> {
+pub fn begin(users: &Users, config: &Config) -> Result<(), String> {
+    let aclfile = config.settings().aclfile();
+    let requirepass = config.place_of("requirepass");
     if aclfile.is_empty() {
-        return configure(users, lines);
+        return configure(users, config.users(), requirepass);
     }
-    load(users, &holdfast_config::settings::path(aclfile))
+    load_beside(users, &holdfast_config::settings::path(&aclfile), requirepass)
 }
 
-/// Applies `user` lines. Each is a name and its rules.
-fn configure(users: &Users, lines: &[Vec<Vec<u8>>]) -> Result<(), String> {
-    for line in lines {
-        let [name, rules @ ..] = &line[..] else { continue };
+/// Applies `user` lines.
+fn configure(
+    users: &Users,
+    lines: &[UserLine],
+    requirepass: Option<&Origin>,
+) -> Result<(), String> {
+    for UserLine { place, name, rules } in lines {
         let user = configured_user(users, name, rules).map_err(|reason| {
             let name = without_values(&String::from_utf8_lossy(name));
-            format!("Error loading the ACL user '{name}': {reason}")
+            format!("Error loading the ACL user '{name}': {reason} (in {})", place.shown())
         })?;
+        check_password(users, &user, place, requirepass)?;
         if !user.is_enabled() {
             tracing::info!(
                 "The user '{}' is disabled (there is no 'on' modifier in the user description). \

@@ -99,6 +99,12 @@ impl User {
         self.any_password
     }
 
+    /// Whether it is `default`, and lets new connections in without a password.
+    #[must_use]
+    pub fn admits_everybody(&self) -> bool {
+        self.is_default() && self.enabled && self.any_password
+    }
+
     /// Whether it may do everything, so that checks can be skipped.
     #[inline]
     #[must_use]

@@ -13,7 +13,7 @@ use super::user::DEFAULT;
 use super::{Catalogue, Log, Reading, User, has_spaces, merge_selectors};
 
 /// Users by name.
-pub(super) type ByName = BTreeMap<Vec<u8>, Arc<User>>;
+type ByName = BTreeMap<Vec<u8>, Arc<User>>;
 
 /// The users of a server, and the log of denials.
 #[derive(Debug)]
@@ -109,8 +109,7 @@ impl Users {
     fn change<T>(&self, change: impl FnOnce(&mut ByName) -> T) -> T {
         let mut by_name = self.by_name.write();
         let result = change(&mut by_name);
-        let opens =
-            by_name.get(DEFAULT).is_some_and(|user| user.is_enabled() && user.takes_any_password());
+        let opens = by_name.get(DEFAULT).is_some_and(|user| user.admits_everybody());
         self.asks_password.store(!opens, Release);
         // Update the version last, so that a thread that sees it also finds the new users.
         self.version.fetch_add(1, Release);

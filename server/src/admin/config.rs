@@ -119,6 +119,10 @@ fn resetstat(call: &mut Call<'_>) -> Answer {
 /// `CONFIG REWRITE`
 fn rewrite_file(call: &mut Call<'_>) -> Answer {
     let node = call.node;
+    if !node.acl.asks_password() {
+        // ACL SETUSER may have removed the password, and a file with both would not start.
+        node.config.note_requirepass(b"");
+    }
     // If users have a file of their own, this one does not list them.
     let users = match node.settings.aclfile().is_empty() {
         true => crate::acl::file::configuration(&node.acl),

@@ -64,9 +64,7 @@ impl Configured {
 
     fn compare_with_directives(&self, node: &Node) {
         let lines = node.config.users();
-        let has_line = |user: &Arc<User>| {
-            lines.iter().any(|line| line.first().is_some_and(|name| **name == **user.name()))
-        };
+        let has_line = |user: &Arc<User>| lines.iter().any(|line| *line.name == **user.name());
         // Without a line, it is `default` with the password of `requirepass`.
         let (with_line, without): (Vec<_>, Vec<_>) =
             self.overridden(node).into_iter().partition(has_line);

@@ -44,8 +44,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
         tracing::error!("{error}");
         return ExitCode::FAILURE;
     }
-    let aclfile = node.settings.aclfile();
-    if let Err(error) = crate::acl::file::begin(&node.acl, node.config.users(), &aclfile) {
+    if let Err(error) = crate::acl::file::begin(&node.acl, &node.config) {
         tracing::error!("Aborting Redis startup because of ACL errors: {error}");
         return ExitCode::FAILURE;
     }

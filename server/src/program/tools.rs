@@ -30,7 +30,7 @@ pub(super) fn check(config: &Config, text: &str) -> ExitCode {
         .and_then(|of_certificates| {
             let catalogue = Catalogue::new(crate::route::table().rows());
             let users = Users::new(catalogue, Arc::clone(settings));
-            crate::acl::file::begin(&users, config.users(), &settings.aclfile())?;
+            crate::acl::file::begin(&users, config)?;
             Ok([of_certificates, warnings::of_check(config, &users)].concat())
         });
     match checked {
