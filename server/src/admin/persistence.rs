@@ -21,8 +21,8 @@ use super::raft::later;
 use super::server::timeout;
 use crate::backup;
 use crate::lifecycle::saves::{
-    After, DeletedJournal, in_background, kept_by_raft, lacks_journal, on_failure, prepare_end,
-    save_now, save_once, wait_for_place,
+    After, DeletedJournal, Purpose, in_background, kept_by_raft, lacks_journal, on_failure,
+    prepare_end, save_now, save_once, wait_for_place,
 };
 use crate::lifecycle::{limits, replicas};
 use crate::node::Node;
@@ -38,7 +38,7 @@ fn save(call: &mut Call<'_>) -> Answer {
         Err(Job::Save | Job::Rewrite) => run_long(|| wait_for_place(call.node, Job::Save)),
         Ok(()) => {}
     }
-    match run_long(|| save_now(call.node, Job::Save, After::GoesOn)) {
+    match run_long(|| save_now(call.node, Job::Save, Purpose::Backup, After::GoesOn)) {
         Ok(()) => Reply::Ok.into(),
         Err(error) => CommandError::new(format!("ERR {error}")).into(),
     }
@@ -52,7 +52,7 @@ fn bgsave(call: &mut Call<'_>) -> Answer {
         _ => return CommandError::SYNTAX.into(),
     };
     match call.node.persist.begin(Job::BackgroundSave, call.node.clock.monotonic_us()) {
-        Ok(()) => match in_background(call.node, Job::BackgroundSave) {
+        Ok(()) => match in_background(call.node, Job::BackgroundSave, Purpose::Backup) {
             Ok(cut) => {
                 // What the client changes next must not be in the file. A transaction holds the keys for which the
                 // snapshot waits.
@@ -90,7 +90,7 @@ fn bgrewriteaof(call: &mut Call<'_>) -> Answer {
     }
     let persist = &call.node.persist;
     match persist.begin(Job::Rewrite, call.node.clock.monotonic_us()) {
-        Ok(()) => match in_background(call.node, Job::Rewrite) {
+        Ok(()) => match in_background(call.node, Job::Rewrite, Purpose::Persistence) {
             Ok(_) => Reply::simple(started).into(),
             Err(error) => CommandError::new(format!("ERR {error}")).into(),
         },

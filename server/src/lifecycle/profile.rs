@@ -44,17 +44,18 @@ fn is_configured(node: &Node, user: &User) -> bool {
     !user.is_default() || user.line() != User::new_default(&node.acl.reading()).line()
 }
 
+fn line((name, value): (&str, Vec<u8>)) -> String {
+    format!("{name} {}\n", String::from_utf8_lossy(&words::quoted(&value)))
+}
+
 /// What differs from a server without any configuration. Each line is a name and one quoted value.
 pub fn of(node: &Node) -> String {
-    let users = node
-        .acl
-        .all()
-        .into_iter()
-        .filter(|user| is_configured(node, user))
-        .map(|user| ("user", user.line()));
-    let line = |(name, value): (&str, Vec<u8>)| {
-        format!("{name} {}\n", String::from_utf8_lossy(&words::quoted(&value)))
-    };
+    let users = node.acl.all().into_iter().filter(|user| is_configured(node, user));
+    users.map(|user| line(("user", user.line()))).collect::<String>() + &without_users(node)
+}
+
+/// As [`of`], for a file that must not have the hashes of passwords.
+pub fn without_users(node: &Node) -> String {
     let keyspace =
         node.groups.get().map_or(&*node.replica.engine, |all| all.home().engine()).keyspace();
     let (mut settings, rules) =
@@ -65,7 +66,7 @@ pub fn of(node: &Node) -> String {
         settings.extend((!rules.spread().is_empty()).then(|| (SPREAD, rules.spread().join(&b' '))));
     }
     let colocated = rules.prefixes().iter().map(|prefix| (COLOCATED, prefix.to_vec()));
-    users.chain(settings).chain(colocated).map(line).collect()
+    settings.into_iter().chain(colocated).map(line).collect()
 }
 
 /// Writes the files for the next start. Returns a line for the operator, or nothing.

@@ -64,6 +64,16 @@ pub(crate) enum After {
     Sealed,
 }
 
+/// Why the RDB file is saved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// SAVE or BGSAVE has asked for a backup, from which `--restore` takes the users too.
+    Backup,
+    /// The server keeps its data for its next start, which takes the users from the configuration. People pass such
+    /// files around, so it must not have the hashes of passwords.
+    Persistence,
+}
+
 /// What a backup says about its place in the log: names and values of AUX fields.
 type About = Vec<(&'static str, String)>;
 
@@ -153,20 +163,30 @@ fn write(
 }
 
 /// Saves to the RDB file. The caller has begun the job.
-pub(crate) fn save_now(node: &Arc<Node>, job: Job, after: After) -> io::Result<()> {
-    save_and_tell(node, job, after, || {})
+pub(crate) fn save_now(
+    node: &Arc<Node>,
+    job: Job,
+    purpose: Purpose,
+    after: After,
+) -> io::Result<()> {
+    save_and_tell(node, job, purpose, after, || {})
 }
 
 /// As [`save_now`]. Calls `at_cut` at the moment whose state is saved.
 fn save_and_tell(
     node: &Arc<Node>,
     job: Job,
+    purpose: Purpose,
     after: After,
     at_cut: impl FnOnce() + Send,
 ) -> io::Result<()> {
     let path = node.persist.rdb_path();
     let mut changes = 0;
-    let saved = write(node, &path, Reader::NextStart, profile::of(node), || {
+    let profile = match purpose {
+        Purpose::Backup => profile::of(node),
+        Purpose::Persistence => profile::without_users(node),
+    };
+    let saved = write(node, &path, Reader::NextStart, profile, || {
         at_cut();
         changes = node.changes.load(Relaxed);
         if after == After::Sealed {
@@ -270,7 +290,7 @@ impl Cut {
 }
 
 /// Runs a job on a thread of its own. The caller has begun it.
-pub(crate) fn in_background(node: &Arc<Node>, job: Job) -> io::Result<Cut> {
+pub(crate) fn in_background(node: &Arc<Node>, job: Job, purpose: Purpose) -> io::Result<Cut> {
     let (before_cut, cut) = mpsc::channel();
     let shared = Arc::clone(node);
     let runtime = tokio::runtime::Handle::try_current();
@@ -280,7 +300,7 @@ pub(crate) fn in_background(node: &Arc<Node>, job: Job) -> io::Result<Cut> {
         match job {
             Job::Rewrite => _ = rewrite_now(&shared),
             Job::Save | Job::BackgroundSave => {
-                drop(save_and_tell(&shared, job, After::GoesOn, || drop(before_cut)));
+                drop(save_and_tell(&shared, job, purpose, After::GoesOn, || drop(before_cut)));
             }
         }
     });
@@ -300,9 +320,9 @@ pub fn tick(node: &Arc<Node>) {
         return;
     }
     let now_us = node.clock.monotonic_us();
-    let start = |job| {
+    let start = |job, purpose| {
         if node.persist.begin(job, now_us).is_ok() {
-            let _ = in_background(node, job);
+            let _ = in_background(node, job, purpose);
         }
     };
     // Each failed rewrite leaves another log behind, so the delay grows.
@@ -310,10 +330,10 @@ pub fn tick(node: &Arc<Node>) {
     let may_rewrite = report.rewrite_failures == 0
         || now_us.saturating_sub(report.last_rewrite_try_us) > rewrite_retry_us;
     if report.rewrite_scheduled || may_rewrite && lacks_journal(node) {
-        return start(Job::Rewrite);
+        return start(Job::Rewrite, Purpose::Persistence);
     }
     if report.save_scheduled {
-        return start(Job::BackgroundSave);
+        return start(Job::BackgroundSave, Purpose::Backup);
     }
     let changes = node.changes.load(Relaxed);
     let since_s = (node.clock.now_ms() / 1000).saturating_sub(report.last_save_s);
@@ -321,7 +341,7 @@ pub fn tick(node: &Arc<Node>) {
     for point in node.settings.save_points().iter() {
         if changes >= point.changes && since_s > point.seconds && waited {
             tracing::info!("{changes} changes in {} seconds. Saving...", point.seconds);
-            return start(Job::BackgroundSave);
+            return start(Job::BackgroundSave, Purpose::Persistence);
         }
     }
     let percentage = node.settings.auto_aof_rewrite_percentage();
@@ -334,7 +354,7 @@ pub fn tick(node: &Arc<Node>) {
         && may_rewrite
     {
         tracing::info!("Starting automatic rewriting of the journal on {grown}% growth");
-        start(Job::Rewrite);
+        start(Job::Rewrite, Purpose::Persistence);
     }
 }
 
@@ -489,7 +509,7 @@ pub fn prepare_end(node: &Arc<Node>, flags: ShutdownFlags, journal: DeletedJourn
     node.pause.begin(Duration::from_micros(LAST_SAVE_US_MAX), PauseScope::Writes);
     wait_for_place(node, Job::Save);
     node.persist.cancel(false);
-    if save_now(node, Job::Save, After::Sealed).is_ok() {
+    if save_now(node, Job::Save, Purpose::Persistence, After::Sealed).is_ok() {
         node.quarantine.note_saved();
         return true;
     }
@@ -522,5 +542,5 @@ pub(crate) fn wait_for_place(node: &Node, job: Job) {
 /// Saves to the RDB file as soon as no other job is running.
 pub(crate) fn save_once(node: &Arc<Node>) -> io::Result<()> {
     wait_for_place(node, Job::Save);
-    save_now(node, Job::Save, After::GoesOn)
+    save_now(node, Job::Save, Purpose::Persistence, After::GoesOn)
 }

@@ -111,3 +111,30 @@ fn a_server_in_the_background_has_its_password_and_hides_it() {
     assert!(login.is_ok(), "{login:?}");
     assert!(shown.contains("--requirepass (hidden)") && !shown.contains(SECRET), "{shown}");
 }
+
+#[test]
+fn only_a_snapshot_that_is_asked_for_as_a_backup_has_users() {
+    let args = ["--requirepass", SECRET, "--save", "3600 1", "--rdbcompression", "no"];
+    let mut server = Server::start(Kind::Ours, &args);
+    let path = server.dir().join("dump.rdb");
+    let mut client = server.client();
+    assert!(client.cmd(&["AUTH", SECRET]).is_ok());
+    let users = client.line("ACL LIST").texts().concat();
+    let hash = users.split(' ').find_map(|word| word.strip_prefix('#')).unwrap();
+    let take = || {
+        wait_until("the file is saved", || path.exists());
+        let file = fs::read(&path).unwrap();
+        fs::remove_file(&path).unwrap();
+        String::from_utf8_lossy(&file).into_owned()
+    };
+    for (line, is_backup) in [("SAVE", true), ("FLUSHALL", false), ("BGSAVE", true)] {
+        assert!(!client.line(line).is_any_error(), "{line}");
+        assert_eq!(take().contains(hash), is_backup, "{line}");
+    }
+    wait_until("BGSAVE has ended", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
+    assert!(client.cmd(&["CONFIG", "SET", "save", "1 1"]).is_ok());
+    assert!(client.line("SET k v").is_ok());
+    assert!(!take().contains(hash), "by the rules");
+    assert_eq!(server.stop(), Some(0));
+    assert!(!take().contains(hash), "at a stop");
+}
