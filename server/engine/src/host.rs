@@ -184,6 +184,12 @@ pub trait Host: Sync {
     /// [`Flags::FILTERS_KEYS`](crate::command::Flags::FILTERS_KEYS) have a caller.
     fn may_read_key(&self, db: DbIndex, key: &[u8]) -> bool;
 
+    /// Checks that the caller may delete a key by revoking its lease.
+    ///
+    /// # Errors
+    /// `NOPERM …`
+    fn may_revoke(&self, db: DbIndex, key: &[u8]) -> Result<(), CommandError>;
+
     /// Runs a command of the server's own table that a script called (INFO, COMMAND, …).
     ///
     /// # Errors
@@ -440,6 +446,10 @@ impl<T: SimpleHost> Host for T {
 
     fn may_read_key(&self, _db: DbIndex, _key: &[u8]) -> bool {
         true
+    }
+
+    fn may_revoke(&self, _db: DbIndex, _key: &[u8]) -> Result<(), CommandError> {
+        Ok(())
     }
 
     fn server_command(&self, args: &[&[u8]]) -> Result<Reply, CommandError> {

@@ -248,6 +248,15 @@ impl User {
         self.all_selectors().any(|one| one.databases.contain(db) && one.allows_key(key, need))
     }
 
+    /// Whether one of its selectors allows both the command with this id and deleting a key.
+    #[must_use]
+    pub fn may_delete_key(&self, id: u16, db: DbIndex, key: &[u8]) -> bool {
+        let need = Need { read: false, write: true };
+        self.all_selectors().any(|one| {
+            one.allows_command(id, None) && one.databases.contain(db) && one.allows_key(key, need)
+        })
+    }
+
     /// Whether it may stay subscribed to a channel, or to a pattern of channels.
     #[must_use]
     pub fn may_listen(&self, channel: &[u8], is_pattern: bool) -> bool {

@@ -273,6 +273,10 @@ impl Host for Live<'_> {
         self.user().is_none_or(|user| user.may_read_key(db, key))
     }
 
+    fn may_revoke(&self, db: DbIndex, key: &[u8]) -> Result<(), CommandError> {
+        self.user().map_or(Ok(()), |user| rights::may_revoke(user, db, key))
+    }
+
     fn server_command(&self, args: &[&[u8]]) -> CommandResult {
         match self.runner {
             Runner::ThisNode => from_script::script_calls_server(self.node, args),

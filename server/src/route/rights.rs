@@ -4,8 +4,11 @@
 //! command runs or is queued, again at EXEC, for each call of a script, and before a blocked client
 //! is served.
 
+use std::sync::LazyLock;
+
 use holdfast_engine::CommandError;
 use holdfast_engine::command::{Args, Flags};
+use holdfast_engine::handler::LeaseUse;
 use holdfast_engine::time::DbIndex;
 
 use super::table::{Call, CommandEntry, RunBy, table};
@@ -58,7 +61,21 @@ pub(super) fn check(
 /// Whether the user's permissions still matter while a command runs, and not only before.
 #[inline]
 pub(super) fn apply_while_running(entry: &CommandEntry) -> bool {
-    matches!(entry.run, RunBy::Script) || entry.row.flags.has(Flags::FILTERS_KEYS)
+    matches!(entry.run, RunBy::Script)
+        || entry.row.flags.has(Flags::FILTERS_KEYS)
+        || entry.row.lease == Some(LeaseUse::Revokes)
+}
+
+/// Checks that a user may delete a key with LEASE.REVOKE, which does not name its keys.
+pub(super) fn may_revoke(user: &User, db: DbIndex, key: &[u8]) -> Result<(), CommandError> {
+    static ID: LazyLock<Option<u16>> = LazyLock::new(|| {
+        let mut entries = table().entries().iter();
+        entries.find(|entry| entry.row.lease == Some(LeaseUse::Revokes)).map(|entry| entry.id)
+    });
+    match ID.is_some_and(|id| user.may_delete_key(id, db, key)) {
+        true => Ok(()),
+        false => Err(CommandError::known("NOPERM No permissions to access a key")),
+    }
 }
 
 /// Why a command may not run.

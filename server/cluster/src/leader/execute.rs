@@ -21,7 +21,8 @@ use holdfast_raft::runtime::threads::{LongWork, run_copy};
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
-use crate::entry::action::Action;
+use super::revocation;
+use crate::entry::action::{Action, Answer};
 use crate::entry::batch::{self, DecodedBatch, Header, Item, Items, Proposal};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Outcome, REPLIES_LEN_MAX, Refusal, RetryReason};
@@ -444,6 +445,11 @@ impl<'a> SpeculativeExecution<'a> {
         run.note_sender(item.sender);
         if let Some(reason) = run.bounce(applied, &item.proposal, (item.db, args)) {
             return Outcome::NotExecuted(reason);
+        }
+        if let Proposal::Across { action, steps, .. } = &item.proposal
+            && let Err(error) = revocation::check(&run, action, steps)
+        {
+            return Answer::Stepped { kept: Reply::error(error).into() }.into();
         }
         let context = run.context(item.db, item.touch, tenure.next_sequence());
         let row = row.filter(|row| run.can_run(row, args));

@@ -24,6 +24,7 @@ pub(crate) mod liveness;
 mod log;
 pub(crate) mod mode;
 pub(crate) mod redelivery;
+mod revocation;
 pub(crate) mod sequence;
 pub(crate) mod service;
 mod taken;

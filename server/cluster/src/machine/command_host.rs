@@ -239,6 +239,14 @@ impl Host for CommandHost<'_> {
         self.rules.is_none() || self.ask_alike(|host| host.may_read_key(db, key))
     }
 
+    fn may_revoke(&self, db: DbIndex, key: &[u8]) -> Result<(), CommandError> {
+        // What every member runs was either checked by a leader, or logged by a release that had no such check.
+        if self.is_replica() || self.rules.is_none() {
+            return Ok(());
+        }
+        self.ask_alike(|host| host.may_revoke(db, key))
+    }
+
     fn server_command(&self, args: &[&[u8]]) -> CommandResult {
         match self.server() {
             Some(server) => server.server_command(args),

@@ -125,12 +125,14 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
 }
 
 /// `LEASE.REVOKE id`: 1, or 0 if the lease has expired. Ends all its keys at once, without
-/// lock-delay. O(N) in its keys.
+/// lock-delay, if the user may delete them all. O(N) in its keys.
 fn revoke(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let (id, now) = (id_of(args[1])?, view.now());
     let Some(lease) = view.lease(id) else { return Ok(Reply::Integer(0)) };
+    let keys = tied(view, id, lease.keys, lease.expires_at);
+    keys.iter().try_for_each(|(db, key)| view.host().may_revoke(*db, key))?;
     let selected = view.db();
-    for (db, key) in tied(view, id, lease.keys, lease.expires_at) {
+    for (db, key) in keys {
         view.select(db);
         let Ok(lock) = find(view, &key) else {
             view.remove(&key, effects);

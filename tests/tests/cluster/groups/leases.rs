@@ -1,6 +1,7 @@
 //! Leases with keys in several groups. `b`, `c`, `d` and `a` are in groups 0, 1, 2 and 3.
 
 use holdfast_tests::client::Client;
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
 use super::{alone, begin, expect, flat, form, form_with_lone_group};
@@ -79,4 +80,49 @@ fn no_reader_sees_half_of_a_revocation() {
         expect(client, "EXISTS b {b}lock", "0");
         expect(client, &format!("LEASE.REVOKE {lease}"), "0");
     });
+}
+
+#[test]
+fn a_user_revokes_only_leases_whose_keys_it_may_delete() {
+    alone(|| {
+        let mut ways = vec![
+            "LEASE.REVOKE ID",
+            "MULTI;LEASE.REVOKE ID;EXEC",
+            "EVAL return(redis.call('lease.revoke',ID)) 0",
+        ];
+        let server = Server::start(Kind::Ours, &[]);
+        revoke_as_shop(server.client(), server.client(), &ways);
+        ways.push("RAFT.ONCE shopID 1 LEASE.REVOKE ID");
+        for groups in [1, 4] {
+            let mut cluster = form(3, groups, &[]);
+            revoke_as_shop(cluster.nodes[0].client(), cluster.nodes[1].client(), &ways);
+            cluster.assert_groups_alike();
+        }
+    });
+}
+
+fn revoke_as_shop(mut admin: Client, mut shop: Client, ways: &[&str]) {
+    let (admin, shop) = (&mut admin, &mut shop);
+    // Neither the right to read nor the keys of another selector are enough.
+    expect(admin, "ACL SETUSER shop on >pw +@all ~shop:* %R~billing:* (+set ~billing:*)", "OK");
+    wait_until("the user is there", || shop.line("AUTH shop pw").is_ok());
+    for (own, foreign) in [("b", "b"), ("b", "a"), ("a", "b"), ("c", "d")] {
+        let (own, foreign) = (format!("shop:{{{own}}}"), format!("billing:{{{foreign}}}"));
+        for tie in [format!("SET {foreign} 1"), format!("LOCK.ACQUIRE {foreign} me")] {
+            let lease = shop.line("LEASE.GRANT 600000").int();
+            expect(shop, &format!("SET {own} 1 LEASE {lease}"), "OK");
+            expect(admin, &format!("{tie} LEASE {lease};EXISTS {own} {foreign}"), "2");
+            for way in ways {
+                let lines = way.replace("ID", &lease.to_string());
+                expect(shop, &lines, "-NOPERM No permissions to access a key");
+                expect(admin, &format!("EXISTS {own} {foreign}"), "2");
+            }
+            // Otherwise anybody could end a lease by tying a key to it.
+            expect(shop, &format!("LEASE.RENEW {lease}"), "600000");
+            expect(admin, &format!("LEASE.REVOKE {lease};EXISTS {own} {foreign}"), "0");
+        }
+        let lease = shop.line("LEASE.GRANT 600000").int();
+        expect(shop, &format!("SET {own} 1 LEASE {lease};LEASE.REVOKE {lease}"), "1");
+        expect(shop, &format!("EXISTS {own}"), "0");
+    }
 }
