@@ -77,6 +77,9 @@ pub(super) fn deliver_after(
         match notice {
             Notice::Event(event) => publish_event(node, &event),
             Notice::Message(message) => {
+                // Replicas get no events, because they make their own.
+                let keyspace = node.replica.engine.keyspace();
+                keyspace.tell_message(message.audience, &message.channel, &message.payload);
                 publish(
                     node,
                     message.audience,

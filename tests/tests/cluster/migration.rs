@@ -5,5 +5,6 @@ mod files;
 mod later_servers;
 mod refusals;
 mod repeats;
+mod replica_clients;
 mod replicaof;
 mod withheld;

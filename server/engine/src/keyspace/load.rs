@@ -12,7 +12,7 @@ use super::snapshot::Marks;
 use super::told::{ReplicaSink, Told};
 use super::view::View;
 use crate::context::{Context, Touch};
-use crate::effects::{Effects, EventClass, Notice};
+use crate::effects::{Audience, Effects, EventClass, Notice};
 use crate::error::CommandError;
 use crate::host::{Alone, Host};
 use crate::record::{Record, feed_of, is_lock};
@@ -66,6 +66,20 @@ impl Keyspace {
     /// replicas get.
     pub fn tell_changes(&self, on: bool) {
         self.set_hook(hooks::TELL, on);
+    }
+
+    /// Sends replicas, if there are any, a message for their subscribers. Call it after the changes that came before
+    /// the message were told.
+    pub fn tell_message(&self, audience: Audience, channel: &[u8], payload: &[u8]) {
+        if self.hooks.load(Relaxed) & hooks::TELL != 0 {
+            let command: &[u8] = match audience {
+                Audience::Channel => b"PUBLISH",
+                Audience::Shard => b"SPUBLISH",
+            };
+            let mut told = Told::default();
+            told.push(DbIndex(0), &[command, channel, payload]);
+            self.tell(&told);
+        }
     }
 
     /// Appends commands for replicas. The shards that they are about must be locked.

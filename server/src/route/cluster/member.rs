@@ -252,6 +252,7 @@ impl holdfast_cluster::host::Host for Member {
     }
 
     fn publish(&self, Publication { audience, channel, payload }: &Publication) -> u64 {
+        self.node.replica.engine.keyspace().tell_message(*audience, channel, payload);
         // The events of groups on other nodes come this way too, and are old while this node is behind.
         let may_be_old = self.node.groups.get().is_some_and(|cluster| {
             cluster.several_groups().is_some() && cluster.subscribers.is_behind()
