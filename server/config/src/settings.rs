@@ -387,6 +387,8 @@ settings! {
         min_replicas_to_write: u32 = "min-replicas-to-write",
         /// Whether clients may not write while this server is a replica.
         replica_read_only: bool = "replica-read-only",
+        /// Whether a replica answers reads while it has no link to its source.
+        replica_serve_stale_data: bool = "replica-serve-stale-data",
         /// The rank of this replica when Sentinel chooses a master; 0 for never.
         replica_priority: u32 = "replica-priority",
         /// Whether Sentinel names this replica to its clients.

@@ -115,6 +115,12 @@ impl Source {
         self.link.lock().clone()
     }
 
+    /// Whether this node's own link applies the source's changes as they come.
+    #[must_use]
+    pub fn is_up(&self) -> bool {
+        self.link.lock().as_ref().is_some_and(|link| link.stage == Stage::Up)
+    }
+
     /// Sets the source, or with `None` ends the replication. Waits until changes that are being
     /// applied are complete. `then` runs before any later change is applied.
     pub fn choose(&self, address: Option<Address>, now_us: u64, then: impl FnOnce()) -> Turn {

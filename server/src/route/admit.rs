@@ -7,9 +7,9 @@ use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_resp::{Output, encode};
 
-use super::memory;
 use super::rights::{self, Heard};
 use super::table::{At, CommandEntry, RunBy, table};
+use super::{memory, stale};
 use crate::node::Node;
 use crate::observe::CommandId;
 use crate::session::{Origin, Queue, ReplyMode, Session};
@@ -41,6 +41,9 @@ fn check(
     }
     if session.in_subscriber_mode() && !flags.has(Flags::IN_SUBSCRIBER_MODE) {
         return Err(not_for_subscribers(entry));
+    }
+    if stale::is_stale(node) {
+        stale::check(node, session, entry, args)?;
     }
     if node.persist.loading.is_active() && !flags.has(Flags::LOADING) {
         return Err(IS_LOADING);

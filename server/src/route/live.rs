@@ -1,8 +1,8 @@
 //! The engine's host: what the engine can ask and report while one command runs.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use holdfast_engine::effects::Audience;
 use holdfast_engine::host::{
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::table::{Runner, table};
 use super::track::track_reads;
-use super::{from_script, rights, tally};
+use super::{from_script, rights, stale, tally};
 use crate::acl::User;
 use crate::node::{Node, lost_locks, scripts, steady_us, tokens};
 use crate::session::tracking::{Reads, Tracked};
@@ -44,6 +44,9 @@ pub struct Live<'a> {
     script: Mutex<Option<scripts::Current>>,
     /// The journal's position after the command's own record; 0 without one.
     recorded: AtomicU64,
+    /// Whether the script began while this replica must not show its data. Only its beginning counts, so that a link
+    /// that breaks does not stop it half done.
+    is_stale: AtomicBool,
 }
 
 impl<'a> Live<'a> {
@@ -61,6 +64,7 @@ impl<'a> Live<'a> {
             bound_user: None,
             script: Mutex::new(None),
             recorded: AtomicU64::new(0),
+            is_stale: AtomicBool::new(false),
         }
     }
 
@@ -255,10 +259,15 @@ impl Host for Live<'_> {
     }
 
     fn limits_scripts(&self) -> bool {
-        self.caller.is_some()
+        let is_stale = self.sender == Sender::Client && stale::is_stale(self.node);
+        self.is_stale.store(is_stale, Relaxed);
+        self.caller.is_some() || is_stale
     }
 
     fn script_may_call(&self, args: &[&[u8]]) -> Result<(), CommandError> {
+        if self.is_stale.load(Relaxed) {
+            stale::check_call(args)?;
+        }
         match self.bound_user {
             Some(user) => rights::user_may_call(user, args),
             None => rights::script_may_call(self.node, self.caller.as_ref(), args),

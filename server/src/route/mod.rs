@@ -20,6 +20,7 @@ pub mod rename;
 pub mod replay;
 pub mod rights;
 pub mod run;
+mod stale;
 pub mod table;
 pub mod tally;
 mod track;

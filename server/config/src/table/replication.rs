@@ -36,7 +36,7 @@ pub(super) const REPLICATION: &[Directive] = &[
         .about("Password for logging in to the source of replication."),
     Directive::yes_no("replica-serve-stale-data", "yes")
         .alias("slave-serve-stale-data")
-        .inert(NO_REPLICAS),
+        .about("Answer reads while the link to the REPLICAOF source is down. With 'no', they get MASTERDOWN."),
     Directive::yes_no("replica-read-only", "yes")
         .alias("slave-read-only")
         .shared()
