@@ -24,6 +24,8 @@ pub mod followers;
 pub mod groups;
 pub mod load;
 pub mod mock_source;
+#[cfg(unix)]
+pub mod modes;
 pub mod neighbour;
 #[cfg(unix)]
 pub mod netns;
