@@ -38,6 +38,8 @@ const ROUND: Duration = Duration::from_millis(100);
 const IDLE_ROUND: Duration = Duration::from_millis(250);
 /// The same if no key expires meanwhile either.
 const EMPTY_ROUND: Duration = Duration::from_millis(500);
+/// For how long a round evicts, between the other tasks of its thread.
+const EVICTION_MAX: Duration = Duration::from_millis(25);
 /// Keys to expire before other tasks get a turn.
 const EXPIRE_STEP: usize = 256;
 /// While rounds leave expired keys behind, their steps and their time grow up to this many times.
@@ -84,7 +86,13 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         note_pauses(&node);
         node.observe.hot_keys.stop_if_due(node.clock.now_ms());
         // Evicts what commands had no time for, and what a lower `maxmemory` requires.
-        memory::evict_between_commands(&node);
+        while memory::evict_between_commands(&node) {
+            if began.elapsed() > EVICTION_MAX {
+                next_round = began + ROUND;
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
         node.eviction.note(node.is_full(), node.clock.monotonic_us());
         if node.tracking.any() {
             node.tracking.limit(&node.clients, node.settings.tracking_table_max_keys());

@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use super::memory_limits::MemoryLimit;
+
 /// Records whether eviction keeps up with `maxmemory`.
 #[derive(Debug, Default)]
 pub struct Eviction {
@@ -10,6 +12,9 @@ pub struct Eviction {
     pub(crate) exhausted: AtomicBool,
     /// Whether the data of the start has been compared with `maxmemory`.
     pub(crate) is_start_checked: AtomicBool,
+    /// The bytes in use beyond which memory counts as newly added; 0 while that is unknown. It is above
+    /// `maxmemory` while an older excess is being evicted.
+    ceiling_bytes: AtomicU64,
     /// Since when memory has been above `maxmemory`, monotonic µs; 0 while it is not.
     above_since_us: AtomicU64,
     /// The sum of earlier times above `maxmemory`, µs.
@@ -17,6 +22,23 @@ pub struct Eviction {
 }
 
 impl Eviction {
+    /// Sets the ceiling. With `None`, all that is in use at the next eviction counts as old.
+    pub(crate) fn set_ceiling(&self, bytes: Option<u64>) {
+        self.ceiling_bytes.store(bytes.unwrap_or(0), Relaxed);
+    }
+
+    /// Lowers the ceiling to the memory in use, but not below `limit`, and returns it.
+    pub(crate) fn lower_ceiling(&self, limit: MemoryLimit) -> u64 {
+        let used = holdfast_alloc::counted_memory();
+        let before = self.ceiling_bytes.load(Relaxed);
+        let ceiling = if before == 0 { used } else { before.min(used) }.max(limit.bytes);
+        if ceiling != before {
+            // If another thread has changed it meanwhile, that one's value is as good.
+            let _ = self.ceiling_bytes.compare_exchange(before, ceiling, Relaxed, Relaxed);
+        }
+        ceiling
+    }
+
     /// Records whether memory is above `maxmemory` now. Must also be called periodically.
     pub fn note(&self, is_full: bool, now_us: u64) {
         let since_us = self.above_since_us.load(Relaxed);

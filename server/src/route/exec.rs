@@ -249,7 +249,8 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
 /// data is being loaded, or the disk fails.
 fn may_run_now(node: &Arc<Node>, commands: &[Queued]) -> Result<(), CommandError> {
     let any = |wanted: fn(Flags) -> bool| commands.iter().any(|one| wanted(one.entry.row.flags));
-    if any(|flags| flags.has(Flags::DENYOOM)) && !memory::has_room(node) {
+    if any(|flags| flags.has(Flags::DENYOOM)) && !memory::has_room(node, || memory::Effort::KeepUp)
+    {
         return Err(CommandError::EXEC_OUT_OF_MEMORY);
     }
     let reason = if node.persist.loading.is_active() && any(|flags| !flags.has(Flags::LOADING)) {

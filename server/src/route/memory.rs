@@ -1,8 +1,9 @@
 //! Enforces `maxmemory` by evicting keys.
 //!
-//! Before a command that may need memory runs, the server removes what has expired, and then evicts keys
-//! for a limited time (`maxmemory-eviction-tenacity`). The command runs even if memory is still full, and
-//! the next command or the periodic work evicts more. A command is refused only if no key may be evicted.
+//! Before a command runs, the server removes what has expired, and then evicts keys. A command that may need
+//! memory evicts all that the commands before it have added. An older excess, as after `maxmemory` was
+//! lowered, is evicted for a limited time (`maxmemory-eviction-tenacity`): the command runs even if memory
+//! is still full, and the periodic work evicts more. A command is refused only if no key may be evicted.
 //! Source: <https://redis.io/docs/latest/develop/reference/eviction/>
 
 mod expired;
@@ -17,10 +18,13 @@ use std::time::Duration;
 use holdfast_cluster::Cluster;
 use holdfast_cluster::host::Memory;
 use holdfast_config::settings::EvictionPolicy;
+use holdfast_engine::command::Flags;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
+use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::keyspace::{Among, Candidate, First, Pool};
 use holdfast_engine::time::DbIndex;
+use holdfast_raft::runtime::threads::LongWork;
 
 use super::deliver;
 use super::live::Live;
@@ -34,6 +38,28 @@ use crate::observe::stats::Counter;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Meanwhile it may exceed `maxmemory` by this part of it.
 const EXCESS_PARTS: u64 = 16;
+/// After so many draws in a row without an eviction, the keys are probably locked for long.
+const VAIN_DRAWS_MAX: u32 = 64;
+
+/// How much a command evicts before it runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effort {
+    /// What `maxmemory-eviction-tenacity` leaves time for.
+    Brief,
+    /// At least what was added since the last eviction, however long that takes.
+    KeepUp,
+}
+
+impl Effort {
+    /// Only commands that may add data wait for the eviction of what others have added.
+    #[inline]
+    #[must_use]
+    pub fn of(row: &Command) -> Self {
+        let may_add = row.flags.has(Flags::DENYOOM)
+            || matches!(row.handler, Handler::Script(_)) && row.is_write();
+        if may_add { Self::KeepUp } else { Self::Brief }
+    }
+}
 
 /// Candidates for eviction that a thread keeps from one eviction to the next.
 #[derive(Debug, Default)]
@@ -50,26 +76,34 @@ thread_local! {
 /// Evicts keys if memory is full. Returns whether a command that may need memory can run.
 #[inline]
 #[must_use]
-pub fn has_room(node: &Arc<Node>) -> bool {
-    !node.is_full() || make_room(node)
+pub fn has_room(node: &Arc<Node>, effort: impl FnOnce() -> Effort) -> bool {
+    !node.is_full() || make_room(node, effort())
 }
 
 /// Evicts keys if memory is full, unless a write is running. What a script has allocated so far may be gone at its end.
-pub fn evict_between_commands(node: &Arc<Node>) {
-    if node.is_full() && !node.replica.engine.keyspace().is_being_written() {
-        make_room(node);
+/// Returns whether another call could evict more.
+pub fn evict_between_commands(node: &Arc<Node>) -> bool {
+    let limit = node.memory_limit();
+    if !limit.is_some_and(MemoryLimit::is_exceeded) {
+        node.eviction.set_ceiling(limit.map(|limit| limit.bytes));
+        return false;
     }
+    if node.replica.engine.keyspace().is_being_written() {
+        return false;
+    }
+    let before = holdfast_alloc::counted_memory();
+    make_room(node, Effort::Brief) && node.is_full() && holdfast_alloc::counted_memory() < before
 }
 
 #[cold]
-fn make_room(node: &Arc<Node>) -> bool {
+fn make_room(node: &Arc<Node>, effort: Effort) -> bool {
     if node.replica.raft().is_some_and(|raft| raft.running().is_some()) {
         // The leader evicts when it runs the command.
         return level(node) != Memory::Closed;
     }
     let mut effects = Effects::new(deliver::wanted_events(node));
     expired::remove(node, &mut effects);
-    make_room_by(node, &mut |candidate| {
+    make_room_with(node, effort, &mut |candidate| {
         let context = context::new(candidate.db, node.now(), Touch::No);
         let evicted = node.replica.engine.evict(candidate, context, &Live::new(node), &mut effects);
         // Frees the value at once. If another thread freed it later, more keys would be evicted
@@ -111,18 +145,31 @@ fn can_free_memory(node: &Node, limit: MemoryLimit) -> bool {
 
 /// As [`has_room`], with `evict` to remove a key.
 pub fn make_room_by(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
-    let made = evict_for_a_while(node, evict);
+    make_room_with(node, Effort::KeepUp, evict)
+}
+
+fn make_room_with(
+    node: &Arc<Node>,
+    effort: Effort,
+    evict: &mut dyn FnMut(&Candidate) -> bool,
+) -> bool {
+    let made = evict_for_a_while(node, effort, evict);
     node.eviction.note(node.is_full(), node.clock.monotonic_us());
     made
 }
 
-/// Evicts keys until memory suffices or the time is up. Returns `false` if no key can be evicted.
-fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
+/// Evicts keys until memory suffices or the `effort` is made. Returns `false` if no key can be evicted.
+fn evict_for_a_while(
+    node: &Arc<Node>,
+    effort: Effort,
+    evict: &mut dyn FnMut(&Candidate) -> bool,
+) -> bool {
     let Some(mut limit) = node.memory_limit().filter(|limit| limit.is_exceeded()) else {
         return true;
     };
     if node.source.is_set() {
         // A replica has the keys of its source, which evicts by its own limit.
+        node.eviction.set_ceiling(None);
         return true;
     }
     let with_excess = limit.bytes.saturating_add(limit.bytes / EXCESS_PARTS);
@@ -130,6 +177,7 @@ fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool
         return !MemoryLimit { bytes: with_excess, ..limit }.is_exceeded();
     }
     let Some(by) = order(node, limit.policy) else {
+        node.eviction.set_ceiling(None);
         if limit.evicts() {
             node.eviction.exhausted.store(true, Relaxed);
         }
@@ -145,8 +193,22 @@ fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool
     if is_shared {
         limit.bytes = with_excess;
     }
-    let goes_on = |_| limit.is_exceeded() && node.clock.monotonic_us() - began_us <= limit_us;
+    warn_if_data_does_not_fit(node);
+    let ceiling = MemoryLimit { bytes: node.eviction.lower_ceiling(limit), ..limit };
+    // The excess of a node with several groups may be in groups that other nodes lead.
+    let keeps_up = effort == Effort::KeepUp && !is_shared;
+    let mut work = LongWork::new(began_us);
+    let goes_on = |Progress { vain_draws, .. }| {
+        let now_us = node.clock.monotonic_us();
+        work.go_on(now_us);
+        if now_us - began_us <= limit_us {
+            limit.is_exceeded()
+        } else {
+            keeps_up && vain_draws < VAIN_DRAWS_MAX && ceiling.is_exceeded()
+        }
+    };
     let (_, found) = evict_while(node, by, goes_on, evict);
+    node.eviction.lower_ceiling(limit);
     let threshold_ms = node.settings.latency_monitor_threshold_ms();
     let elapsed_ms = (node.clock.monotonic_us() - began_us) / 1000;
     let unix_s = node.clock.now_ms() / 1000;
@@ -172,7 +234,8 @@ pub fn evict_keys(node: &Node, count: u32, evict: &mut dyn FnMut(&Candidate) -> 
         tries.replace(tries.get() + 1) < 2 * count
             || node.clock.monotonic_us() - began_us < LIMIT_US
     };
-    evict_while(node, by, |evicted| evicted < count && is_early(), evict).0
+    warn_if_data_does_not_fit(node);
+    evict_while(node, by, |progress| progress.evicted < count && is_early(), evict).0
 }
 
 /// Keeps a member within `maxmemory`. Runs until the process ends.
@@ -193,15 +256,21 @@ pub async fn relieve(home: Arc<Node>, cluster: Arc<Cluster>) {
     }
 }
 
-/// Evicts while `goes_on` says so for the number of keys so far. Returns that number, and whether any
-/// key is left to be evicted.
+/// How far an eviction has come.
+#[derive(Debug, Clone, Copy)]
+struct Progress {
+    evicted: u32,
+    /// The draws since the last key was evicted.
+    vain_draws: u32,
+}
+
+/// Evicts while `goes_on` says so. Returns the number of keys, and whether any key is left to be evicted.
 fn evict_while(
     node: &Node,
     by: (Among, First),
-    goes_on: impl Fn(u32) -> bool,
+    mut goes_on: impl FnMut(Progress) -> bool,
     evict: &mut dyn FnMut(&Candidate) -> bool,
 ) -> (u32, bool) {
-    warn_if_data_does_not_fit(node);
     let (evictable, samples) = (node.settings.evictable_keys(), node.settings.maxmemory_samples());
     // Checked on the very patterns that are used, because CONFIG SET may have just removed them.
     let needs_patterns = node.settings.eviction_policy() != node.settings.maxmemory_policy()
@@ -214,7 +283,8 @@ fn evict_while(
         drawn.pool.clear();
     }
     let (mut count, mut found) = (0, true);
-    while goes_on(count) {
+    let mut vain_draws = 0;
+    while goes_on(Progress { evicted: count, vain_draws }) {
         let now = node.proposal_time();
         let random = context::new(DbIndex(0), now, Touch::No).seed;
         let keyspace = node.replica.engine.keyspace();
@@ -223,6 +293,7 @@ fn evict_while(
         while !evicted && let Some(candidate) = drawn.pool.pop() {
             evicted = evict(&candidate);
         }
+        vain_draws = if evicted { 0 } else { vain_draws.saturating_add(1) };
         if evicted {
             count += 1;
             node.observe.stats.count(Counter::EvictedKeys);
@@ -286,6 +357,7 @@ pub fn warn_if_data_does_not_fit(node: &Node) {
         && !is_checked.swap(true, Relaxed)
         && let Some(limit) = MemoryLimit::of(&node.settings).filter(|limit| limit.is_exceeded())
     {
+        node.eviction.set_ceiling(None);
         tracing::warn!(
             "WARNING the data does not fit: it needs {} bytes, and 'maxmemory' is {}. By '{}', {} \
              until you raise 'maxmemory'",

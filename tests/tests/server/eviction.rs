@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use holdfast_tests::client::Client;
+use holdfast_tests::modes::each_mode;
 use holdfast_tests::server::{self, Kind, Server};
 use holdfast_tests::wait::wait_until;
 
@@ -326,4 +327,35 @@ fn bad_patterns_are_refused_and_change_nothing() {
     server.crash();
     let refusal = server.start_again(&["--evictable-keys", "it's:*"]).unwrap_err();
     assert!(refusal.contains("expected patterns"), "{refusal}");
+}
+
+/// The bytes that `maxmemory` bounds, from one reply to INFO.
+fn counted_bytes(client: &mut Client) -> i64 {
+    let info = client.line("INFO memory").text();
+    let field = |name: &str| -> i64 {
+        info.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse().unwrap()
+    };
+    field("used_memory:") - field("mem_not_counted_for_evict:")
+}
+
+/// An MSET of 1,000 keys, which are about a tenth of the limit.
+fn large_write(batch: usize) -> Vec<String> {
+    let pairs = (0..1000).flat_map(|nth| [format!("{batch}:{nth}"), "v".repeat(VALUE_LEN)]);
+    std::iter::once("MSET".to_owned()).chain(pairs).collect()
+}
+
+#[test]
+fn eviction_keeps_up_with_large_commands() {
+    each_mode(&["--maxmemory", LIMIT, "--maxmemory-policy", "allkeys-lru"], |connect| {
+        let mut client = connect();
+        for batch in 0..40 {
+            assert!(client.cmd(&large_write(batch)).is_ok());
+            let stored_bytes = client.line("DBSIZE").int() * VALUE_LEN as i64;
+            assert!(stored_bytes < LIMIT_BYTES * 5 / 4, "{stored_bytes} after {batch} commands");
+        }
+        assert!(client.line("DBSIZE").int() > 2000);
+        wait_until("the last command's excess is evicted", || {
+            counted_bytes(&mut client) < LIMIT_BYTES + LIMIT_BYTES / 16
+        });
+    });
 }

@@ -20,6 +20,8 @@ use crate::replica::{Replica, receipts};
 
 /// How often the leader checks for expired keys.
 const TICK_EVERY: Duration = Duration::from_millis(50);
+/// How often the leader evicts at one tick. By default each time takes 0.5 ms, so this is a quarter of its time.
+const EVICTIONS_PER_TICK: usize = 25;
 /// How often a member looks how fast its disk is, and the leader checks for unfinished changes of
 /// members and whether it is fit to lead.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -196,10 +198,18 @@ impl Upkeep {
             return;
         }
         expiry::run_round(&self.leader).await;
-        // What a script has allocated so far may be gone at its end.
-        if node.env().is_full() && !node.engine().keyspace().is_being_written() {
+        for _ in 0..EVICTIONS_PER_TICK {
+            // What a script has allocated so far may be gone at its end.
+            if !node.env().is_full() || node.engine().keyspace().is_being_written() {
+                return;
+            }
             self.leader.executor().prepare_tenure().await;
-            self.leader.try_run_ahead(|ahead| _ = ahead.make_room());
+            let mut may_evict = false;
+            self.leader.try_run_ahead(|ahead| may_evict = ahead.make_room());
+            if !may_evict || node.engine().keyspace().is_partial() {
+                return;
+            }
+            tokio::task::yield_now().await;
         }
     }
 }
