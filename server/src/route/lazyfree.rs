@@ -3,11 +3,12 @@
 
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::mpsc::{Sender, channel};
 
 use holdfast_alloc::buffers::Buffer;
 use holdfast_engine::record::Garbage;
+use parking_lot::Mutex;
 
 use crate::node::Node;
 
@@ -17,7 +18,38 @@ const EXCESS_PARTS: u64 = 16;
 static PENDING: AtomicU64 = AtomicU64::new(0);
 static FREED: AtomicU64 = AtomicU64::new(0);
 
-fn free(garbage: Vec<Garbage>) {
+/// The tables of flushed shards. Their size is unknown, so they count toward `maxmemory` until they are freed,
+/// and whoever finds memory full frees them first.
+static FLUSHED: Mutex<Vec<Garbage>> = Mutex::new(Vec::new());
+/// Their number, including those that are being freed.
+static FLUSHED_LEFT: AtomicU64 = AtomicU64::new(0);
+/// Locked while one of them is freed, so that others can wait for the last one.
+static FREEING: Mutex<()> = Mutex::new(());
+
+/// Whether flushed keys still take memory.
+#[must_use]
+pub fn has_flushed() -> bool {
+    FLUSHED_LEFT.load(Acquire) > 0
+}
+
+/// Frees flushed tables, one after the other, while `is_needed` says so.
+pub fn free_flushed_while(is_needed: impl Fn() -> bool) {
+    while is_needed() {
+        let _freeing = FREEING.lock();
+        let Some(table) = FLUSHED.lock().pop() else { return };
+        free([table]);
+        holdfast_alloc::settle();
+        FLUSHED_LEFT.fetch_sub(1, Release);
+    }
+}
+
+/// Frees `garbage`, and all flushed tables.
+fn free_all(garbage: Vec<Garbage>) {
+    free(garbage);
+    free_flushed_while(has_flushed);
+}
+
+fn free(garbage: impl IntoIterator<Item = Garbage>) {
     for object in garbage {
         let objects = object.objects() as u64;
         drop(object);
@@ -44,22 +76,26 @@ fn sender() -> Option<&'static Sender<Vec<Garbage>>> {
     SENDER.get().or_else(|| {
         let (sender, receiver) = channel::<Vec<Garbage>>();
         let thread = std::thread::Builder::new().name("lazyfree".to_owned());
-        thread.spawn(move || receiver.into_iter().for_each(free)).ok()?;
+        thread.spawn(move || receiver.into_iter().for_each(free_all)).ok()?;
         // If another caller was faster, this thread ends with its sender.
         Some(SENDER.get_or_init(|| sender))
     })
 }
 
 /// Passes large values to the thread that frees them.
-pub fn free_elsewhere(node: &Node, garbage: Vec<Garbage>) {
+pub fn free_elsewhere(node: &Node, mut garbage: Vec<Garbage>) {
     let sender = if is_behind(node) { None } else { sender() };
     PENDING.fetch_add(garbage.iter().map(|object| object.objects() as u64).sum(), Relaxed);
+    for table in garbage.extract_if(.., |object| matches!(object, Garbage::Table(_))) {
+        FLUSHED_LEFT.fetch_add(1, Release);
+        FLUSHED.lock().push(table);
+    }
     // If the thread is behind or could not be started, the values are freed here.
     match sender {
-        None => free(garbage),
+        None => free_all(garbage),
         Some(sender) => {
             if let Err(unsent) = sender.send(garbage) {
-                free(unsent.0);
+                free_all(unsent.0);
             }
         }
     }

@@ -24,10 +24,10 @@ use holdfast_engine::effects::Effects;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::keyspace::{Among, Candidate, First, Pool};
 use holdfast_engine::time::DbIndex;
-use holdfast_raft::runtime::threads::LongWork;
+use holdfast_raft::runtime::threads::{LongWork, run_long};
 
-use super::deliver;
 use super::live::Live;
+use super::{deliver, lazyfree};
 use crate::context;
 use crate::node::Node;
 use crate::node::agreement::EvictionScope;
@@ -116,10 +116,22 @@ fn make_room(node: &Arc<Node>, effort: Effort) -> bool {
     })
 }
 
+/// The node's limit, if more than it allows is in use even after flushed keys were freed.
+#[inline]
+fn exceeded_limit(node: &Node) -> Option<MemoryLimit> {
+    let limit = node.memory_limit().filter(|limit| limit.is_exceeded())?;
+    if lazyfree::has_flushed() {
+        // With a margin, so that a script that is admitted now still finds room at its first write.
+        let low = MemoryLimit { bytes: limit.bytes - limit.bytes / EXCESS_PARTS, ..limit };
+        run_long(|| lazyfree::free_flushed_while(|| low.is_exceeded()));
+    }
+    limit.is_exceeded().then_some(limit)
+}
+
 /// How full a member is.
 #[inline]
 pub(super) fn level(node: &Node) -> Memory {
-    let Some(limit) = node.memory_limit().filter(|limit| limit.is_exceeded()) else {
+    let Some(limit) = exceeded_limit(node) else {
         return Memory::Available;
     };
     if node.replica.raft().is_none() {
@@ -164,7 +176,7 @@ fn evict_for_a_while(
     effort: Effort,
     evict: &mut dyn FnMut(&Candidate) -> bool,
 ) -> bool {
-    let Some(mut limit) = node.memory_limit().filter(|limit| limit.is_exceeded()) else {
+    let Some(mut limit) = exceeded_limit(node) else {
         return true;
     };
     if node.source.is_set() {

@@ -233,7 +233,7 @@ impl Keyspace {
 
     /// Receives the table of a flushed shard that a snapshot still needs.
     pub(super) fn adopt(&self, capture: Box<Capture>, table: Table) {
-        self.orphans.lock().push(Orphan { capture, table });
+        self.orphans.lock().push(Orphan::new(capture, table));
     }
 }
 
@@ -370,7 +370,9 @@ impl Snapshot<'_> {
         self.large.extend(capture.large.into_iter().map(|record| (capture.origin, record)));
     }
 
-    fn emit_orphan(&mut self, Orphan { capture, table }: Orphan) {
+    fn emit_orphan(&mut self, orphan: Orphan) {
+        // The charge stays in `orphan` until the table has been freed.
+        let Orphan { capture, table, .. } = orphan;
         self.chunk.clear(capture.origin);
         for record in iterate(&table) {
             if capture.seen.contains_key(&self.keyspace.hash(record.key())) {
