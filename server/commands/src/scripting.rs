@@ -2,47 +2,35 @@
 //!
 //! A script starts with the shards of its declared keys locked. If it accesses another key, that
 //! shard is locked too if it is free. If it is busy, the script starts again with every shard locked,
-//! and so do all later runs of it. One script at a time has the [`Priority`] to wait instead. It is taken
+//! and so do all later runs of it. One script at a time has the [`Priority`](holdfast_engine::keyspace::Priority) to wait instead. It is taken
 //! at the first write, so only a script that writes beside another one keeps copies to be undone by.
 //!
 //! In one of several Raft groups a script has only the slots of its declared keys. If it needs another one,
 //! it is undone, and the cluster runs it across groups.
 
+mod caller;
+
 use std::sync::Arc;
 
 use holdfast_engine::command::{
-    Access, Args, Begin, Find, Flags, Group, KeySpec, Reach, Scope, ScriptFlags,
+    Access, Args, Begin, Find, Flags, KeySpec, Reach, Scope, ScriptFlags,
 };
 use holdfast_engine::effects::{Effects, Straying};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::{Command, Handler, Runner, ScriptError, ScriptName};
-use holdfast_engine::host::{CallEnd, ScriptKind, ScriptProgress};
-use holdfast_engine::keyspace::{Copies, Plan, Priority, View};
+use holdfast_engine::handler::{Command, Runner, ScriptError, ScriptName};
+use holdfast_engine::host::{ScriptKind, ScriptProgress};
+use holdfast_engine::keyspace::{Copies, View};
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::script::{
-    Caller, Interrupt, RespVersion, Sha, Shebang, Vm, compile, with_vm_for,
-};
+use holdfast_engine::script::{Caller, Sha, Shebang, Vm, compile, with_vm_for};
 use holdfast_engine::scripts::Script;
-use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::integer_text;
 
-use crate::keys::object::tells_use;
+use self::caller::ScriptCaller;
 
-/// As the host answers for a command that no table has.
-const UNKNOWN: CommandError = CommandError::known("ERR Unknown Redis command called from script");
 const OTHER_SLOT: CommandError = CommandError::known(
     "CROSSSLOT With several Raft groups a script can access only the slots of its declared keys: \
      declare the key, or give it the hash tag of a declared one",
 );
-/// No client sees this.
-const STARTS_AGAIN: CommandError = CommandError::known("ERR the script starts again");
-/// An entry of the Raft log holds 1 GiB, which must include the script's reply and text.
-const CHANGES_LEN_MAX: usize = 1020 << 20;
-const TOO_MANY_CHANGES: CommandError = CommandError::known(
-    "ERR the writes of one script may have up to 1020 MiB of arguments: divide the work among several scripts",
-);
-const WRONG_ARITY: CommandError =
-    CommandError::known("ERR Wrong number of args calling Redis command from script");
 
 /// Splits a script call into keys and arguments. Fails with `not_a_count` if the number of keys is
 /// not an integer.
@@ -196,7 +184,6 @@ impl Run<'_> {
         {
             return Err(error.into());
         }
-        let read_only = mode == Mode::ReadOnly || flags.is_some_and(|flags| flags.no_writes);
         let selected = view.db();
         host.script_progress(ScriptProgress::Begin(self.kind))?;
         if effects.straying == Straying::Allowed {
@@ -205,26 +192,9 @@ impl Run<'_> {
                 effects,
             );
         }
-        let mut caller = ScriptCaller {
-            engine,
-            view,
-            effects,
-            args: self.args,
-            reach: self.reach,
-            read_only,
-            may_exceed_memory: flags.is_some_and(|flags| flags.allow_oom),
-            followed: host.follows_scripts(),
-            limited: host.limits_scripts(),
-            published: false,
-            priority: None,
-            unordered: false,
-            starts_again: false,
-            has_strayed: false,
-            slots: Vec::new(),
-        };
-        let result = with_vm_for(limits, (host, caller.view.context().protocol), |vm| {
-            start(vm, &mut caller)
-        });
+        let protocol = view.context().protocol;
+        let mut caller = ScriptCaller::new(self, engine, view, effects, mode);
+        let result = with_vm_for(limits, (host, protocol), |vm| start(vm, &mut caller));
         let (starts_again, has_strayed) = (caller.starts_again, caller.has_strayed);
         drop(caller);
         if starts_again {
@@ -246,320 +216,6 @@ impl Run<'_> {
         }
         ended?;
         Ok(result?)
-    }
-}
-
-/// Runs the commands that a script calls.
-struct ScriptCaller<'a, 'k> {
-    engine: &'a dyn Runner,
-    view: &'a mut View<'k>,
-    effects: &'a mut Effects,
-    /// The whole EVAL or FCALL command.
-    args: Args<'a>,
-    reach: &'a Reach,
-    read_only: bool,
-    may_exceed_memory: bool,
-    /// Whether to report each call to the host before it runs.
-    followed: bool,
-    /// Whether the user's ACL rules restrict which commands the script may call.
-    limited: bool,
-    /// Whether the script has published a message.
-    published: bool,
-    priority: Option<Priority<'k>>,
-    /// Whether a command has returned data whose order may differ on other nodes.
-    unordered: bool,
-    /// Whether the script must start again. Its further calls are ignored.
-    starts_again: bool,
-    /// Whether that is across Raft groups, and not here with every shard locked.
-    has_strayed: bool,
-    /// The slots of the declared keys, sorted. Filled on first use.
-    slots: Vec<u16>,
-}
-
-/// What runs a command that a script called.
-enum Callee<'a> {
-    /// The caller itself, because the script has its own selected database.
-    Select(&'a [u8]),
-    /// The engine, on the script's view.
-    Engine(&'static Command),
-    /// The server.
-    Server,
-}
-
-impl ScriptCaller<'_, '_> {
-    /// Runs a command if the script may call it now. Reports the call to the host's statistics.
-    fn execute(&mut self, args: Args<'_>) -> Reply {
-        let host = self.view.host();
-        let began_ns = host.monotonic_ns();
-        let ran = self.admit(args).and_then(|callee| match callee {
-            Callee::Select(index) => Ok(self.select(index).into()),
-            Callee::Engine(row) => Ok(self.run(row, args)),
-            Callee::Server => self.view.showing_sizes(|| host.server_command(args)),
-        });
-        let took_ns = host.monotonic_ns().saturating_sub(began_ns);
-        match ran {
-            // The script will run again, and the call is counted then.
-            Err(error) if self.starts_again => Reply::error(error),
-            Err(error) => {
-                host.script_called(args, CallEnd::Rejected(&error), took_ns);
-                Reply::error(error.counted())
-            }
-            Ok(Reply::Error(error)) => {
-                host.script_called(args, CallEnd::Failed(&error), took_ns);
-                Reply::error(error.counted())
-            }
-            Ok(reply) => {
-                host.script_called(args, CallEnd::Done, took_ns);
-                reply
-            }
-        }
-    }
-
-    /// Finds what runs a command. Checks that the script may call it now, and locks the shards of
-    /// its keys.
-    fn admit<'a>(&mut self, args: Args<'a>) -> Result<Callee<'a>, CommandError> {
-        if self.limited {
-            self.view.host().script_may_call(args)?;
-        }
-        if args[0].eq_ignore_ascii_case(b"select") {
-            return match args {
-                [_, index] => Ok(Callee::Select(index)),
-                _ => Err(WRONG_ARITY),
-            };
-        }
-        let Some(row) = self.engine.find(args) else { return Ok(Callee::Server) };
-        if !row.exists_in(self.view.context().protocol) {
-            return Err(UNKNOWN);
-        }
-        if !row.accepts(args.len()) {
-            return Err(WRONG_ARITY);
-        }
-        if row.flags.has(Flags::NOSCRIPT) {
-            return Err(CommandError::known("ERR This Redis command is not allowed from script"));
-        }
-        if row.flags.has(Flags::BLOCKING)
-            && row.group == Group::Stream
-            && crate::stream::read::would_wait(args)
-            && !self.view.follows_redis_8()
-        {
-            let name = String::from_utf8_lossy(args[0]);
-            return Err(CommandError::new(format!(
-                "ERR {name} command is not allowed with BLOCK option from scripts"
-            )));
-        }
-        if row.is_write() && self.read_only {
-            return Err(CommandError::known(
-                "ERR Write commands are not allowed from read-only scripts.",
-            ));
-        }
-        if row.is_write()
-            && self.unordered
-            && self.view.host().is_replica()
-            && !self.engine.is_across_groups()
-        {
-            return Err(CommandError::known(
-                "ERR Write commands are not allowed in a cluster after a command whose reply has \
-                 no order (KEYS, SCAN, RANDOMKEY, ...)",
-            ));
-        }
-        if row.flags.has(Flags::DENYOOM)
-            && !self.may_exceed_memory
-            && !self.view.wrote()
-            && self.view.host().is_out_of_memory()
-        {
-            return Err(CommandError::OUT_OF_MEMORY);
-        }
-        if self.view.is_partial() {
-            self.check_slots(row, args)?;
-        }
-        self.hold_what_it_needs(row, args)?;
-        if matches!(row.handler, Handler::Write(_)) || row.flags.has(Flags::PUBSUB) {
-            self.check_record_len(args)?;
-            self.prepare_change(row, args)?;
-        }
-        Ok(Callee::Engine(row))
-    }
-
-    /// Refuses a write with which the script's record would be too large for the log. Memory must
-    /// not be a reason, because the script may have removed what it is about to store elsewhere.
-    fn check_record_len(&self, args: Args<'_>) -> Result<(), CommandError> {
-        let len = || args.iter().map(|arg| arg.len()).sum::<usize>();
-        match self.view.recorded_len() {
-            Some(before) if before + len() > CHANGES_LEN_MAX => Err(TOO_MANY_CHANGES),
-            _ => Ok(()),
-        }
-    }
-
-    /// Refuses a command on other slots than those of the script's declared keys. Only these are
-    /// known to belong to this Raft group, and to be locked by no transaction across groups.
-    #[cold]
-    fn check_slots(&mut self, row: &'static Command, args: Args<'_>) -> Result<(), CommandError> {
-        let (declared, _) = split(self.args, CommandError::NOT_AN_INTEGER)?;
-        let colocation = self.view.keyspace().colocation();
-        if self.slots.is_empty() {
-            self.slots = declared.iter().map(|key| colocation.slot_of(key)).collect();
-            self.slots.sort_unstable();
-        }
-        let mut is_allowed = !row.needs_all_slots(args);
-        row.each_named_key(args, |key| {
-            is_allowed &= self.slots.binary_search(&colocation.slot_of(key)).is_ok()
-        });
-        let may_stray = self.effects.straying == Straying::Allowed;
-        if may_stray && is_allowed && row.may_bury(args) {
-            self.hold_what_it_needs(row, args)?;
-            is_allowed = self.view.far_dead_letters(row, args).is_empty();
-        }
-        if may_stray && !is_allowed {
-            self.reach.note_strayed(&colocation);
-        }
-        // This says nothing about its next run, which finds the copy of the lease.
-        is_allowed &= !(may_stray && self.view.keyspace().lacks_lease(row, args, self.view.now()));
-        self.has_strayed = !is_allowed && may_stray;
-        self.starts_again = self.has_strayed;
-        if is_allowed { Ok(()) } else { Err(OTHER_SLOT) }
-    }
-
-    fn run(&mut self, row: &'static Command, args: Args<'_>) -> Reply {
-        self.unordered |= row.flags.has(Flags::UNORDERED)
-            || tells_use(row) && self.view.context().rules().access_times_bar_writes;
-        self.published |= row.flags.has(Flags::PUBSUB);
-        if self.followed {
-            self.view.host().script_calls(self.view.db(), args);
-        }
-        let result = self.engine.call_in_view(row, args, self.view, self.effects);
-        // Inside a script, a blocking command does not wait.
-        self.effects.wait = None;
-        result.into()
-    }
-
-    fn select(&mut self, index: &[u8]) -> CommandResult {
-        let index = integer_text(index).ok_or(CommandError::known("ERR invalid DB index"))?;
-        let index = u16::try_from(index).ok().filter(|index| *index < self.view.databases());
-        self.view.select(DbIndex(index.ok_or(CommandError::DB_OUT_OF_RANGE)?));
-        Ok(Reply::Ok)
-    }
-
-    /// Locks the shards that a command needs, unless the view holds them already.
-    fn hold_what_it_needs(
-        &mut self,
-        row: &'static Command,
-        args: Args<'_>,
-    ) -> Result<(), CommandError> {
-        if self.view.covers_all() {
-            return Ok(());
-        }
-        let plan = match self.engine.plan(row, args, self.view.db()) {
-            Plan::Nothing if row.flags.has(Flags::UNORDERED) => Plan::All,
-            Plan::Db(_) | Plan::All if !self.must_finish() => {
-                // That always gets all shards.
-                self.reach.note_undeclared();
-                return Err(self.start_again());
-            }
-            plan => plan,
-        };
-        self.hold(&plan)?;
-        self.view.plan_of_feeds(row, args).map_or(Ok(()), |plan| self.hold(&plan))
-    }
-
-    fn hold(&mut self, plan: &Plan) -> Result<(), CommandError> {
-        if self.view.widen(plan) {
-            return Ok(());
-        }
-        self.reach.note_undeclared();
-        if !self.must_finish() {
-            return Err(self.start_again());
-        }
-        self.view.wait_to_widen(plan);
-        Ok(())
-    }
-
-    /// Whether it has done something that cannot be taken back.
-    fn must_finish(&self) -> bool {
-        self.priority.is_some() && (self.view.wrote() || self.published)
-    }
-
-    fn start_again(&mut self) -> CommandError {
-        self.starts_again = true;
-        STARTS_AGAIN
-    }
-
-    /// Makes sure that the script can be finished or undone after this command, whose shards are locked.
-    fn prepare_change(
-        &mut self,
-        row: &'static Command,
-        args: Args<'_>,
-    ) -> Result<(), CommandError> {
-        /// Enough for an ordinary script to end, which costs less than locking every shard.
-        const ATTEMPTS: usize = 256;
-        if self.priority.is_some() || self.view.covers_all() {
-            return Ok(());
-        }
-        let mut priority = self.view.try_priority();
-        if priority.is_none() {
-            let plan = self.engine.plan(row, args, self.view.db());
-            // Tokens and leases belong to no key.
-            let mut is_cheap = row.group != Group::Lock && !matches!(plan, Plan::Db(_) | Plan::All);
-            if !row.flags.has(Flags::PUBSUB) {
-                row.each_named_key(args, |key| {
-                    is_cheap = is_cheap && self.view.is_cheap_to_undo(key)
-                });
-            }
-            if is_cheap {
-                self.view.begin_undo(Copies::All, self.effects);
-                return Ok(());
-            }
-            priority = (0..ATTEMPTS).find_map(|_| {
-                std::thread::yield_now();
-                self.view.try_priority()
-            });
-        }
-        self.priority = Some(priority.ok_or_else(|| self.start_again())?);
-        if self.effects.straying != Straying::Allowed {
-            self.view.end_undo();
-        }
-        Ok(())
-    }
-}
-
-impl Caller for ScriptCaller<'_, '_> {
-    fn call(&mut self, args: &[&[u8]]) -> Reply {
-        if self.starts_again {
-            return Reply::error(STARTS_AGAIN);
-        }
-        self.execute(args)
-    }
-
-    fn log(&mut self, level: i64, text: &[u8]) {
-        self.view.host().script_log(level, text);
-    }
-
-    fn seed(&self) -> u64 {
-        self.view.context().seed
-    }
-
-    fn clock_ns(&self) -> u64 {
-        self.view.host().monotonic_ns()
-    }
-
-    fn interrupt(&mut self, instructions: u64) -> Interrupt {
-        if self.starts_again {
-            return Interrupt::Kill(STARTS_AGAIN);
-        }
-        if let Some(error) = self.engine.failure() {
-            return Interrupt::Kill(error);
-        }
-        let wrote = self.view.wrote();
-        let progress = ScriptProgress::Running { instructions, wrote, args: self.args };
-        match self.view.host().script_progress(progress) {
-            Ok(()) => Interrupt::Continue,
-            Err(error) => Interrupt::Kill(error),
-        }
-    }
-
-    fn set_resp(&mut self, _version: RespVersion) {}
-
-    fn acl_check(&mut self, args: &[&[u8]]) -> Option<bool> {
-        self.view.host().acl_check(args)
     }
 }
 
