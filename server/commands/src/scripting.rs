@@ -204,6 +204,10 @@ impl Run<'_> {
         let ended = host.script_progress(ScriptProgress::End);
         view.select(selected);
         effects.wait = None;
+        // The script's own error also says where it has stopped.
+        if result.is_ok() || starts_again {
+            ended?;
+        }
         if has_strayed {
             effects.straying = Straying::Happened;
             return Err(OTHER_SLOT.into());
@@ -214,7 +218,6 @@ impl Run<'_> {
         if starts_again {
             return Err(ScriptError::NeedsEverything);
         }
-        ended?;
         Ok(result?)
     }
 }

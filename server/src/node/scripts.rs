@@ -25,8 +25,15 @@ struct Running {
     /// The command that started it, shortened as in SLOWLOG.
     command: Vec<Vec<u8>>,
     busy: AtomicBool,
-    wrote: AtomicBool,
-    kill: AtomicBool,
+    state: Mutex<State>,
+}
+
+/// Invariant: a script reports a write before it makes it, so one that is `Killed` has written nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Killable,
+    Writing,
+    Killed,
 }
 
 impl Running {
@@ -35,8 +42,31 @@ impl Running {
         const ARG_LEN_MAX: usize = 128;
         let cut = |arg: &&[u8]| arg[..arg.len().min(ARG_LEN_MAX)].to_vec();
         let command = args.iter().take(ARGS_MAX).map(cut).collect();
-        let [busy, wrote, kill] = [const { AtomicBool::new(false) }; 3];
-        Self { kind, since, command, busy, wrote, kill }
+        // It cannot be killed until its first report has been noted.
+        let state = Mutex::new(State::Writing);
+        Self { kind, since, command, busy: AtomicBool::new(false), state }
+    }
+
+    /// Enters a new state, unless the script was killed.
+    fn enter(&self, next: State) -> Result<(), CommandError> {
+        let mut state = self.state.lock();
+        if *state == State::Killed {
+            return Err(CommandError::known(match self.kind {
+                ScriptKind::Script => "ERR Script killed by user with SCRIPT KILL...",
+                ScriptKind::Function => "ERR Script killed by user with FUNCTION KILL...",
+            }));
+        }
+        *state = next;
+        Ok(())
+    }
+
+    /// Returns whether the script will end without a write.
+    fn kill(&self) -> bool {
+        let mut state = self.state.lock();
+        if *state == State::Killable {
+            *state = State::Killed;
+        }
+        *state == State::Killed
     }
 }
 
@@ -123,12 +153,14 @@ impl Scripts {
                 None => Ok(()),
             },
             ScriptProgress::End => {
-                if let Some(running) = place.take().and_then(|current| current.running) {
-                    let mut list = self.running();
-                    list.retain(|other| !Arc::ptr_eq(other, &running));
-                    self.count_busy(&list);
-                }
-                Ok(())
+                let Some(running) = place.take().and_then(|current| current.running) else {
+                    return Ok(());
+                };
+                let mut list = self.running();
+                list.retain(|other| !Arc::ptr_eq(other, &running));
+                self.count_busy(&list);
+                // A killed script must fail even now, or it might start again and write.
+                running.enter(State::Writing)
             }
         }
     }
@@ -156,14 +188,7 @@ impl Scripts {
             self.running().push(Arc::clone(&running));
             running
         });
-        running.wrote.store(wrote, Release);
-        // The order to kill it rests on its last report, and it may have written since.
-        if running.kill.load(Acquire) && !wrote {
-            return Err(CommandError::known(match kind {
-                ScriptKind::Script => "ERR Script killed by user with SCRIPT KILL...",
-                ScriptKind::Function => "ERR Script killed by user with FUNCTION KILL...",
-            }));
-        }
+        running.enter(if wrote { State::Writing } else { State::Killable })?;
         let limit = self.settings.lua_instruction_limit();
         if limit > 0 && instructions > limit {
             return Err(CommandError::new(format!(
@@ -210,13 +235,8 @@ impl Scripts {
                 ScriptKind::Function => CommandError::BUSY_SCRIPT,
             });
         }
-        let running = running.iter().filter(|script| script.kind == kind);
-        let mut any = false;
-        for script in running.filter(|script| !script.wrote.load(Acquire)) {
-            script.kill.store(true, Release);
-            any = true;
-        }
-        if any {
+        let killed = running.iter().filter(|script| script.kind == kind && script.kill()).count();
+        if killed > 0 {
             return Ok(());
         }
         Err(CommandError::known(

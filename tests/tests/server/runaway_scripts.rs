@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::modes::each_mode;
 use holdfast_tests::server::{self, Kind, Server};
 use holdfast_tests::wait::wait_until;
 
@@ -200,6 +201,43 @@ fn a_script_that_has_written_is_not_killed() {
         c.send(&["SHUTDOWN", "NOSAVE"]).unwrap();
         assert_eq!(server.wait_exit(SOON), Some(0));
     });
+}
+
+#[test]
+fn a_script_that_is_killed_during_a_slow_read_writes_nothing() {
+    const FILL: &str = "for i = 1, 50000 do redis.call('sadd', KEYS[1], 'm' .. i) end";
+    // The loop makes the server notice the script. No instruction is counted during the read.
+    const READS_THEN_WRITES: &str = "for i = 1, 12000 do end \
+        redis.call('sunioncard', 2, KEYS[1], KEYS[1]) redis.pcall('set', KEYS[2], 1) return 1";
+    each_mode(&[], |connect| {
+        let (mut killer, mut runner) = (connect(), connect());
+        assert!(runner.cmd(&["EVAL", FILL, "1", "set"]).is_nil());
+        let mut kills = 0;
+        wait_until("three scripts are killed", || {
+            runner.line("DEL written");
+            runner.send(&["EVAL", READS_THEN_WRITES, "2", "set", "written"]).unwrap();
+            let mut is_killed = false;
+            let reply = loop {
+                is_killed = is_killed || killer.line("SCRIPT KILL").is_ok();
+                if let Received::Reply(reply) = runner.receive(Duration::from_millis(1)) {
+                    break reply;
+                }
+            };
+            assert_eq!(runner.line("GET written").is_nil(), is_killed, "{reply:?}");
+            assert_eq!(reply.is_error("ERR Script killed by user"), is_killed, "{reply:?}");
+            kills += usize::from(is_killed);
+            kills == 3
+        });
+    });
+}
+
+#[test]
+fn a_script_whose_writes_change_nothing_is_killed() {
+    let server = Server::start(Kind::Ours, &[]);
+    let (mut killer, mut runner) = (server.client(), server.client());
+    runner.send(&["EVAL", "while not redis.call('lpop', KEYS[1]) do end", "1", "k"]).unwrap();
+    wait_until("SCRIPT KILL finds it between two calls", || killer.line("SCRIPT KILL").is_ok());
+    assert!(runner.read().is_error("ERR Script killed by user"));
 }
 
 #[test]

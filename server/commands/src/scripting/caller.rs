@@ -49,8 +49,17 @@ pub(super) struct ScriptCaller<'a, 'k> {
     pub(super) starts_again: bool,
     /// Whether that is across Raft groups, and not here with every shard locked.
     pub(super) has_strayed: bool,
+    /// The instructions at its last report. Before the first report it cannot be killed.
+    instructions: Option<u64>,
     /// The slots of the declared keys, sorted. Filled on first use.
     slots: Vec<u16>,
+}
+
+/// Whether a script is about to write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Writes {
+    Now,
+    NotNow,
 }
 
 /// What runs a command that a script called.
@@ -87,6 +96,7 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
             unordered: false,
             starts_again: false,
             has_strayed: false,
+            instructions: None,
             slots: Vec::new(),
         }
     }
@@ -181,7 +191,21 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
             self.check_record_len(args)?;
             self.prepare_change(row, args)?;
         }
+        if matches!(row.handler, Handler::Write(_)) && !self.view.wrote() {
+            self.report(Writes::Now)?;
+        }
         Ok(Callee::Engine(row))
+    }
+
+    /// Tells the host how far the script is, if it has run long enough for the host to know of it.
+    ///
+    /// # Errors
+    /// If it must end.
+    fn report(&self, writes: Writes) -> Result<(), CommandError> {
+        let Some(instructions) = self.instructions else { return Ok(()) };
+        let wrote = writes == Writes::Now || self.view.wrote();
+        let progress = ScriptProgress::Running { instructions, wrote, args: self.args };
+        self.view.host().script_progress(progress)
     }
 
     /// Refuses a write with which the script's record would be too large for the log. Memory must
@@ -233,6 +257,10 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
         let result = self.engine.call_in_view(row, args, self.view, self.effects);
         // Inside a script, a blocking command does not wait.
         self.effects.wait = None;
+        if matches!(row.handler, Handler::Write(_)) && !self.view.wrote() {
+            // Nothing has changed, so it can be killed again. An error comes again with the next report.
+            let _ = self.report(Writes::NotNow);
+        }
         result.into()
     }
 
@@ -352,9 +380,8 @@ impl Caller for ScriptCaller<'_, '_> {
         if let Some(error) = self.engine.failure() {
             return Interrupt::Kill(error);
         }
-        let wrote = self.view.wrote();
-        let progress = ScriptProgress::Running { instructions, wrote, args: self.args };
-        match self.view.host().script_progress(progress) {
+        self.instructions = Some(instructions);
+        match self.report(Writes::NotNow) {
             Ok(()) => Interrupt::Continue,
             Err(error) => Interrupt::Kill(error),
         }
