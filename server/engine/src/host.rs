@@ -27,6 +27,12 @@ pub trait Log: Sync {
     /// Notes a change that no record has and that cannot be taken back. Nothing may be committed any more.
     fn spoil(&self);
 
+    /// Takes back all that the running command has changed, as [`Log::spoil`] does. It is answered with
+    /// `error`, and does not run again.
+    fn abandon(&self, _error: &CommandError) {
+        self.spoil();
+    }
+
     /// Runs `work` once the last record is committed, and never otherwise.
     fn at_commit(&self, work: Box<dyn FnOnce() + Send>);
 }

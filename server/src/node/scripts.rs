@@ -189,12 +189,6 @@ impl Scripts {
             running
         });
         running.enter(if wrote { State::Writing } else { State::Killable })?;
-        let limit = self.settings.lua_instruction_limit();
-        if limit > 0 && instructions > limit {
-            return Err(CommandError::new(format!(
-                "ERR script exceeded lua-instruction-limit ({limit} instructions)"
-            )));
-        }
         let threshold_ms = self.settings.busy_reply_threshold_ms();
         if threshold_ms > 0
             && elapsed.as_millis() >= u128::from(threshold_ms)
@@ -206,6 +200,13 @@ impl Scripts {
                  You can try killing the script using the SCRIPT KILL command.",
                 elapsed.as_millis()
             );
+        }
+        // This comes last, because a script that has written may run on despite the error.
+        let limit = self.settings.lua_instruction_limit();
+        if limit > 0 && instructions > limit {
+            return Err(CommandError::new(format!(
+                "ERR script exceeded lua-instruction-limit ({limit} instructions)"
+            )));
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use holdfast_tests::cluster::Cluster;
 use holdfast_tests::modes::each_mode;
 use holdfast_tests::server::{self, Kind, Server};
 use holdfast_tests::wait::wait_until;
+use holdfast_tests::wire::Reply;
 
 const SOON: Duration = Duration::from_secs(20);
 /// Both servers understand this old name of the directive.
@@ -156,33 +157,59 @@ fn a_script_is_killed_while_a_function_runs_and_others_are_served() {
 }
 
 #[test]
-fn members_of_a_cluster_end_a_script_at_the_same_point_and_again_after_a_restart() {
-    let mut cluster = Cluster::new(3, &["--lua-instruction-limit", "2000000"]);
-    let mut c = cluster.client();
-    for body in BUSY_IN_LIBRARIES {
-        // Writes before the limit stay. They must be the same on every member.
-        let body = format!(
-            "redis.call('incr', KEYS[1]) for i = 1, 100 do redis.call('append', KEYS[2], \
-             tostring({{}}) .. #('x'):rep(1e5)) end {body}"
-        );
-        let reply = c.cmd(&["EVAL", &body, "2", "{k}runs", "{k}text"]);
-        assert!(reply.text().contains("exceeded lua-instruction-limit"), "{body}: {reply:?}");
+fn the_instruction_limit_ends_a_script_inside_a_function() {
+    each_mode(&["--lua-instruction-limit", "2000000"], |connect| {
+        let mut c = connect();
+        for body in BUSY_IN_LIBRARIES {
+            let reply = c.cmd(&["EVAL", body, "1", "k"]);
+            assert!(reply.text().contains("exceeded lua-instruction-limit"), "{body}: {reply:?}");
+        }
+    });
+}
+
+const LOW_LIMITS: [&str; 4] = ["--lua-instruction-limit", "20000000", "--lua-memory-limit", "8mb"];
+/// Work that passes one of [`LOW_LIMITS`], and the beginning of its error.
+const EXCESSES: [(&str, &str); 3] = [
+    ("for i = 1, 2.1e7 do end", "ERR script exceeded lua-instruction-limit"),
+    (
+        "local t, s = {}, ('x'):rep(1e4) for i = 1, 2000 do t[i] = s .. i end",
+        "ERR not enough memory",
+    ),
+    ("local t = cjson.decode('[' .. ('[],'):rep(2e5) .. '1]')", "ERR not enough memory"),
+];
+
+/// Runs a script that does `work` between a debit and a credit.
+fn transfer(client: &mut Client, work: &str) -> Reply {
+    let body = format!("redis.call('decr', KEYS[1]) {work} return redis.call('incr', KEYS[2])");
+    client.cmd(&["EVAL", &body, "2", "from", "to"])
+}
+
+#[test]
+fn on_one_server_a_script_that_has_written_runs_on_past_the_limits() {
+    let server = Server::start(Kind::Ours, &LOW_LIMITS);
+    let mut c = server.client();
+    for (done, (work, error)) in (1..).zip(EXCESSES) {
+        assert_eq!(transfer(&mut c, work).int(), done, "{work}");
+        // The next script has its limits again.
+        let reply = c.cmd(&["EVAL", work, "0"]);
+        assert!(reply.is_error(error), "{work}: {reply:?}");
     }
-    let counted = "while true do redis.call('incr', KEYS[1]) redis.sha1hex(('x'):rep(1e4)) end";
-    assert!(c.cmd(&["EVAL", counted, "1", "count"]).is_error("ERR script exceeded"));
-    let count = c.line("GET count").text();
-    assert_ne!(count, "0");
-    cluster.assert_alike();
-    for node in &mut cluster.nodes {
-        node.kill();
+}
+
+#[test]
+fn a_cluster_undoes_a_script_that_has_written_and_passes_a_limit() {
+    let mut cluster = Cluster::new(3, &LOW_LIMITS);
+    assert!(cluster.client().line("MSET from 10 to 0").is_ok());
+    // The client is at the leader and at the followers in turn.
+    for (offset, (work, error)) in EXCESSES.into_iter().enumerate() {
+        let node = (cluster.leader() + offset) % 3;
+        let reply = transfer(&mut cluster.nodes[node].client(), work);
+        assert!(reply.is_error(error), "{work}: {reply:?}");
+        assert!(reply.text().ends_with("nothing was done"), "{work}: {reply:?}");
+        cluster.assert_alike();
+        assert_eq!(cluster.client().line("MGET from to").texts(), ["10", "0"], "{work}");
     }
-    for node in &mut cluster.nodes {
-        node.spawn();
-    }
-    cluster.assert_alike();
-    let mut c = cluster.client();
-    assert_eq!(c.line("GET {k}runs").text(), BUSY_IN_LIBRARIES.len().to_string());
-    assert_eq!(c.line("GET count").text(), count);
+    assert_eq!(transfer(&mut cluster.client(), "").int(), 1);
 }
 
 #[test]
@@ -297,19 +324,6 @@ fn a_string_that_no_memory_holds_is_an_error() {
         assert!(server.is_alive());
         assert_eq!(server.client().line("PING").text(), "PONG");
     }
-}
-
-#[test]
-fn members_of_a_cluster_keep_what_a_script_wrote_until_it_ran_out_of_memory() {
-    let mut cluster = Cluster::new(3, &[]);
-    let mut c = cluster.client();
-    assert_eq!(c.line("CONFIG SET lua-memory-limit 8mb").text(), "OK");
-    let greedy = "local t, s = {}, ('x'):rep(1e4)
-        while true do t[#t + 1] = s .. #t redis.call('incr', KEYS[1]) end";
-    assert!(c.cmd(&["EVAL", greedy, "1", "count"]).is_error("ERR not enough memory"));
-    let count: u32 = c.line("GET count").text().parse().unwrap();
-    assert!((750..839).contains(&count), "8 MB hold 838 such strings, not {count}");
-    cluster.assert_alike();
 }
 
 #[test]

@@ -73,6 +73,8 @@ struct Pending {
     is_tracked: bool,
     record: Option<(u64, Vec<u8>)>,
     work: Vec<Box<dyn FnOnce() + Send>>,
+    /// The reply of a command that is taken back.
+    abandoned: Option<CommandError>,
 }
 
 /// The engine's log for one batch.
@@ -155,6 +157,19 @@ impl Log for Recorder<'_> {
              ends its term and loads its data again, and the script runs across groups. Declare all keys in \
              KEYS to avoid that"
         );
+        self.tenure.mark_diverged();
+    }
+
+    fn abandon(&self, error: &CommandError) {
+        // If the term has ended anyway, the command may run again at the next leader.
+        if !self.tenure.is_closed() {
+            tracing::warn!(
+                "a script has passed a limit after it had written ({error}): to undo it, this node \
+                 ends its term and loads its data again"
+            );
+            let reply = CommandError::new(format!("{error}; nothing was done"));
+            self.pending().abandoned = Some(reply);
+        }
         self.tenure.mark_diverged();
     }
 
@@ -269,6 +284,12 @@ impl<'a> SpeculativeExecution<'a> {
                 Some(outcome) => outcome,
                 None => self.run_one(item, row, (header, &mut now_us), &mut notes),
             };
+            if tenure.has_diverged() {
+                let abandoned = self.log.pending().abandoned.take();
+                if let Some(error) = abandoned {
+                    return self.give_up(error);
+                }
+            }
             self.ran.replies_len += outcome.weight();
             let is_last = matches!(outcome, Outcome::NotExecuted(_)) || tenure.is_closed();
             let ready = self.take_ready_keys();

@@ -23,6 +23,8 @@ const CHANGES_LEN_MAX: usize = 1020 << 20;
 const TOO_MANY_CHANGES: CommandError = CommandError::known(
     "ERR the writes of one script may have up to 1020 MiB of arguments: divide the work among several scripts",
 );
+const TOO_MUCH_MEMORY: CommandError =
+    CommandError::known("ERR not enough memory: the script exceeded lua-memory-limit");
 const WRONG_ARITY: CommandError =
     CommandError::known("ERR Wrong number of args calling Redis command from script");
 
@@ -49,6 +51,10 @@ pub(super) struct ScriptCaller<'a, 'k> {
     pub(super) starts_again: bool,
     /// Whether that is across Raft groups, and not here with every shard locked.
     pub(super) has_strayed: bool,
+    /// Whether it has written, and runs here alone. Then no limit may stop it half done.
+    must_end_whole: bool,
+    /// Why its writes are taken back. Its further calls are refused.
+    abandoned: Option<CommandError>,
     /// The instructions at its last report. Before the first report it cannot be killed.
     instructions: Option<u64>,
     /// The slots of the declared keys, sorted. Filled on first use.
@@ -96,6 +102,8 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
             unordered: false,
             starts_again: false,
             has_strayed: false,
+            must_end_whole: false,
+            abandoned: None,
             instructions: None,
             slots: Vec::new(),
         }
@@ -210,12 +218,26 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
 
     /// Refuses a write with which the script's record would be too large for the log. Memory must
     /// not be a reason, because the script may have removed what it is about to store elsewhere.
-    fn check_record_len(&self, args: Args<'_>) -> Result<(), CommandError> {
+    fn check_record_len(&mut self, args: Args<'_>) -> Result<(), CommandError> {
         let len = || args.iter().map(|arg| arg.len()).sum::<usize>();
-        match self.view.recorded_len() {
-            Some(before) if before + len() > CHANGES_LEN_MAX => Err(TOO_MANY_CHANGES),
-            _ => Ok(()),
+        if self.view.recorded_len().is_none_or(|before| before + len() <= CHANGES_LEN_MAX) {
+            return Ok(());
         }
+        match self.pass_limit(TOO_MANY_CHANGES) {
+            Interrupt::Continue => Ok(()),
+            Interrupt::Kill(error) => Err(error),
+        }
+    }
+
+    /// Decides what becomes of a script that has passed a limit. A leader can take its writes back, because
+    /// no other member has them yet. One server cannot, so there a script that has written runs on.
+    fn pass_limit(&mut self, error: CommandError) -> Interrupt {
+        if self.must_end_whole {
+            let Some(log) = self.view.host().log() else { return Interrupt::Continue };
+            log.abandon(&error);
+            self.abandoned = Some(error.clone());
+        }
+        Interrupt::Kill(error)
     }
 
     /// Refuses a command on other slots than those of the script's declared keys. Only these are
@@ -257,9 +279,14 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
         let result = self.engine.call_in_view(row, args, self.view, self.effects);
         // Inside a script, a blocking command does not wait.
         self.effects.wait = None;
-        if matches!(row.handler, Handler::Write(_)) && !self.view.wrote() {
-            // Nothing has changed, so it can be killed again. An error comes again with the next report.
-            let _ = self.report(Writes::NotNow);
+        if matches!(row.handler, Handler::Write(_)) && !self.must_end_whole {
+            if self.view.wrote() {
+                self.must_end_whole =
+                    self.view.host().is_origin() && !self.engine.is_across_groups();
+            } else {
+                // Nothing has changed, so it can be killed again. An error comes again with the next report.
+                let _ = self.report(Writes::NotNow);
+            }
         }
         result.into()
     }
@@ -358,6 +385,9 @@ impl Caller for ScriptCaller<'_, '_> {
         if self.starts_again {
             return Reply::error(STARTS_AGAIN);
         }
+        if let Some(error) = &self.abandoned {
+            return Reply::error(error.clone());
+        }
         self.execute(args)
     }
 
@@ -377,14 +407,22 @@ impl Caller for ScriptCaller<'_, '_> {
         if self.starts_again {
             return Interrupt::Kill(STARTS_AGAIN);
         }
-        if let Some(error) = self.engine.failure() {
+        if let Some(error) = self.abandoned.clone().or_else(|| self.engine.failure()) {
             return Interrupt::Kill(error);
         }
         self.instructions = Some(instructions);
         match self.report(Writes::NotNow) {
             Ok(()) => Interrupt::Continue,
-            Err(error) => Interrupt::Kill(error),
+            Err(error) => self.pass_limit(error),
         }
+    }
+
+    fn must_end_whole(&self) -> bool {
+        self.must_end_whole
+    }
+
+    fn exceeds_memory(&mut self) -> Interrupt {
+        self.pass_limit(TOO_MUCH_MEMORY)
     }
 
     fn set_resp(&mut self, _version: RespVersion) {}

@@ -66,6 +66,17 @@ pub trait Caller {
     /// long ones are interrupted too.
     fn interrupt(&mut self, instructions: u64) -> Interrupt;
 
+    /// Whether the script must not stop half done. Its allocations then no longer fail at
+    /// [`Limits::memory_bytes_max`], and [`Caller::exceeds_memory`] decides instead.
+    fn must_end_whole(&self) -> bool {
+        false
+    }
+
+    /// Called with every interrupt while the heap of such a script is above the limit.
+    fn exceeds_memory(&mut self) -> Interrupt {
+        Interrupt::Continue
+    }
+
     /// `redis.setresp(version)`: the form in which the script reads replies. The bridge converts
     /// them. A caller needs this only if its commands reply differently.
     fn set_resp(&mut self, _version: RespVersion) {}

@@ -251,7 +251,7 @@ fn defragmentation_returns_the_pages_between_values_of_every_type() {
 
 #[test]
 #[ignore = "needs 7 GB of memory, and writes 3 GB"]
-fn the_write_that_would_make_a_script_too_large_fails() {
+fn a_script_that_writes_too_much_for_the_log_is_undone() {
     // SWAPDB keeps the record from being compacted.
     const WRITES: &str = "for i = 1, 1100 do redis.call('set', KEYS[1], ARGV[1]) redis.call('incr', KEYS[2]) \
         redis.call('swapdb', 1, 2) end";
@@ -262,8 +262,8 @@ fn the_write_that_would_make_a_script_too_large_fails() {
     let reply = format!("{:?}", client.receive(Duration::from_secs(120)));
     assert!(reply.contains("may have up to 1020 MiB"), "{reply}");
     for node in &cluster.nodes {
-        wait_until_within(Duration::from_secs(60), "the earlier writes stay", || {
-            node.client().line("GET count").text() == "1019"
+        wait_until_within(Duration::from_secs(60), "the earlier writes are gone", || {
+            node.client().line("GET count").is_nil()
         });
     }
     assert_eq!(cluster.alive().len(), 3);

@@ -109,8 +109,11 @@ unsafe fn perform(state: *mut lua_State, shared: &Shared) -> bool {
                 _ => next_number.next().map_or(&b""[..], number::Text::as_bytes),
             })
             .collect();
-        match shared.ask(|caller| caller.call(&args)) {
-            Some(reply) => {
+        match shared.ask(|caller| (caller.call(&args), caller.must_end_whole())) {
+            Some((reply, must_end_whole)) => {
+                if must_end_whole {
+                    shared.heap_limit.lift();
+                }
                 shared.reply.replace(reply);
                 true
             }

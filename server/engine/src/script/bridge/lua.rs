@@ -103,6 +103,7 @@ impl Bridge {
         raw: &mlua::Table,
         globals: &mlua::Table,
     ) -> mlua::Result<Self> {
+        shared.heap_limit.attach(lua);
         let shared_pointer = Rc::as_ptr(&shared);
         let mut refs = Refs::default();
         let out = &raw mut refs;
@@ -220,6 +221,7 @@ impl Bridge {
             ffi::lua_settop(state, base);
             result
         };
+        shared.heap_limit.restore();
         shared.reply.replace(Reply::Nil);
         if let Some(panic) = shared.panic.take() {
             std::panic::resume_unwind(panic);

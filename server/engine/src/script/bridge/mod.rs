@@ -10,6 +10,7 @@
 
 mod base;
 mod command;
+mod heap;
 pub(crate) mod lua;
 mod result;
 pub(crate) mod scoped;

@@ -9,6 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use mlua::ffi::{self, lua_State};
 
+use super::heap::HeapLimit;
 use super::scoped::CallerSlot;
 use crate::script::Caller;
 use crate::{CommandError, Reply};
@@ -38,6 +39,7 @@ pub(crate) struct Shared {
     /// The line of the script where the last unprotected error arose, 0 if unknown.
     pub(super) error_line: Cell<c_int>,
     pub(super) work: Work,
+    pub(super) heap_limit: HeapLimit,
 }
 
 impl Default for Shared {
@@ -53,6 +55,7 @@ impl Default for Shared {
             reply: RefCell::new(Reply::Nil),
             error_line: Cell::new(0),
             work: Work::default(),
+            heap_limit: HeapLimit::default(),
         }
     }
 }
