@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::Client;
+use holdfast_tests::modes::each_mode;
 use holdfast_tests::server::{self, Server};
 use holdfast_tests::wire::Reply;
 
@@ -239,5 +240,35 @@ fn increments_are_never_lost() {
         });
         let got = server.client().cmd(&["GET", "counter"]).int();
         assert_eq!(got, i64::try_from(WORKERS * EACH).unwrap());
+    });
+}
+
+#[test]
+fn keys_lists_a_key_once_while_it_is_renamed() {
+    const FILL: &str = "for i = 1, 5000 do redis.call('set', 'other:' .. i, 1) end";
+    // The swaps change nothing, but replace the tables that KEYS is walking.
+    const SWAPS: &str = "MULTI\r\nSWAPDB 0 1\r\nSWAPDB 0 1\r\nEXEC\r\n";
+    each_mode(&[], |connect| {
+        let (mut writer, mut reader) = (connect(), connect());
+        assert!(writer.cmd(&["EVAL", FILL, "0"]).is_nil());
+        assert!(writer.line("SET moving:0 1").is_ok());
+        std::thread::scope(|scope| {
+            let reads = scope.spawn(|| {
+                for _ in 0..200 {
+                    let listed = reader.line("KEYS moving:*").texts();
+                    assert_eq!(listed.len(), 1, "{listed:?}");
+                }
+            });
+            for batch in (0..).take_while(|_| !reads.is_finished()) {
+                let rename = |nth: u64| format!("RENAME moving:{nth} moving:{}\r\n", nth + 1);
+                let renames: String = (batch * 20..(batch + 1) * 20).map(rename).collect();
+                writer.send_raw(renames.as_bytes()).unwrap();
+                (0..20).for_each(|_| assert!(writer.read().is_ok()));
+                if batch % 16 == 15 {
+                    writer.send_raw(SWAPS.as_bytes()).unwrap();
+                    (0..4).for_each(|_| assert!(!writer.read().is_any_error()));
+                }
+            }
+        });
     });
 }

@@ -21,26 +21,20 @@ pub(crate) fn matches(pattern: &Glob, key: &[u8]) -> bool {
 
 /// `KEYS pattern`: the keys of the database that match, in arbitrary order. O(N).
 ///
-/// Outside transactions and scripts it locks one shard at a time, so that other clients can write
-/// meanwhile. If a key is renamed while it runs, the reply may contain neither name, or both.
+/// The reply shows one moment, although other clients can write while it is built.
 fn keys(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let pattern = Glob::new(args[1]);
-    let mut found = BulkList::default();
     // A pattern without metacharacters names one key.
     if let Some(key) = pattern.exact() {
+        let mut found = BulkList::default();
         view.visit_key(key, |_| found.push(key))?;
         return Ok(Reply::Bulks(found));
     }
-    let mut visited = 0;
-    for shard in View::all_shards() {
-        view.visit_shard(shard, |record| {
-            visited += 1;
-            if matches(&pattern, record.key()) {
-                found.push(record.key());
-            }
-        })?;
-        view.expects(visited)?;
-    }
+    let found = view.list_keys(|found: &mut BulkList, key| {
+        if matches(&pattern, key) {
+            found.push(key);
+        }
+    })?;
     Ok(Reply::Bulks(found))
 }
 
@@ -142,8 +136,7 @@ pub const ROWS: &[Command] = &[
             "O(N) with N being the number of keys in the database, under the assumption that the key names in the database and the given pattern have limited length.",
             "pattern",
             "Returns all key names that match a pattern.",
-        )
-        .differs("Others write while it runs: a key that is renamed meanwhile may be missing or returned under both names."),
+        ),
     SCAN,
     Command::read("randomkey", 1, Group::Generic, randomkey)
         .spread(Spread::Everywhere(Merge::Any))

@@ -16,6 +16,7 @@ use super::capture::Orphan;
 use super::feeds::Feeds;
 use super::hooks;
 use super::libraries::Libraries;
+use super::listing::Listings;
 use super::locks::Locks;
 use super::place::{SHARD_BITS, SHARDS, ShardId};
 use super::priority::PriorityFlag;
@@ -56,6 +57,7 @@ pub struct Keyspace {
     pub(super) not_before_ms: AtomicI64,
     pub(super) snapshotting: AtomicBool,
     pub(super) orphans: Mutex<Vec<Orphan>>,
+    pub(super) listings: Mutex<Listings>,
     /// See [`Keyspace::last_unmarked_record`].
     pub(super) last_unmarked: AtomicU64,
     pub(super) libraries: RwLock<Arc<Libraries>>,
@@ -195,6 +197,7 @@ impl Keyspace {
             not_before_ms: AtomicI64::new(i64::MIN),
             snapshotting: AtomicBool::new(false),
             orphans: Mutex::default(),
+            listings: Mutex::default(),
             last_unmarked: AtomicU64::new(0),
             libraries: RwLock::default(),
             feeds: RwLock::default(),

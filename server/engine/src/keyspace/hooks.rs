@@ -16,3 +16,5 @@ pub(crate) const NUMBERED: u8 = JOURNAL | LOG;
 pub(crate) const UNDO: u8 = 32;
 /// Make entries for change feeds, and keep commands from changing those.
 pub(crate) const FEEDS: u8 = 64;
+/// Save old names: KEYS is walking a database.
+pub(crate) const LISTING: u8 = 128;

@@ -21,6 +21,7 @@ pub mod feeds;
 mod fields;
 pub(crate) mod hooks;
 mod libraries;
+mod listing;
 mod load;
 mod lock;
 pub mod locks;

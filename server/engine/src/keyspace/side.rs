@@ -94,6 +94,8 @@ pub(super) struct Inner {
     pub(super) evictable: Option<Box<Index>>,
     /// What the shard has yet to contribute to a snapshot.
     pub(super) capture: Option<Box<super::capture::Capture>>,
+    /// What has changed since each KEYS began that has yet to visit the shard.
+    pub(super) listings: Vec<super::listing::Changed>,
     /// The size of the table, once for each script that holds the shard and calls the server.
     pub(super) shown: Vec<(usize, usize)>,
     /// Set from a split until the shard is first used. Its table and its expiries are empty meanwhile.
@@ -153,16 +155,20 @@ impl Inner {
         self.expiries.at_or_after((at, random)).or(self.expiries.first())
     }
 
-    /// Removes all expiries, and the index of evictable keys.
+    /// Removes all expiries, the index of evictable keys, and what listings know of the old table.
     pub(super) fn clear_expiries(&mut self) {
+        self.listings.clear();
         self.evictable = None;
         self.expiries = ExpiryIndex::default();
         self.sum_ms = 0;
         self.fields = FieldExpiries::default();
     }
 
-    /// Exchanges the expiries of two shards (SWAPDB), and drops their indexes of evictable keys.
+    /// Exchanges the expiries of two shards (SWAPDB), and drops their indexes of evictable keys and
+    /// what listings know of their old tables.
     pub(super) fn swap_expiries(&mut self, other: &mut Self) {
+        self.listings.clear();
+        other.listings.clear();
         (self.evictable, other.evictable) = (None, None);
         std::mem::swap(&mut self.expiries, &mut other.expiries);
         std::mem::swap(&mut self.sum_ms, &mut other.sum_ms);

@@ -23,7 +23,7 @@ impl View<'_> {
     }
 
     /// Notes a look at a shard all of whose keys may decide the reply, and what is due in it.
-    pub(super) fn note_whole_shard(&self, side: &Side) {
+    pub(in crate::keyspace) fn note_whole_shard(&self, side: &Side) {
         self.note_seen(ANY_RECORD);
         if side.is_due(self.context.now) || side.has_due_fields(self.context.now) {
             self.overdue.set(true);

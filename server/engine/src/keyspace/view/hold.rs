@@ -2,11 +2,11 @@
 
 use super::{ANY_RECORD, View};
 use crate::keyspace::databases::{HOLDS_SHARDS, Keyspace, measure};
-use crate::keyspace::hooks;
 use crate::keyspace::lock::{HeldShard, Shards, all_places, try_shard};
 use crate::keyspace::place::{Plan, ShardId};
 use crate::keyspace::snapshot::save_before_change;
 use crate::keyspace::turns::{Turn, Wanted};
+use crate::keyspace::{hooks, listing};
 use crate::time::DbIndex;
 
 impl<'k> View<'k> {
@@ -27,6 +27,11 @@ impl<'k> View<'k> {
     #[must_use]
     pub fn covers(&self, key: &[u8]) -> bool {
         self.position(self.place(self.hash(key))).is_some()
+    }
+
+    /// Whether this view may wait for a shard.
+    pub(in crate::keyspace) fn holds_nothing(&self) -> bool {
+        self.held.shards.is_empty() && !self.covers_all()
     }
 
     /// Whether this view holds every shard.
@@ -169,7 +174,7 @@ impl<'k> View<'k> {
 
     #[inline(always)]
     pub(super) fn shard_mut(&mut self, hash: u64) -> &mut HeldShard<'k> {
-        const BEFORE_CHANGE: u8 = hooks::CAPTURE | hooks::UNDO | hooks::NUMBERED;
+        const BEFORE_CHANGE: u8 = hooks::CAPTURE | hooks::UNDO | hooks::NUMBERED | hooks::LISTING;
         if self.only_shard(hash).is_some() && self.hooks & BEFORE_CHANGE == 0 {
             return &mut self.held.shards[0];
         }
@@ -192,6 +197,9 @@ impl<'k> View<'k> {
                 let shard = &mut self.held.shards[index];
                 if self.hooks & hooks::CAPTURE != 0 {
                     save_before_change(self.keyspace, shard, hash);
+                }
+                if self.hooks & hooks::LISTING != 0 {
+                    listing::save_before_change(self.keyspace, shard, hash);
                 }
                 if let Some(undo) = &mut self.undo {
                     undo.save(self.keyspace, shard, hash);
