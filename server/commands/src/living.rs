@@ -1,7 +1,9 @@
 //! What the commands on sets and sorted sets do about members that expire.
 //!
 //! A command that changes a set first removes its expired members. A command that reads sees a copy
-//! without them or, if the set is large, the set as it is; the server removes them soon after.
+//! without them or, if the set is large, passes over them ([`Living`]); the server removes them soon after.
+
+mod reading;
 
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
@@ -13,6 +15,8 @@ use holdfast_engine::value::Object;
 use holdfast_engine::value::mortal::Perishable;
 use holdfast_engine::value::set::Set;
 use holdfast_engine::value::sorted_set::SortedSet;
+
+pub(crate) use self::reading::Living;
 
 /// Most members of a set that is copied to hide those that have expired.
 const COPIED_MAX: usize = 1_000;
@@ -70,8 +74,7 @@ impl Collection for SortedSet {
     }
 }
 
-/// The set at `key`, if the key exists. Members that have expired are missing, unless the set is
-/// large.
+/// The set at `key`, if the key exists. A large one may have members that have expired: see [`Living`].
 ///
 /// # Errors
 /// `WRONGTYPE`
@@ -89,9 +92,16 @@ pub(crate) fn find<'v, C: Collection>(
 }
 
 /// Copies a set without its expired members. Returns `None` if no member has expired, or if the set
-/// is large.
+/// is large. Only the large encoding can be read without a copy.
 fn copy_of_living<'v, C: Collection>(view: &'v View<'_>, set: &C) -> Option<&'v Object> {
-    if set.expired_len(view.now()) == 0 || set.count() > COPIED_MAX {
+    let needs_copy =
+        set.count() <= COPIED_MAX || !set.is_large_and_mortal() && view.hides_expired_members();
+    if needs_copy { copy_without_expired(view, set) } else { None }
+}
+
+/// Copies a set without its expired members, if it has any.
+fn copy_without_expired<'v, C: Collection>(view: &'v View<'_>, set: &C) -> Option<&'v Object> {
+    if set.expired_len(view.now()) == 0 {
         return None;
     }
     let mut living = set.clone();
@@ -108,9 +118,11 @@ pub(crate) fn living<'v, C: Collection>(view: &'v View<'_>, set: &'v C) -> Optio
     (living.count() > 0).then_some(living)
 }
 
-/// [`living`] for a value of any type, which may have no members then.
+/// A value of any type without its expired members, for a command that takes time for all members anyway.
 pub(crate) fn living_object<'v>(view: &'v View<'_>, object: &'v Object) -> &'v Object {
     let copy = match object {
+        Object::Set(set) if view.hides_expired_members() => copy_without_expired(view, set),
+        Object::SortedSet(set) if view.hides_expired_members() => copy_without_expired(view, set),
         Object::Set(set) => copy_of_living(view, set),
         Object::SortedSet(set) => copy_of_living(view, set),
         _ => None,

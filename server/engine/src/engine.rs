@@ -10,6 +10,7 @@ mod expire;
 pub(crate) mod feeds;
 mod jobs;
 mod plan;
+mod sweep;
 
 pub use apply::Unappliable;
 
@@ -195,7 +196,9 @@ impl Engine {
             None => view.hold(&self.plan_by_scope(row, args, context.db)),
         };
         let mut result = match held {
-            Ok(()) if view.hooks() != 0 => self.run_hooked(row, args, &mut view, effects),
+            Ok(()) if view.hooks() != 0 || view.may_sweep_members() => {
+                self.run_hooked(row, args, &mut view, effects)
+            }
             Ok(()) if args.len() >= LONG_STEPS => self.call_long(row, args, &mut view, effects),
             Ok(()) => self.handle(row, args, &mut view, effects),
             Err(error) => Err(error),
@@ -222,7 +225,8 @@ impl Engine {
         done
     }
 
-    /// Runs a command if a hook is set: a snapshot, the journal, change feeds or a refusal of changes.
+    /// Runs a command if a hook is set: a snapshot, the journal, change feeds or a refusal of changes. Also
+    /// if expired members may have to be removed first.
     #[inline(never)]
     fn run_hooked(
         &self,
@@ -235,8 +239,9 @@ impl Engine {
             feeds::hold(row, args, view)?;
         }
         // With all shards, a command may create the first feed.
-        let may_add_calls =
-            view.hooks() & (hooks::LOG | hooks::FEEDS) != 0 || row.scope == Scope::All;
+        let may_add_calls = view.hooks() & (hooks::LOG | hooks::FEEDS) != 0
+            || row.scope == Scope::All
+            || view.may_sweep_members();
         if may_add_calls && !matches!(row.handler, Handler::Script(_)) {
             let result = self.call_in_view(row, args, view, effects);
             view.finish(effects);
@@ -437,7 +442,10 @@ impl Engine {
         view: &mut View<'_>,
         effects: &mut Effects,
     ) -> CommandResult {
-        view.begin_call();
+        if view.may_sweep_members() {
+            self.sweep_members(row, args, view, effects);
+        }
+        view.begin_call(lock_mode(row));
         view.clear_shelf();
         let known = effects.garbage.len();
         let result = if view.hooks() == 0 || matches!(row.handler, Handler::Script(_)) {

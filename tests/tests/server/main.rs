@@ -10,6 +10,7 @@ mod defaults;
 mod deleted_files;
 mod directories;
 mod eviction;
+mod expired_members;
 mod expiry_storm;
 mod fairness;
 mod feeds;

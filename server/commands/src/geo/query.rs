@@ -9,6 +9,7 @@ use holdfast_engine::value::sorted_set::SortedSet;
 use super::area::{Area, Shape};
 use super::place::GeoPlace;
 use super::{place_of, unit};
+use crate::living::Living;
 
 /// The command whose arguments are parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,7 +113,7 @@ fn polygon(options: &mut Options<'_>) -> Result<Vec<GeoPlace>, CommandError> {
     (0..count).map(|_| place_of(options.value()?, options.value()?)).collect()
 }
 
-fn member(set: &SortedSet, name: &[u8]) -> Result<GeoPlace, CommandError> {
+fn member(set: &Living<'_, SortedSet>, name: &[u8]) -> Result<GeoPlace, CommandError> {
     set.score(name).map(GeoPlace::of_score).ok_or(NO_MEMBER)
 }
 
@@ -130,7 +131,7 @@ impl<'a> Query<'a> {
     pub(super) fn parse(
         args: Args<'a>,
         form: Form,
-        set: Option<&SortedSet>,
+        set: Option<&Living<'_, SortedSet>>,
     ) -> Result<Self, CommandError> {
         let mut query = Self {
             area: None,
@@ -254,7 +255,7 @@ impl<'a> Query<'a> {
 fn search_option(
     option: &[u8],
     options: &mut Options<'_>,
-    set: Option<&SortedSet>,
+    set: Option<&Living<'_, SortedSet>>,
     (from, shape): (&mut From, &mut Option<(Shape, f64)>),
 ) -> Result<(), CommandError> {
     let left = options.left();

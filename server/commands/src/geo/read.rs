@@ -8,7 +8,7 @@ use holdfast_engine::reply::{CommandResult, Reply};
 
 use super::place::GeoPlace;
 use super::{distance_reply, place_reply, unit};
-use crate::sorted_set::sorted_set_at;
+use crate::sorted_set::living_sorted_set_at;
 
 /// One reply for each member from index 2 on. `answer` gets `None` for missing members.
 fn each(
@@ -16,9 +16,9 @@ fn each(
     args: Args<'_>,
     answer: impl Fn(Option<GeoPlace>) -> Reply,
 ) -> CommandResult {
-    let set = sorted_set_at(view, args[1])?;
+    let set = living_sorted_set_at(view, args[1])?;
     let replies = args[2..].iter().map(|member| {
-        let score = set.and_then(|set| set.score(member));
+        let score = set.as_ref().and_then(|set| set.score(member));
         answer(score.map(GeoPlace::of_score))
     });
     Ok(Reply::Array(replies.collect()))
@@ -44,7 +44,7 @@ fn geodist(view: &View<'_>, args: Args<'_>) -> CommandResult {
         [name] => unit(name)?,
         _ => return Err(CommandError::SYNTAX),
     };
-    let Some(set) = sorted_set_at(view, args[1])? else { return Ok(Reply::Nil) };
+    let Some(set) = living_sorted_set_at(view, args[1])? else { return Ok(Reply::Nil) };
     let place = |member: &[u8]| set.score(member).map(GeoPlace::of_score);
     Ok(match (place(args[2]), place(args[3])) {
         (Some(from), Some(to)) => distance_reply(from.distance_m(to) / unit),

@@ -14,7 +14,8 @@ use super::area::Area;
 use super::place::GeoPlace;
 use super::query::{Form, Order, Query};
 use super::{distance_reply, place_reply};
-use crate::sorted_set::{sorted_set_at, store_counted};
+use crate::living::Living;
+use crate::sorted_set::{living_sorted_set_at, store_counted};
 
 /// A member that was found.
 struct Found {
@@ -26,9 +27,10 @@ struct Found {
 }
 
 /// Finds the members in an area, at most `limit` of them.
-fn find(set: &SortedSet, area: &Area, limit: Option<usize>) -> Vec<Found> {
+fn find(living: &Living<'_, SortedSet>, area: &Area, limit: Option<usize>) -> Vec<Found> {
     /// Elements that a limited search visits before it checks whether it has found enough.
     const CHUNK: usize = 64;
+    let set = living.stored();
     let limit = limit.unwrap_or(usize::MAX);
     let mut found = Vec::new();
     for cell in area.cells() {
@@ -40,6 +42,7 @@ fn find(set: &SortedSet, area: &Area, limit: Option<usize>) -> Vec<Found> {
                 let place = GeoPlace::of_score(score);
                 if let Some(distance_m) = area.distance_m(place)
                     && found.len() < limit
+                    && living.shows(member)
                 {
                     found.push(Found { member: member.to_vec(), score, place, distance_m });
                 }
@@ -68,11 +71,11 @@ fn run<'a>(
     args: Args<'a>,
     form: Form,
 ) -> Result<(Vec<Found>, Query<'a>), CommandError> {
-    let set = sorted_set_at(view, args[form.source()])?;
-    let query = Query::parse(args, form, set)?;
+    let set = living_sorted_set_at(view, args[form.source()])?;
+    let query = Query::parse(args, form, set.as_ref())?;
     let (Some(set), Some(area)) = (set, &query.area) else { return Ok((Vec::new(), query)) };
-    view.expects(if query.any { query.count } else { near(set, area) })?;
-    let mut found = find(set, area, query.any.then_some(query.count));
+    view.expects(if query.any { query.count } else { near(set.stored(), area) })?;
+    let mut found = find(&set, area, query.any.then_some(query.count));
     match query.order {
         Order::Any => {}
         Order::Ascending => found.sort_by(|a, b| a.distance_m.total_cmp(&b.distance_m)),

@@ -12,20 +12,21 @@ use holdfast_engine::value::Object;
 use holdfast_engine::value::listpack::{Entry, Listpack};
 use holdfast_engine::value::set::Set;
 
-use super::{remove_emptied, set_at};
+use super::{living_set_at, remove_emptied};
+use crate::living::Living;
 use crate::lock::spare_lock;
 use crate::overwrite::OldType;
 
-/// The sets at `keys`; `None` for a missing key.
-fn sets_at<'v>(view: &'v View<'_>, keys: Args<'_>) -> Result<Vec<Option<&'v Set>>, CommandError> {
-    keys.iter().map(|key| set_at(view, key)).collect()
+/// An input; `None` for a missing key.
+type Input<'v> = Option<Living<'v, Set>>;
+
+/// The sets at `keys`.
+fn sets_at<'v>(view: &'v View<'_>, keys: Args<'_>) -> Result<Vec<Input<'v>>, CommandError> {
+    keys.iter().map(|key| living_set_at(view, key)).collect()
 }
 
 /// The sets at `keys`, for a command that visits all their members.
-fn whole_sets_at<'v>(
-    view: &'v View<'_>,
-    keys: Args<'_>,
-) -> Result<Vec<Option<&'v Set>>, CommandError> {
+fn whole_sets_at<'v>(view: &'v View<'_>, keys: Args<'_>) -> Result<Vec<Input<'v>>, CommandError> {
     let sets = sets_at(view, keys)?;
     view.expects(sets.iter().flatten().map(|set| set.len()).sum())?;
     Ok(sets)
@@ -35,17 +36,17 @@ fn whole_sets_at<'v>(
 fn sets_to_intersect<'v>(
     view: &'v View<'_>,
     keys: Args<'_>,
-) -> Result<Vec<Option<&'v Set>>, CommandError> {
+) -> Result<Vec<Input<'v>>, CommandError> {
     let sets = sets_at(view, keys)?;
-    let smallest = sets.iter().map(|set| set.map_or(0, Set::len)).min();
+    let smallest = sets.iter().map(|set| set.as_ref().map_or(0, Living::len)).min();
     view.expects(smallest.unwrap_or(0).saturating_mul(sets.len()))?;
     Ok(sets)
 }
 
 /// Calls `found` with each member of the intersection until it returns false. Walks the smallest
 /// set and looks up its members in the others, smaller sets first.
-fn intersect<'v>(sets: &[Option<&'v Set>], mut found: impl FnMut(Entry<'v>) -> bool) {
-    let present: Option<Vec<&Set>> = sets.iter().copied().collect();
+fn intersect<'v>(sets: &[Input<'v>], mut found: impl FnMut(Entry<'v>) -> bool) {
+    let present: Option<Vec<_>> = sets.iter().map(Option::as_ref).collect();
     let Some(mut sets) = present else { return };
     sets.sort_by_key(|set| set.len());
     let Some((smallest, others)) = sets.split_first() else {
@@ -53,9 +54,9 @@ fn intersect<'v>(sets: &[Option<&'v Set>], mut found: impl FnMut(Entry<'v>) -> b
     };
     for member in smallest.iter() {
         // The same set may be named twice.
-        let in_all = others
-            .iter()
-            .all(|other| std::ptr::eq(*other, *smallest) || other.contains_entry(member));
+        let in_all = others.iter().all(|other| {
+            std::ptr::eq(other.stored(), smallest.stored()) || other.contains_entry(member)
+        });
         if in_all && !found(member) {
             return;
         }
@@ -126,15 +127,15 @@ pub(crate) fn limit_value(text: &[u8]) -> Result<usize, CommandError> {
 
 /// An empty set for the members of a union or difference. If all inputs contain only integers, it
 /// returns its members in ascending order, as Redis does, otherwise in the order of insertion.
-fn empty_result(sets: &[Option<&Set>]) -> Set {
-    if sets.iter().flatten().all(|set| matches!(set.plain(), Set::Ints(_))) {
+fn empty_result(sets: &[Input<'_>]) -> Set {
+    if sets.iter().flatten().all(|set| matches!(set.stored().plain(), Set::Ints(_))) {
         return Set::default();
     }
     let count = sets.iter().flatten().map(|set| set.len()).max();
     Set::hashed(count.unwrap_or(0))
 }
 
-fn unite(sets: &[Option<&Set>], mut result: Set, limits: &Limits) -> Set {
+fn unite(sets: &[Input<'_>], mut result: Set, limits: &Limits) -> Set {
     for member in sets.iter().flatten().flat_map(|set| set.iter()) {
         result.insert_entry(member, limits);
     }
@@ -144,11 +145,11 @@ fn unite(sets: &[Option<&Set>], mut result: Set, limits: &Limits) -> Set {
 /// Returns the members of the first set that are in no other set. Looks up each member in the other
 /// sets, or, if that takes more steps than all sets have members, removes the members of the
 /// others.
-fn subtract(sets: &[Option<&Set>], mut result: Set, limits: &Limits) -> Set {
+fn subtract(sets: &[Input<'_>], mut result: Set, limits: &Limits) -> Set {
     let Some((Some(first), others)) = sets.split_first() else {
         return result;
     };
-    let mut others: Vec<&Set> = others.iter().flatten().copied().collect();
+    let mut others: Vec<_> = others.iter().flatten().collect();
     let total = first.len() + others.iter().map(|set| set.len()).sum::<usize>();
     if first.len() * (others.len() + 1) / 2 <= total {
         // The largest set is the most likely to contain a member.
@@ -163,7 +164,7 @@ fn subtract(sets: &[Option<&Set>], mut result: Set, limits: &Limits) -> Set {
     for member in first.iter() {
         result.insert_entry(member, limits);
     }
-    for member in others.into_iter().flat_map(Set::iter) {
+    for member in others.into_iter().flat_map(|set| set.iter()) {
         if result.is_empty() {
             break;
         }
@@ -176,7 +177,7 @@ fn subtract(sets: &[Option<&Set>], mut result: Set, limits: &Limits) -> Set {
 fn sunion(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let sets = whole_sets_at(view, &args[1..])?;
     if let [Some(only)] = sets.as_slice() {
-        return Ok(Reply::BulkSet(super::basic::members_of(only)));
+        return Ok(Reply::BulkSet(super::basic::living_members_of(only)));
     }
     let limits = view.limits();
     let union = unite(&sets, empty_result(&sets), limits);
@@ -239,7 +240,7 @@ fn sinterstore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Co
     let limits = view.limits();
     let sets = sets_to_intersect(view, &args[2..])?;
     let smallest = sets.iter().flatten().min_by_key(|set| set.len());
-    let mut result = match smallest.map(|set| set.plain()) {
+    let mut result = match smallest.map(|set| set.stored().plain()) {
         Some(Set::Ints(_)) => Set::default(),
         _ => Set::Pack(Listpack::new()),
     };

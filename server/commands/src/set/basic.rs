@@ -9,7 +9,8 @@ use holdfast_engine::value::Object;
 use holdfast_engine::value::mortal::Perishable;
 use holdfast_engine::value::set::Set;
 
-use super::{edit_set, remove_emptied, set_at, set_of};
+use super::{edit_set, living_set_at, remove_emptied, set_at, set_of};
+use crate::living::Living;
 use crate::stepwise;
 
 /// Adds members to the set at `key`, which is created if it does not exist. Returns the number of
@@ -137,10 +138,10 @@ fn scard(view: &View<'_>, args: Args<'_>) -> CommandResult {
 
 /// `SMEMBERS key`: the members. O(N).
 fn smembers(view: &View<'_>, args: Args<'_>) -> CommandResult {
-    Ok(Reply::BulkSet(match set_at(view, args[1])? {
+    Ok(Reply::BulkSet(match living_set_at(view, args[1])? {
         Some(set) => {
             view.expects(set.len())?;
-            members_of(set)
+            living_members_of(&set)
         }
         None => BulkList::default(),
     }))
@@ -148,6 +149,11 @@ fn smembers(view: &View<'_>, args: Args<'_>) -> CommandResult {
 
 /// All members as one list.
 pub(super) fn members_of(set: &Set) -> BulkList {
+    living_members_of(&Living::all(set))
+}
+
+/// The members that have not expired, as one list.
+pub(super) fn living_members_of(set: &Living<'_, Set>) -> BulkList {
     let mut list = BulkList::with_capacity(set.len(), 16);
     for member in set.iter() {
         member.push_to(&mut list);

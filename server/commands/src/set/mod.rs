@@ -14,8 +14,8 @@ use holdfast_engine::record::{Record, Value};
 use holdfast_engine::value::Object;
 use holdfast_engine::value::set::Set;
 
-use crate::living;
 pub(crate) use crate::living::remove_emptied;
+use crate::living::{self, Living};
 
 /// The set in a record.
 ///
@@ -29,14 +29,25 @@ fn set_of(record: &Record) -> Result<&Set, CommandError> {
     }
 }
 
-/// The set at `key`, if the key exists. Members that have expired are missing, unless the set is
-/// large.
+/// The set at `key`, if the key exists. A large one may have members that have expired.
 ///
 /// # Errors
 /// `WRONGTYPE`
 #[inline]
 pub(crate) fn set_at<'v>(view: &'v View<'_>, key: &[u8]) -> Result<Option<&'v Set>, CommandError> {
     living::find(view, key)
+}
+
+/// [`set_at`] without the members that have expired.
+///
+/// # Errors
+/// `WRONGTYPE`
+#[inline]
+fn living_set_at<'v>(
+    view: &'v View<'_>,
+    key: &[u8],
+) -> Result<Option<Living<'v, Set>>, CommandError> {
+    Ok(set_at(view, key)?.map(|set| Living::of(view, set)))
 }
 
 /// Changes the set at `key` with `work` and returns its result; `None` if the key does not exist.

@@ -11,8 +11,8 @@ use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::listpack::Listpack;
 use holdfast_engine::value::set::Set;
 
-use super::basic::members_of;
-use super::{edit_set, remove_emptied, set_at};
+use super::basic::{living_members_of, members_of};
+use super::{edit_set, living_set_at, remove_emptied, set_at};
 
 /// As in Redis, SPOP usually removes members one by one. If it removes at least this many times as
 /// many members as stay, it moves those that stay to a new set instead.
@@ -268,7 +268,7 @@ fn srandmember(view: &View<'_>, args: Args<'_>) -> CommandResult {
         [_, _, count] => Some(signed_count(count)?),
         _ => return Err(CommandError::SYNTAX),
     };
-    let set = set_at(view, args[1])?;
+    let set = living_set_at(view, args[1])?;
     let Some(count) = count else {
         return Ok(set
             .and_then(|set| set.get(view.random_below(set.len())))
@@ -280,7 +280,7 @@ fn srandmember(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let (len, wanted) = (set.len(), count.unsigned_abs() as usize);
     view.expects(if count > 0 { wanted.min(len) } else { wanted })?;
     if count > 0 && wanted >= len {
-        return Ok(Reply::Bulks(members_of(set)));
+        return Ok(Reply::Bulks(living_members_of(&set)));
     }
     let mut list = BulkList::with_capacity(wanted, 16);
     let mut push = |index| {

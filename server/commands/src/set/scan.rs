@@ -8,7 +8,7 @@ use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::glob::Glob;
 
-use super::set_at;
+use super::living_set_at;
 use crate::keys::browse::parse_cursor;
 
 /// Default number of members per call.
@@ -62,14 +62,14 @@ pub(crate) fn scan_reply(next: u64, found: BulkList) -> Reply {
 /// set grows or shrinks meanwhile, because the cursor is a hash.
 fn sscan(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let cursor = parse_cursor(args[2])?.0;
-    let Some(set) = set_at(view, args[1])? else {
+    let Some(set) = living_set_at(view, args[1])? else {
         return Ok(scan_reply(0, BulkList::default()));
     };
     let options = ScanOptions::parse(args)?;
     view.expects(options.count.min(set.len()))?;
     let mut found = BulkList::default();
-    let next = set.scan(cursor, options.count, |member| {
-        if options.wants(member.text(&mut itoa::Buffer::new())) {
+    let next = set.stored().scan(cursor, options.count, |member| {
+        if set.shows(member) && options.wants(member.text(&mut itoa::Buffer::new())) {
             member.push_to(&mut found);
         }
     });

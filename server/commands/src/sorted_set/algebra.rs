@@ -16,7 +16,7 @@ use holdfast_engine::value::set::Set;
 use holdfast_engine::value::sorted_set::{Accumulator, Direction, SortedSet};
 
 use super::{Run, store};
-use crate::living::living;
+use crate::living::{Living, living};
 use crate::set::algebra::limit_value;
 
 /// How to combine the inputs.
@@ -80,14 +80,14 @@ fn zero_if_nan(score: f64) -> f64 {
 }
 
 /// An input's members.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 enum Members<'v> {
     None,
-    Plain(&'v Set),
-    Scored(&'v SortedSet),
+    Plain(Living<'v, Set>),
+    Scored(Living<'v, SortedSet>),
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Source<'v> {
     members: Members<'v>,
     weight: f64,
@@ -98,18 +98,17 @@ impl<'v> Source<'v> {
         let members = match view.get(key).map(|record| record.value()) {
             None => Members::None,
             Some(Value::Object(Object::Set(set))) => {
-                living(view, set).map_or(Members::None, Members::Plain)
+                living(view, set).map_or(Members::None, |set| Members::Plain(Living::of(view, set)))
             }
-            Some(Value::Object(Object::SortedSet(set))) => {
-                living(view, set).map_or(Members::None, Members::Scored)
-            }
+            Some(Value::Object(Object::SortedSet(set))) => living(view, set)
+                .map_or(Members::None, |set| Members::Scored(Living::of(view, set))),
             Some(_) => return Err(CommandError::WRONG_TYPE),
         };
         Ok(Self { members, weight: 1.0 })
     }
 
     fn len(&self) -> usize {
-        match self.members {
+        match &self.members {
             Members::None => 0,
             Members::Plain(set) => set.len(),
             Members::Scored(set) => set.len(),
@@ -117,7 +116,7 @@ impl<'v> Source<'v> {
     }
 
     fn score(&self, member: Entry<'_>) -> Option<f64> {
-        match self.members {
+        match &self.members {
             Members::None => None,
             Members::Plain(set) => set.contains_entry(member).then_some(1.0),
             Members::Scored(set) => set.score(member.text(&mut itoa::Buffer::new())),
@@ -125,7 +124,7 @@ impl<'v> Source<'v> {
     }
 
     fn for_each(&self, mut found: impl FnMut(Entry<'_>, f64)) {
-        match self.members {
+        match &self.members {
             Members::None => {}
             Members::Plain(set) => set.iter().for_each(|member| found(member, 1.0)),
             Members::Scored(set) => set.for_each(found),
@@ -306,6 +305,7 @@ fn answer(view: &View<'_>, args: Args<'_>, name: &str, combination: Combination)
         return Ok(Reply::Bulks(BulkList::default()));
     }
     let result = result.finish_large();
+    let result = Living::all(&result);
     let all = Run::cut((0, result.len()), Direction::Ascending, 0, -1);
     Ok(if with_scores { all.pairs(&result) } else { all.members(&result) })
 }

@@ -10,7 +10,7 @@ use holdfast_engine::value::mortal::Perishable;
 use holdfast_engine::value::sorted_set::{Bound, Direction, SortedSet};
 
 use super::bounds::{LexRange, ScoreRange};
-use super::sorted_set_at;
+use super::{living_sorted_set_at, sorted_set_at};
 
 /// The score of a member that has not expired.
 fn score_of(view: &View<'_>, set: &SortedSet, member: &[u8]) -> Option<f64> {
@@ -42,8 +42,8 @@ fn zcard(view: &View<'_>, args: Args<'_>) -> CommandResult {
 /// `ZCOUNT key min max`: the number of members with a score in this range. O(log N).
 fn zcount(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let range = ScoreRange::parse(args[2], args[3])?;
-    let count = sorted_set_at(view, args[1])?.map_or(0, |set| {
-        let (start, end) = range.ranks(set);
+    let count = living_sorted_set_at(view, args[1])?.map_or(0, |set| {
+        let (start, end) = set.ranks(|stored| range.ranks(stored));
         end - start
     });
     Ok(Reply::count(count))
@@ -52,8 +52,8 @@ fn zcount(view: &View<'_>, args: Args<'_>) -> CommandResult {
 /// `ZLEXCOUNT key min max`: the number of members in this range, if all scores are equal. O(log N).
 fn zlexcount(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let range = LexRange::parse(args[2], args[3])?;
-    let count = sorted_set_at(view, args[1])?.map_or(0, |set| {
-        let (start, end) = range.ranks(set);
+    let count = living_sorted_set_at(view, args[1])?.map_or(0, |set| {
+        let (start, end) = set.ranks(|stored| range.ranks(stored));
         end - start
     });
     Ok(Reply::count(count))
@@ -73,9 +73,9 @@ fn rank(view: &View<'_>, args: Args<'_>, direction: Direction) -> CommandResult 
             return Err(CommandError::wrong_arity(name));
         }
     };
-    let found = sorted_set_at(view, args[1])?.and_then(|set| {
+    let found = living_sorted_set_at(view, args[1])?.and_then(|set| {
         let score = set.score(args[2])?;
-        let rank = set.rank(Bound::Element(score, args[2]));
+        let rank = set.living_before(set.stored().rank(Bound::Element(score, args[2])));
         Some(match direction {
             Direction::Ascending => (rank, score),
             Direction::Descending => (set.len() - 1 - rank, score),

@@ -21,20 +21,31 @@ use holdfast_engine::value::Object;
 use holdfast_engine::value::listpack::Entry;
 use holdfast_engine::value::sorted_set::{Direction, SortedSet};
 
-use crate::living;
+use crate::living::{self, Living};
 use crate::overwrite::OldType;
 
-/// The sorted set at `key`, if the key exists. Members that have expired are missing, unless the
-/// set is large.
+/// The sorted set at `key`, if the key exists. A large one may have members that have expired.
 ///
 /// # Errors
 /// `WRONGTYPE`
 #[inline]
-pub(crate) fn sorted_set_at<'v>(
+fn sorted_set_at<'v>(
     view: &'v View<'_>,
     key: &[u8],
 ) -> Result<Option<&'v SortedSet>, CommandError> {
     living::find(view, key)
+}
+
+/// [`sorted_set_at`] without the members that have expired.
+///
+/// # Errors
+/// `WRONGTYPE`
+#[inline]
+pub(crate) fn living_sorted_set_at<'v>(
+    view: &'v View<'_>,
+    key: &[u8],
+) -> Result<Option<Living<'v, SortedSet>>, CommandError> {
+    Ok(sorted_set_at(view, key)?.map(|set| Living::of(view, set)))
 }
 
 /// Changes the sorted set at `key` with `work` and returns its result; `None` if the key does not
@@ -143,19 +154,19 @@ impl Run {
         }
     }
 
-    fn visit(self, set: &SortedSet, found: impl FnMut(Entry<'_>, f64)) {
+    fn visit(self, set: &Living<'_, SortedSet>, found: impl FnMut(Entry<'_>, f64)) {
         set.visit(self.start, self.count, self.direction, found);
     }
 
     /// The members of the run.
-    fn members(self, set: &SortedSet) -> Reply {
+    fn members(self, set: &Living<'_, SortedSet>) -> Reply {
         let mut list = BulkList::with_capacity(self.count, 16);
         self.visit(set, |member, _| member.push_to(&mut list));
         Reply::Bulks(list)
     }
 
     /// The members of the run with their scores.
-    fn pairs(self, set: &SortedSet) -> Reply {
+    fn pairs(self, set: &Living<'_, SortedSet>) -> Reply {
         let mut pairs = Vec::with_capacity(self.count);
         self.visit(set, |member, score| {
             pairs.push((member.reply(), Reply::Double(score)));

@@ -35,7 +35,7 @@ fn pop(
         let run = Run::cut((0, set.len()), direction, 0, -1);
         let count = count.min(run.count);
         let mut popped = Vec::with_capacity(count);
-        Run { count, ..run }.visit(set, |member, score| {
+        set.visit(run.start, count, direction, |member, score| {
             popped.push((member.reply(), Reply::Double(score)));
         });
         set.remove_range(

@@ -8,7 +8,7 @@ use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::sorted_set::Direction;
 
-use super::{Run, sorted_set_at};
+use super::{Run, living_sorted_set_at};
 use crate::set::random::{REPETITIONS_DIFFER, repeated, sample, signed_count};
 
 /// `ZRANDMEMBER key [count [WITHSCORES]]`: a random member, or `count` distinct ones; a negative
@@ -27,7 +27,7 @@ fn zrandmember(view: &View<'_>, args: Args<'_>) -> CommandResult {
     if with_scores && count.is_some_and(|count| count.unsigned_abs() > i64::MAX as u64 / 2) {
         return Err(CommandError::OUT_OF_RANGE);
     }
-    let set = sorted_set_at(view, args[1])?;
+    let set = living_sorted_set_at(view, args[1])?;
     let Some(count) = count else {
         return Ok(set
             .and_then(|set| set.get(view.random_below(set.len())))
@@ -40,7 +40,7 @@ fn zrandmember(view: &View<'_>, args: Args<'_>) -> CommandResult {
     view.expects(if count > 0 { wanted.min(len) } else { wanted })?;
     if count > 0 && wanted >= len {
         let all = Run::cut((0, len), Direction::Ascending, 0, -1);
-        return Ok(if with_scores { all.pairs(set) } else { all.members(set) });
+        return Ok(if with_scores { all.pairs(&set) } else { all.members(&set) });
     }
     let (mut members, mut pairs) = (BulkList::default(), Vec::new());
     let mut push = |rank| {

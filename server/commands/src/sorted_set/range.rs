@@ -10,7 +10,8 @@ use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::sorted_set::{Direction, SortedSet};
 
 use super::bounds::{LexRange, ScoreRange};
-use super::{Run, sorted_set_at, store};
+use super::{Run, living_sorted_set_at, store};
+use crate::living::Living;
 
 /// What the bounds of a range refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,13 +96,13 @@ impl<'a> Query<'a> {
         Ok(Self { range, direction, offset, limit, with_scores })
     }
 
-    fn run(&self, set: &SortedSet) -> Run {
+    fn run(&self, set: &Living<'_, SortedSet>) -> Run {
         let ranks = match &self.range {
             Range::Rank(first, last) => {
                 return Run::between(*first, *last, set.len(), self.direction);
             }
-            Range::Score(range) => range.ranks(set),
-            Range::Lex(range) => range.ranks(set),
+            Range::Score(range) => set.ranks(|stored| range.ranks(stored)),
+            Range::Lex(range) => set.ranks(|stored| range.ranks(stored)),
         };
         Run::cut(ranks, self.direction, self.offset, self.limit)
     }
@@ -109,12 +110,12 @@ impl<'a> Query<'a> {
 
 fn answer(view: &View<'_>, args: Args<'_>, form: Form) -> CommandResult {
     let query = Query::parse(args, form)?;
-    let Some(set) = sorted_set_at(view, args[form.key])? else {
+    let Some(set) = living_sorted_set_at(view, args[form.key])? else {
         return Ok(Reply::Bulks(BulkList::default()));
     };
-    let run = query.run(set);
+    let run = query.run(&set);
     view.expects(run.count)?;
-    Ok(if query.with_scores { run.pairs(set) } else { run.members(set) })
+    Ok(if query.with_scores { run.pairs(&set) } else { run.members(&set) })
 }
 
 const fn form(by: Option<By>, direction: Option<Direction>) -> Form {
@@ -162,14 +163,14 @@ fn zrangestore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Co
     let query = Query::parse(args, form)?;
     let limits = view.limits();
     let mut result = SortedSet::default();
-    if let Some(set) = sorted_set_at(view, args[2])? {
-        let run = query.run(set);
+    if let Some(set) = living_sorted_set_at(view, args[2])? {
+        let run = query.run(&set);
         view.expects(run.count)?;
         if matches!(query.range, Range::Rank(..)) {
             // As in Redis, only the size of a range by rank determines the encoding in advance.
             result = SortedSet::for_members(run.count, 0, limits);
         }
-        run.visit(set, |member, score| {
+        run.visit(&set, |member, score| {
             let text = &mut itoa::Buffer::new();
             result.upsert(member.text(text), score, limits, |_| None);
         });

@@ -6,7 +6,7 @@ use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{BulkList, CommandResult};
 use holdfast_engine::value::number::DoubleText;
 
-use super::sorted_set_at;
+use super::living_sorted_set_at;
 use crate::keys::browse::parse_cursor;
 use crate::set::scan::{ScanOptions, scan_reply};
 
@@ -17,14 +17,14 @@ use crate::set::scan::{ScanOptions, scan_reply};
 /// set grows or shrinks meanwhile, because the cursor is a hash.
 fn zscan(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let cursor = parse_cursor(args[2])?.0;
-    let Some(set) = sorted_set_at(view, args[1])? else {
+    let Some(set) = living_sorted_set_at(view, args[1])? else {
         return Ok(scan_reply(0, BulkList::default()));
     };
     let options = ScanOptions::parse(args)?;
     view.expects(options.count.min(set.len()))?;
     let mut found = BulkList::default();
-    let next = set.scan(cursor, options.count, |member, score| {
-        if options.wants(member.text(&mut itoa::Buffer::new())) {
+    let next = set.stored().scan(cursor, options.count, |member, score| {
+        if set.shows(member) && options.wants(member.text(&mut itoa::Buffer::new())) {
             member.push_to(&mut found);
             found.push(DoubleText::new(score).as_bytes());
         }

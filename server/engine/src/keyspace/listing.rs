@@ -52,7 +52,7 @@ pub(super) fn save_before_change(keyspace: &Keyspace, held: &HeldShard<'_>, hash
 }
 
 fn is_listed(record: &Record, now: UnixMillis) -> bool {
-    !record.is_expired(now)
+    !record.is_expired(now) && !record.is_emptied(now)
 }
 
 /// A running listing. Commands save names for it until it is dropped.
@@ -126,7 +126,8 @@ impl View<'_> {
         let db = keyspace.existing(self.db()).filter(|_| self.holds_nothing());
         let Some(db) = db else {
             self.expects(self.key_count())?;
-            self.records().for_each(|record| add(&mut list, record.key()));
+            let shown = self.records().filter(|record| !self.is_hidden(record));
+            shown.for_each(|record| add(&mut list, record.key()));
             return Ok(list);
         };
         let lock_all = || keyspace.lock(&Plan::Db(self.db()), LockMode::Read, self.host());

@@ -38,7 +38,7 @@ impl View<'_> {
             let next = self.with_shard(shard as u16, |keyspace, table, side| {
                 scan_shard(keyspace, table, side, (cursor, left), now, &mut |record| {
                     left = left.saturating_sub(1);
-                    if !record.is_expired(now) {
+                    if self.shows(record) {
                         found(record);
                     }
                 })

@@ -11,6 +11,7 @@ mod garbage;
 mod hold;
 mod jobs;
 mod look;
+mod members;
 mod pace;
 mod pending;
 mod recording;
@@ -134,6 +135,8 @@ pub struct View<'k> {
     looks_before: Cell<(u32, u32)>,
     pace: Cell<Pace>,
     wrote: bool,
+    /// The lock that the current call needs, which in a script or transaction may be weaker than `mode`.
+    call_mode: LockMode,
     /// Whether the current call has sent a message that the log must have.
     has_sent: bool,
     /// What the current call has chosen, or is to choose as a record says.
@@ -212,6 +215,7 @@ impl<'k> View<'k> {
             looks_before: Cell::new((0, 0)),
             pace: Cell::default(),
             wrote: false,
+            call_mode: mode,
             has_sent: false,
             choice: None,
             replaced: None,

@@ -347,6 +347,27 @@ impl Record {
         self.first_field_expiry().is_some_and(|at| at <= now)
     }
 
+    /// Whether it is a set or sorted set with members that have expired at `now`.
+    #[must_use]
+    pub fn has_expired_members(&self, now: UnixMillis) -> bool {
+        match self.value() {
+            Value::Object(Object::Set(set)) => set.expired_len(now) > 0,
+            Value::Object(Object::SortedSet(set)) => set.expired_len(now) > 0,
+            _ => false,
+        }
+    }
+
+    /// Whether it is a set or sorted set all of whose members have expired at `now`.
+    #[inline]
+    #[must_use]
+    pub fn is_emptied(&self, now: UnixMillis) -> bool {
+        match self.value() {
+            Value::Object(Object::Set(set)) => set.is_emptied(now),
+            Value::Object(Object::SortedSet(set)) => set.is_emptied(now),
+            _ => false,
+        }
+    }
+
     /// When the last of its fields that have expired at `now` did, if any are still stored.
     #[inline]
     #[must_use]

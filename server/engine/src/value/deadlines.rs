@@ -171,14 +171,16 @@ impl Deadlines {
         (self.len > 0).then_some(UnixMillis(self.earliest_ms as i64))
     }
 
-    /// The times that have passed at `now`.
-    fn due(&self, now: UnixMillis) -> impl Iterator<Item = u64> {
+    /// The entries whose times have passed at `now`.
+    fn due(&self, now: UnixMillis) -> impl Iterator<Item = &Entry> {
         let now_ms = ms(now);
         let blocks = self.blocks.iter().filter(move |block| block.earliest_ms <= now_ms);
-        blocks
-            .flat_map(|block| &block.entries)
-            .map(|entry| entry.at_ms())
-            .filter(move |at_ms| *at_ms <= now_ms)
+        blocks.flat_map(|block| &block.entries).filter(move |entry| entry.at_ms() <= now_ms)
+    }
+
+    /// The numbers that are due at `now`.
+    pub(super) fn due_numbers(&self, now: UnixMillis) -> impl Iterator<Item = u32> {
+        self.due(now).map(|entry| entry.number())
     }
 
     /// Number of entries that are due at `now`.
@@ -191,7 +193,7 @@ impl Deadlines {
     /// `most`, only the earliest: at least `most`, and all with the same time as the last of them,
     /// so that the choice depends on the times alone.
     pub(super) fn take_due(&mut self, now: UnixMillis, most: usize) -> Vec<u32> {
-        let mut times: Vec<u64> = self.due(now).collect();
+        let mut times: Vec<u64> = self.due(now).map(|entry| entry.at_ms()).collect();
         let until_ms = match most.checked_sub(1) {
             Some(last) if times.len() > most => *times.select_nth_unstable(last).1,
             _ => ms(now),

@@ -3,11 +3,22 @@
 //! A collection without such members has none of this. The members that have expired stay stored
 //! until [`Perishable::remove_expired`]; every command that changes the collection begins with it.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 use super::deadlines::Deadlines;
 use super::members::{content_digest, hash_of};
 use crate::time::UnixMillis;
+
+static IS_USED: AtomicBool = AtomicBool::new(false);
+
+/// Whether any member in this process has ever had an expiry. Until then, no write looks for expired ones.
+#[inline]
+pub(crate) fn is_used() -> bool {
+    IS_USED.load(Relaxed)
+}
 
 /// A collection with the expiries of its members.
 ///
@@ -23,6 +34,9 @@ pub struct Mortal<T> {
 
 impl<T: Perishable> Mortal<T> {
     pub(super) fn new(members: T, deadlines: Deadlines) -> Box<Self> {
+        if !is_used() {
+            IS_USED.store(true, Relaxed);
+        }
         Box::new(Self { has_handles: members.is_large(), members, deadlines })
     }
 
@@ -173,6 +187,30 @@ pub trait Perishable: Sized + Default + Clone {
 
     /// Removes the members with these numbers. The encoding must be the large one.
     fn remove_numbered(&mut self, numbers: Vec<u32>);
+
+    /// Where the member with this number is in the collection's order. The encoding must be the large one.
+    fn index_of(&self, number: u32) -> usize;
+
+    /// The indices of the members that have expired at `now`, ascending. The encoding must be the large one.
+    fn expired_indices(&self, now: UnixMillis) -> Vec<usize> {
+        let Some(Mortal { members, deadlines, .. }) = self.mortal() else { return Vec::new() };
+        let mut indices: Vec<_> =
+            deadlines.due_numbers(now).map(|number| members.index_of(number)).collect();
+        indices.sort_unstable();
+        indices
+    }
+
+    /// Whether members expire, and the encoding is the large one.
+    fn is_large_and_mortal(&self) -> bool {
+        self.mortal().is_some_and(|mortal| mortal.has_handles)
+    }
+
+    /// Whether every member has expired at `now`.
+    fn is_emptied(&self, now: UnixMillis) -> bool {
+        self.mortal().is_some()
+            && self.expiring_len() == self.count()
+            && self.expired_len(now) == self.count()
+    }
 
     /// When `member` expires.
     fn expiry_of(&self, member: &[u8]) -> Option<UnixMillis> {

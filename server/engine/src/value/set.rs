@@ -87,6 +87,11 @@ impl Perishable for Set {
         }
     }
 
+    fn index_of(&self, number: u32) -> usize {
+        let Self::Table(table) = self else { unreachable!("Invariant: only a table has handles") };
+        table.index_of(number)
+    }
+
     fn remove_numbered(&mut self, numbers: Vec<u32>) {
         if let Self::Table(table) = self {
             table.remove_numbered(&numbers);

@@ -93,6 +93,13 @@ impl Perishable for SortedSet {
         }
     }
 
+    fn index_of(&self, number: u32) -> usize {
+        let Self::Boxed(Boxed::Table(table)) = self else {
+            unreachable!("Invariant: only a table has handles")
+        };
+        table.index_of(number)
+    }
+
     fn remove_numbered(&mut self, numbers: Vec<u32>) {
         if let Self::Boxed(Boxed::Table(table)) = self {
             table.remove_numbered(&numbers);

@@ -44,6 +44,7 @@ const BUILD: &[&str] = &[
     "engine/src/engine.rs",
     "engine/src/engine/compact.rs",
     "engine/src/engine/jobs.rs",
+    "engine/src/engine/sweep.rs",
     "engine/src/keyspace/newer.rs",
     "engine/src/keyspace/told.rs",
     "engine/src/keyspace/view/feeding.rs",

@@ -16,7 +16,7 @@ impl<'k> View<'k> {
     #[inline]
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&Record> {
-        let record = self.peek(key);
+        let record = self.peek_unhidden(key);
         self.note_poll(key, record);
         match record {
             Some(record) => {
@@ -28,6 +28,18 @@ impl<'k> View<'k> {
             None => self.misses.set(self.misses.get() + 1),
         }
         record
+    }
+
+    /// [`View::peek`], but without a set whose last member has expired.
+    #[inline]
+    fn peek_unhidden(&self, key: &[u8]) -> Option<&Record> {
+        self.peek(key).filter(|record| !(self.overdue.get() && self.is_hidden(record)))
+    }
+
+    /// Whether a record that was found without a look-up counts as a key.
+    #[inline]
+    pub(in crate::keyspace) fn shows(&self, record: &Record) -> bool {
+        !record.is_expired(self.context.now) && !self.is_hidden(record)
     }
 
     /// A writer that checks whether a key exists may be polling for a lock, as SET NX or a script with EXISTS does.
@@ -54,7 +66,7 @@ impl<'k> View<'k> {
     /// (EXISTS, TYPE, TTL).
     #[must_use]
     pub fn look(&self, key: &[u8]) -> Option<&Record> {
-        let record = self.peek(key);
+        let record = self.peek_unhidden(key);
         self.note_poll(key, record);
         let count = match record {
             Some(_) => &self.hits,
@@ -107,7 +119,8 @@ impl<'k> View<'k> {
             .db_shards()
             .map(|shard| shard.db.sides[usize::from(shard.place.shard)].due_count(self.context.now))
             .sum();
-        self.key_count() - overdue
+        let hidden: usize = self.db_shards().map(|shard| self.hidden_count(shard)).sum();
+        self.key_count() - overdue - hidden
     }
 
     pub(super) fn db_shards(&self) -> impl Iterator<Item = &HeldShard<'k>> {
@@ -140,7 +153,7 @@ impl<'k> View<'k> {
                 let table = shard.guard.table();
                 if nth < table.len() {
                     match iterate(table).nth(nth) {
-                        Some(record) if !record.is_expired(self.context.now) => {
+                        Some(record) if self.shows(record) => {
                             return Some(record);
                         }
                         _ => break,
@@ -149,8 +162,9 @@ impl<'k> View<'k> {
                 nth -= table.len();
             }
         }
-        let live = self.records().count();
-        (live > 0).then(|| self.records().nth(self.random_below(live)))?
+        let shown = || self.records().filter(|record| !self.is_hidden(record));
+        let live = shown().count();
+        (live > 0).then(|| shown().nth(self.random_below(live)))?
     }
 
     /// The shards of a database, for [`View::visit_shard`].
@@ -179,10 +193,10 @@ impl<'k> View<'k> {
     /// # Errors
     /// See [`View::visit_shard`].
     pub fn visit_key(&self, key: &[u8], visit: impl FnOnce(&Record)) -> Result<(), CommandError> {
-        let (hash, now) = (self.hash(key), self.context.now);
+        let hash = self.hash(key);
         self.with_shard(Keyspace::shard_of(hash), |_, table, _| {
             let found = table.get(hash, |(record, _)| equal(record.key(), key));
-            if let Some((record, _)) = found.filter(|(record, _)| !record.is_expired(now)) {
+            if let Some((record, _)) = found.filter(|(record, _)| self.shows(record)) {
                 visit(record);
             }
         })

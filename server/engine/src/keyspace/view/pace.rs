@@ -5,6 +5,7 @@
 
 use super::{LONG_STEPS, Pace, View};
 use crate::error::CommandError;
+use crate::keyspace::LockMode;
 
 impl View<'_> {
     /// Announces that the command will take this many steps. Must be called before it changes
@@ -48,7 +49,8 @@ impl View<'_> {
     }
 
     /// Begins a call of a transaction or script.
-    pub(crate) fn begin_call(&self) {
+    pub(crate) fn begin_call(&mut self, mode: LockMode) {
+        self.call_mode = mode;
         self.looks_before.set((self.hits.get(), self.misses.get()));
     }
 

@@ -86,13 +86,15 @@ impl Table {
         self.order.iter().for_each(|handle| found(handle.number(), self.members.member(*handle)));
     }
 
+    /// The index of the member with this handle.
+    pub(super) fn index_of(&self, number: u32) -> usize {
+        u32::from_le_bytes(self.members.owned(Handle::of_number(number))) as usize
+    }
+
     /// Removes the members with these handles. The order of the others depends only on which are
     /// removed.
     pub(super) fn remove_numbered(&mut self, numbers: &[u32]) {
-        let index_of = |number: &u32| {
-            u32::from_le_bytes(self.members.owned(Handle::of_number(*number))) as usize
-        };
-        let mut indices: Vec<usize> = numbers.iter().map(index_of).collect();
+        let mut indices: Vec<usize> = numbers.iter().map(|number| self.index_of(*number)).collect();
         // From the last one on, because a removal moves the last member to the free place.
         indices.sort_unstable_by(|one, other| other.cmp(one));
         indices.into_iter().for_each(|index| self.remove_at(index));

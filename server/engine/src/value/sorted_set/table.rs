@@ -133,6 +133,12 @@ impl Table {
         });
     }
 
+    /// The rank of the member with this handle.
+    pub(super) fn index_of(&self, number: u32) -> usize {
+        let handle = Handle::of_number(number);
+        self.rank(Bound::Element(self.score_of(handle), self.members.member(handle)))
+    }
+
     /// Removes the members with these handles.
     pub(super) fn remove_numbered(&mut self, numbers: &[u32]) {
         for handle in numbers.iter().map(|number| Handle::of_number(*number)) {
