@@ -117,6 +117,12 @@ pub trait Host: Sync {
     /// after [`Keyspace::step_time`](crate::keyspace::Keyspace::step_time) has set the clock.
     fn clock(&self) -> Option<UnixMillis>;
 
+    /// Microseconds since 1970 at this moment, for TIME. `None` if the command may be replayed, and so must
+    /// keep to the time of its context.
+    fn time_us(&self) -> Option<i64> {
+        None
+    }
+
     /// Called repeatedly while a command waits for a shard. An error ends the wait.
     ///
     /// # Errors

@@ -121,6 +121,13 @@ impl Host for Live<'_> {
         Some(self.node.now())
     }
 
+    fn time_us(&self) -> Option<i64> {
+        match self.node.replica.raft() {
+            Some(raft) => raft.clock_us(),
+            None => Some(self.node.clock.now_us() as i64),
+        }
+    }
+
     fn receivers(&self, audience: Audience, channel: &[u8]) -> i64 {
         let here = self.node.pubsub.receivers(audience, channel) as u64;
         let elsewhere = match self.runner {

@@ -112,6 +112,8 @@ pub struct Clock {
     /// Invariant: it only grows. So a reader that began before the clock was set back cannot put
     /// the old, greater time in force again.
     last: Padded,
+    /// The latest result of [`Clock::now_us`].
+    last_us: Padded,
 }
 
 #[derive(Debug)]
@@ -146,6 +148,7 @@ impl Clock {
             base_ns: AtomicU64::new(0),
             refreshed_ns: AtomicU64::new(0),
             last: Padded(AtomicU64::new(0)),
+            last_us: Padded(AtomicU64::new(0)),
         };
         clock.refresh();
         clock
@@ -164,6 +167,20 @@ impl Clock {
             return self.refresh();
         }
         self.advance(last, counted.wrapping_add(self.base_ns.load(Relaxed)) / 1_000_000)
+    }
+
+    /// Microseconds since 1970 on the server clock. Up to a million calls a second get distinct times.
+    #[must_use]
+    pub fn now_us(&self) -> u64 {
+        /// A refresh may correct the counter backwards. Times then go on growing, up to this far ahead of it.
+        const AHEAD_US_MAX: u64 = 100;
+        let least_us = self.now_ms() * 1000;
+        let counted_us = self.counted_ns().wrapping_add(self.base_ns.load(Relaxed)) / 1000;
+        let now_us = counted_us.max(least_us);
+        let after = |last_us: u64| (last_us + 1).clamp(now_us, now_us + AHEAD_US_MAX);
+        let (Ok(last_us) | Err(last_us)) =
+            self.last_us.0.fetch_update(Relaxed, Relaxed, |last_us| Some(after(last_us)));
+        after(last_us)
     }
 
     /// Microseconds since the clock was created, for measuring durations only. It is not corrected,

@@ -272,3 +272,22 @@ fn keys_lists_a_key_once_while_it_is_renamed() {
         });
     });
 }
+
+/// The usual limiter names each request by its time, so requests with equal times count as one.
+#[test]
+fn a_sliding_window_admits_exactly_its_limit() {
+    const LIMITER: &str = "local t = redis.call('time') \
+        assert(redis.call('time')[2] == t[2]) \
+        redis.call('zremrangebyscore', KEYS[1], 0, t[1] - 600) \
+        if redis.call('zcard', KEYS[1]) >= 100 then return 0 end \
+        redis.call('zadd', KEYS[1], t[1], t[1] .. '.' .. t[2]) return 1";
+    each_mode(&[], |connect| {
+        let mut clients = [connect(), connect(), connect()];
+        let requests =
+            holdfast_tests::client::encode(&["EVAL", LIMITER, "1", "window"]).repeat(200);
+        clients.iter_mut().for_each(|client| client.send_raw(&requests).unwrap());
+        let admitted = |client: &mut Client| (0..200).map(|_| client.read().int()).sum::<i64>();
+        assert_eq!(clients.iter_mut().map(admitted).sum::<i64>(), 100);
+        assert!((0..20).any(|_| !clients[0].line("TIME").texts()[1].ends_with("000")));
+    });
+}

@@ -141,6 +141,14 @@ impl Host for CommandHost<'_> {
         None
     }
 
+    fn time_us(&self) -> Option<i64> {
+        let Leading { server, tenure, .. } = self.leading?;
+        let now_us = server.time_us()?;
+        // No later command may run at an earlier time than a client has seen.
+        tenure.advance(UnixMillis(now_us / 1000));
+        Some(now_us)
+    }
+
     fn waiting_for_lock(&self, waited_us: u64) -> Result<(), CommandError> {
         // An entry must be applied, even if a reading script holds the keys for long.
         self.server().map_or(Ok(()), |server| server.waiting_for_lock(waited_us))

@@ -281,6 +281,12 @@ impl Replica {
         self.applied.time(&self.env)
     }
 
+    /// The time of this replica's clock in microseconds, once its cluster has one.
+    #[must_use]
+    pub fn clock_us(&self) -> Option<i64> {
+        self.applied.clock.now_us(self.env().monotonic_us())
+    }
+
     pub(crate) fn reading(&self) -> Option<Reading> {
         self.applied.clock.reading(self.env().monotonic_us())
     }

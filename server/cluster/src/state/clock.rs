@@ -103,8 +103,13 @@ impl Clock {
     /// The time; `None` in a cluster that has none yet.
     #[must_use]
     pub fn now(&self, monotonic_us: u64) -> Option<UnixMillis> {
+        self.now_us(monotonic_us).map(|unix_us| UnixMillis(unix_us / 1000))
+    }
+
+    /// As [`Clock::now`], in microseconds.
+    pub(crate) fn now_us(&self, monotonic_us: u64) -> Option<i64> {
         let unix_us = self.at(monotonic_us).unix_us;
-        (unix_us != 0).then_some(UnixMillis(unix_us / 1000))
+        (unix_us != 0).then_some(unix_us)
     }
 
     /// The time, if this clock has been running with a leader's. After a restart it is `None` until

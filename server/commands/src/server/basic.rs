@@ -24,11 +24,12 @@ fn echo(_view: &View<'_>, args: Args<'_>) -> CommandResult {
 
 /// `TIME`: seconds since the Unix epoch, and microseconds within that second. O(1).
 ///
-/// The time is the proposal's and has a resolution of 1 ms, so that replays have the same result.
+/// As in Redis, it stands still within a script or transaction. Records hold the calls that a script has
+/// made with it, so no replay reads the clock.
 fn time(view: &View<'_>, _args: Args<'_>) -> CommandResult {
-    let now = view.now().0;
+    let now_us = view.time_us();
     let part = |number: i64| Reply::bulk(itoa::Buffer::new().format(number).as_bytes());
-    Ok(Reply::Array(vec![part(now.div_euclid(1000)), part(now.rem_euclid(1000) * 1000)]))
+    Ok(Reply::Array(vec![part(now_us.div_euclid(1_000_000)), part(now_us.rem_euclid(1_000_000))]))
 }
 
 const ANY_TIME: Flags = Flags::LOADING.with(Flags::STALE).with(Flags::FAST);
@@ -50,7 +51,7 @@ pub const ROWS: &[Command] = &[
         .scope(Scope::Free)
         .flags(ANY_TIME.with(Flags::NO_DATA))
         .doc("2.6.0", "O(1)", "", "Returns the server time.")
-        .differs("Counts whole milliseconds, on the clock that never jumps."),
+        .differs("Reads the clock that never jumps."),
 ];
 
 #[cfg(test)]

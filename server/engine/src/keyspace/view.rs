@@ -123,6 +123,8 @@ pub struct View<'k> {
     context: Context,
     mode: LockMode,
     random: Cell<u64>,
+    /// See [`View::time_us`]; 0 until it is first asked.
+    time_us: Cell<i64>,
     hits: Cell<u32>,
     misses: Cell<u32>,
     overdue: Cell<bool>,
@@ -205,6 +207,7 @@ impl<'k> View<'k> {
             context,
             mode,
             random: Cell::new(context.seed),
+            time_us: Cell::new(0),
             hits: Cell::new(0),
             misses: Cell::new(0),
             overdue: Cell::new(false),
@@ -308,6 +311,17 @@ impl<'k> View<'k> {
     #[must_use]
     pub fn now(&self) -> UnixMillis {
         self.context.now
+    }
+
+    /// The time in microseconds when this view first asks. Its shards are locked by then, so the scripts
+    /// on one key see their times in the order in which they run.
+    #[must_use]
+    pub fn time_us(&self) -> i64 {
+        if self.time_us.get() == 0 {
+            let least_us = self.context.now.0.saturating_mul(1000);
+            self.time_us.set(self.host.time_us().map_or(least_us, |now_us| now_us.max(least_us)));
+        }
+        self.time_us.get()
     }
 
     /// The selected database.
