@@ -76,7 +76,7 @@ pub(super) fn admit(
     if origin == Origin::Leader {
         return Ok(Rejections::default());
     }
-    let (table, locks, memory) = (env.engine.table(), env.waiters.locks(), env.memory());
+    let (table, locks, mut memory) = (env.engine.table(), env.waiters.locks(), env.memory());
     let is_paused = env.pause.covers(PauseScope::Writes);
     let keyspace = env.engine.keyspace();
     // Only the keyspace of the first group is told that there may be a refusal.
@@ -122,9 +122,18 @@ pub(super) fn admit(
             && item.steps(table).any(|step| writes_awaited_lock(locks, &step));
         // The client's own node may be the one that is full.
         item.seen.is_full |= memory >= Memory::Exhausted;
+        if memory >= Memory::Exhausted && item.steps(table).any(|step| is_flush(step.row)) {
+            // The later commands are judged when they run.
+            memory = Memory::Full;
+        }
     }
     tracing::debug!(target: REQUEST_TARGET, commands = batch.items.len(), rejected = rejected.len(), ticket = batch.ticket.map(|ticket| ticket.number), "admitted");
     Ok(Rejections(rejected))
+}
+
+/// Whether a command may remove whole databases.
+fn is_flush(row: &Command) -> bool {
+    row.group == Group::Server && row.keys.is_empty() && row.flags.has(Flags::WRITE)
 }
 
 /// Whether a command may do more than read or remove data.

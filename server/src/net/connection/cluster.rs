@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_cluster::{Cluster, DeliveryEnd, Refusal};
+use holdfast_engine::handler::Handler;
 use holdfast_engine::popped::is_pop;
 use holdfast_engine::{CommandError, Reply};
 
@@ -83,6 +84,15 @@ fn run_here(parts: Parts<'_>, entry: &'static CommandEntry, args: &[&[u8]]) -> S
     }
 }
 
+/// Puts a command off until this node, which is full, has caught up.
+fn wait_for_room(state: &State) -> Submitted<Wait> {
+    if state.is_busy() {
+        Submitted::Later
+    } else {
+        Submitted::Wait(Wait::Cluster(Prerequisite::Removals))
+    }
+}
+
 impl ReplicatedExecutor {
     pub(super) fn new(cluster: Arc<Cluster>) -> Self {
         Self {
@@ -119,6 +129,11 @@ impl ReplicatedExecutor {
         }
     }
 
+    /// Whether this node may still have data that an acknowledged command, such as FLUSHALL, has removed.
+    fn may_lag(&self) -> bool {
+        !self.caught_up && !self.cluster.home().leads()
+    }
+
     /// Checks a command, and takes it if it passes.
     fn take(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Wait> {
         let node = parts.node;
@@ -128,8 +143,16 @@ impl ReplicatedExecutor {
         }
         let entry = match route::admit(node, parts.session, args) {
             Ok(entry) => entry,
+            Err(error) if error == CommandError::OUT_OF_MEMORY && self.may_lag() => {
+                return wait_for_room(&state);
+            }
             Err(error) => return self.reject(parts, &state, args, error),
         };
+        // The leader is told that this node is full, and would refuse the script's first write.
+        if matches!(entry.row.handler, Handler::Script(_)) && node.is_exhausted() && self.may_lag()
+        {
+            return wait_for_room(&state);
+        }
         if is_pop(entry.row.name) && parts.session.queue.is_none() {
             self.asks_for_job |= !state.is_busy();
             // A node that stops hands out no further job, but serves other commands for a moment: see `lifecycle::drain`.
@@ -213,6 +236,7 @@ impl ReplicatedExecutor {
         let Parts { node, session, output, .. } = parts;
         match plan_error(state, || admit::is_final(args, &error)) {
             ErrorPlan::ReplyNow => {
+                self.caught_up = false;
                 route::refuse(node, session, args, error, output);
                 Submitted::Done
             }
@@ -414,6 +438,13 @@ impl Lane for ReplicatedExecutor {
                         self.caught_up = true;
                     }
                 }
+                Ok(())
+            }
+            Wait::Cluster(Prerequisite::Removals) => {
+                // It is the same barrier as for scripts. If it fails, the node judges by what it has.
+                connection.learn_scripts(raft).await?;
+                connection.aside.push_front(command);
+                self.caught_up = true;
                 Ok(())
             }
             Wait::Cluster(Prerequisite::Changes) => {

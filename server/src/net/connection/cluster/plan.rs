@@ -30,6 +30,8 @@ pub(in crate::net::connection) enum Prerequisite {
     Leader,
     /// This node must have all scripts that other nodes have loaded.
     Scripts,
+    /// This node is full, and must have applied all that is committed before it refuses a write for that.
+    Removals,
     /// This node must have delivered the messages of its clients' writes.
     OwnWrites,
     /// As `OwnWrites`, and all messages committed so far must be delivered too, unless the leader does not answer.
