@@ -9,6 +9,7 @@
 //! it is undone, and the cluster runs it across groups.
 
 mod caller;
+mod request;
 
 use std::sync::Arc;
 
@@ -23,31 +24,10 @@ use holdfast_engine::keyspace::{Copies, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::script::{Caller, Sha, Shebang, Vm, compile, with_vm_for};
 use holdfast_engine::scripts::Script;
-use holdfast_engine::value::integer_text;
 
 use self::caller::ScriptCaller;
-
-const OTHER_SLOT: CommandError = CommandError::known(
-    "CROSSSLOT With several Raft groups a script can access only the slots of its declared keys: \
-     declare the key, or give it the hash tag of a declared one",
-);
-
-/// Splits a script call into keys and arguments. Fails with `not_a_count` if the number of keys is
-/// not an integer.
-pub(super) fn split(
-    args: Args<'_>,
-    not_a_count: CommandError,
-) -> Result<(Args<'_>, Args<'_>), CommandError> {
-    let Some(count) = integer_text(args[2]) else { return Err(not_a_count) };
-    let rest = &args[3..];
-    if count > rest.len() as i64 {
-        return Err(CommandError::known("ERR Number of keys can't be greater than number of args"));
-    }
-    let Ok(count) = usize::try_from(count) else {
-        return Err(CommandError::known("ERR Number of keys can't be negative"));
-    };
-    Ok(rest.split_at(count))
-}
+use self::request::OTHER_SLOT;
+pub(super) use self::request::{Mode, Run, split};
 
 /// `EVAL script numkeys [key [key ...]] [arg [arg ...]]`: the script's result. O(script).
 fn eval(
@@ -85,13 +65,6 @@ fn evalsha_ro(
     effects: &mut Effects,
 ) -> Result<Reply, ScriptError> {
     eval_named(engine, view, args, effects, Mode::ReadOnly)
-}
-
-/// Whether a script may write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
-    Any,
-    ReadOnly,
 }
 
 fn eval_body(
@@ -141,15 +114,6 @@ fn run_script(
     view.note_seen(script.record.load(std::sync::atomic::Ordering::Relaxed));
     let run = Run { args, flags: script.flags, reach: &script.reach, kind: ScriptKind::Script };
     run.run(engine, view, effects, mode, |vm, caller| vm.run(sha, &script.body, keys, argv, caller))
-}
-
-/// A script or function that is about to run.
-pub(super) struct Run<'a> {
-    /// The whole command.
-    pub(super) args: Args<'a>,
-    pub(super) flags: Option<ScriptFlags>,
-    pub(super) reach: &'a Reach,
-    pub(super) kind: ScriptKind,
 }
 
 impl Run<'_> {

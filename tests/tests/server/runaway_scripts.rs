@@ -185,31 +185,31 @@ fn transfer(client: &mut Client, work: &str) -> Reply {
 }
 
 #[test]
-fn on_one_server_a_script_that_has_written_runs_on_past_the_limits() {
-    let server = Server::start(Kind::Ours, &LOW_LIMITS);
-    let mut c = server.client();
-    for (done, (work, error)) in (1..).zip(EXCESSES) {
-        assert_eq!(transfer(&mut c, work).int(), done, "{work}");
-        // The next script has its limits again.
-        let reply = c.cmd(&["EVAL", work, "0"]);
-        assert!(reply.is_error(error), "{work}: {reply:?}");
-    }
+fn a_script_that_has_written_runs_on_past_the_limits() {
+    each_mode(&LOW_LIMITS, |connect| {
+        let mut c = connect();
+        for (done, (work, error)) in (1..).zip(EXCESSES) {
+            assert_eq!(transfer(&mut c, work).int(), done, "{work}");
+            // The next script has its limits again.
+            let reply = c.cmd(&["EVAL", work, "0"]);
+            assert!(reply.is_error(error), "{work}: {reply:?}");
+        }
+    });
 }
 
 #[test]
-fn a_cluster_undoes_a_script_that_has_written_and_passes_a_limit() {
+fn a_change_of_leader_ends_an_endless_script_and_none_of_its_writes_stay() {
     let mut cluster = Cluster::new(3, &LOW_LIMITS);
-    assert!(cluster.client().line("MSET from 10 to 0").is_ok());
-    // The client is at the leader and at the followers in turn.
-    for (offset, (work, error)) in EXCESSES.into_iter().enumerate() {
-        let node = (cluster.leader() + offset) % 3;
-        let reply = transfer(&mut cluster.nodes[node].client(), work);
-        assert!(reply.is_error(error), "{work}: {reply:?}");
-        assert!(reply.text().ends_with("nothing was done"), "{work}: {reply:?}");
-        cluster.assert_alike();
-        assert_eq!(cluster.client().line("MGET from to").texts(), ["10", "0"], "{work}");
-    }
-    assert_eq!(transfer(&mut cluster.client(), "").int(), 1);
+    let leader = cluster.leader();
+    let mut runner = cluster.nodes[leader].client();
+    runner.send(&["EVAL", "redis.call('decr', KEYS[1]) while true do end", "1", "from"]).unwrap();
+    let mut operator = cluster.nodes[leader].client();
+    wait_until("it cannot be killed", || operator.line("SCRIPT KILL").is_error("UNKILLABLE"));
+    operator.send(&["SHUTDOWN", "NOSAVE"]).unwrap();
+    assert_eq!(cluster.nodes[leader].wait_exit(SOON), Some(0));
+    cluster.nodes[leader].start();
+    cluster.assert_alike();
+    assert!(cluster.client().line("GET from").is_nil());
 }
 
 #[test]

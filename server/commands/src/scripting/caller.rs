@@ -11,7 +11,7 @@ use holdfast_engine::script::{Caller, Interrupt, RespVersion};
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::integer_text;
 
-use super::{Mode, OTHER_SLOT, Run, split};
+use super::request::{Mode, OTHER_SLOT, Run, split};
 use crate::keys::object::tells_use;
 
 /// As the host answers for a command that no table has.
@@ -23,8 +23,6 @@ const CHANGES_LEN_MAX: usize = 1020 << 20;
 const TOO_MANY_CHANGES: CommandError = CommandError::known(
     "ERR the writes of one script may have up to 1020 MiB of arguments: divide the work among several scripts",
 );
-const TOO_MUCH_MEMORY: CommandError =
-    CommandError::known("ERR not enough memory: the script exceeded lua-memory-limit");
 const WRONG_ARITY: CommandError =
     CommandError::known("ERR Wrong number of args calling Redis command from script");
 
@@ -53,8 +51,8 @@ pub(super) struct ScriptCaller<'a, 'k> {
     pub(super) has_strayed: bool,
     /// Whether it has written, and runs here alone. Then no limit may stop it half done.
     must_end_whole: bool,
-    /// Why its writes are taken back. Its further calls are refused.
-    abandoned: Option<CommandError>,
+    /// Whether its writes are taken back. Its further calls are refused.
+    is_abandoned: bool,
     /// The instructions at its last report. Before the first report it cannot be killed.
     instructions: Option<u64>,
     /// The slots of the declared keys, sorted. Filled on first use.
@@ -103,7 +101,7 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
             starts_again: false,
             has_strayed: false,
             must_end_whole: false,
-            abandoned: None,
+            is_abandoned: false,
             instructions: None,
             slots: Vec::new(),
         }
@@ -216,28 +214,19 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
         self.view.host().script_progress(progress)
     }
 
-    /// Refuses a write with which the script's record would be too large for the log. Memory must
-    /// not be a reason, because the script may have removed what it is about to store elsewhere.
+    /// Ends a script whose record would be too large for the log. A leader takes its writes back, because no other
+    /// member has them yet. One server cannot, so there it runs on.
     fn check_record_len(&mut self, args: Args<'_>) -> Result<(), CommandError> {
         let len = || args.iter().map(|arg| arg.len()).sum::<usize>();
         if self.view.recorded_len().is_none_or(|before| before + len() <= CHANGES_LEN_MAX) {
             return Ok(());
         }
-        match self.pass_limit(TOO_MANY_CHANGES) {
-            Interrupt::Continue => Ok(()),
-            Interrupt::Kill(error) => Err(error),
-        }
-    }
-
-    /// Decides what becomes of a script that has passed a limit. A leader can take its writes back, because
-    /// no other member has them yet. One server cannot, so there a script that has written runs on.
-    fn pass_limit(&mut self, error: CommandError) -> Interrupt {
         if self.must_end_whole {
-            let Some(log) = self.view.host().log() else { return Interrupt::Continue };
-            log.abandon(&error);
-            self.abandoned = Some(error.clone());
+            let Some(log) = self.view.host().log() else { return Ok(()) };
+            log.abandon(&TOO_MANY_CHANGES);
+            self.is_abandoned = true;
         }
-        Interrupt::Kill(error)
+        Err(TOO_MANY_CHANGES)
     }
 
     /// Refuses a command on other slots than those of the script's declared keys. Only these are
@@ -385,8 +374,8 @@ impl Caller for ScriptCaller<'_, '_> {
         if self.starts_again {
             return Reply::error(STARTS_AGAIN);
         }
-        if let Some(error) = &self.abandoned {
-            return Reply::error(error.clone());
+        if self.is_abandoned {
+            return Reply::error(TOO_MANY_CHANGES);
         }
         self.execute(args)
     }
@@ -407,22 +396,21 @@ impl Caller for ScriptCaller<'_, '_> {
         if self.starts_again {
             return Interrupt::Kill(STARTS_AGAIN);
         }
-        if let Some(error) = self.abandoned.clone().or_else(|| self.engine.failure()) {
+        if self.is_abandoned {
+            return Interrupt::Kill(TOO_MANY_CHANGES);
+        }
+        if let Some(error) = self.engine.failure() {
             return Interrupt::Kill(error);
         }
         self.instructions = Some(instructions);
         match self.report(Writes::NotNow) {
-            Ok(()) => Interrupt::Continue,
-            Err(error) => self.pass_limit(error),
+            Err(error) if !self.must_end_whole => Interrupt::Kill(error),
+            _ => Interrupt::Continue,
         }
     }
 
     fn must_end_whole(&self) -> bool {
         self.must_end_whole
-    }
-
-    fn exceeds_memory(&mut self) -> Interrupt {
-        self.pass_limit(TOO_MUCH_MEMORY)
     }
 
     fn set_resp(&mut self, _version: RespVersion) {}

@@ -86,13 +86,13 @@ pub(super) const SCRIPTS: &[Directive] = &[
     ),
     // About a minute of one core: far more than any script needs, unless it loops forever.
     Directive::int("lua-instruction-limit", "10000000000", 0, LONG).shared().common().about(
-        "Instructions that a script may run, 0 for no limit. Ten billion take about a \
+        "Instructions that a script may run until it writes, 0 for no limit. Ten billion take about a \
              minute. A library call counts by the bytes and elements that it touches. Where \
              every member of a cluster runs a script, the limit is at most 100 million.",
     ),
     // Twice the maximum value of a command, so that a script can copy one.
     Directive::size("lua-memory-limit", "1gb", 0, LONG).set_by_log().common().about(
-        "Bytes that a script's heap may take, 0 for no limit. Where every member of a cluster runs \
+        "Bytes that a script's heap may take until it writes, 0 for no limit. Where every member of a cluster runs \
              the script, it counts all that one run allocates, garbage included.",
     ),
 ];

@@ -67,14 +67,9 @@ pub trait Caller {
     fn interrupt(&mut self, instructions: u64) -> Interrupt;
 
     /// Whether the script must not stop half done. Its allocations then no longer fail at
-    /// [`Limits::memory_bytes_max`], and [`Caller::exceeds_memory`] decides instead.
+    /// [`Limits::memory_bytes_max`].
     fn must_end_whole(&self) -> bool {
         false
-    }
-
-    /// Called with every interrupt while the heap of such a script is above the limit.
-    fn exceeds_memory(&mut self) -> Interrupt {
-        Interrupt::Continue
     }
 
     /// `redis.setresp(version)`: the form in which the script reads replies. The bridge converts

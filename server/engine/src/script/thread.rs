@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use super::vm::UNLIMITED;
+use super::bridge::heap::UNLIMITED;
 use super::{Limits as VmLimits, Sha, Vm};
 use crate::context::PROTOCOL;
 use crate::context::rules::Rules;

@@ -7,15 +7,13 @@ use holdfast_alloc::block_len;
 use holdfast_alloc::buffers::{Buffer, Charge};
 use mlua::Lua;
 
+use super::bridge::heap::UNLIMITED;
 use super::library::{self, Metadata};
 use super::{Caller, Sha, Shebang, sandbox};
 use crate::keyspace::{Function, Library};
 use crate::script::bridge::lua::{Bridge, ChunkKind, ChunkRef, Entry, Failure};
 use crate::script::bridge::shared::Shared;
 use crate::{CommandError, CommandResult, Reply};
-
-/// A memory limit that is never reached. With no limit at all, mlua would not protect its calls.
-pub(super) const UNLIMITED: usize = usize::MAX >> 1;
 
 /// The beginning of the error of a library whose code fails.
 pub const REGISTRATION_FAILED: &str = "ERR Error registering functions";

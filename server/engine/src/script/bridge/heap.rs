@@ -4,7 +4,8 @@ use std::cell::{Cell, OnceCell};
 
 use mlua::{Lua, WeakLua};
 
-use crate::script::vm::UNLIMITED;
+/// A memory limit that is never reached. With no limit at all, mlua would not protect its calls.
+pub(crate) const UNLIMITED: usize = usize::MAX >> 1;
 
 /// Lifts the allocator's limit for the rest of a run. No method touches the interpreter's stack.
 #[derive(Default)]
@@ -28,11 +29,6 @@ impl HeapLimit {
         if self.lifted_bytes.get().is_none() {
             self.lifted_bytes.set(self.lua().set_memory_limit(UNLIMITED).ok());
         }
-    }
-
-    /// Whether the heap has grown beyond the lifted limit.
-    pub(super) fn is_exceeded(&self) -> bool {
-        self.lifted_bytes.get().is_some_and(|bytes| self.lua().used_memory() > bytes)
     }
 
     pub(super) fn restore(&self) {

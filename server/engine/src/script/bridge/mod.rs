@@ -10,7 +10,7 @@
 
 mod base;
 mod command;
-mod heap;
+pub(crate) mod heap;
 pub(crate) mod lua;
 mod result;
 pub(crate) mod scoped;

@@ -102,10 +102,6 @@ impl Shared {
         self.work.total.set(total);
         if let Some(Interrupt::Kill(error)) = self.ask(|caller| caller.interrupt(total)) {
             self.end(error);
-        } else if self.heap_limit.is_exceeded()
-            && let Some(Interrupt::Kill(error)) = self.ask(|caller| caller.exceeds_memory())
-        {
-            self.end(error);
         }
         self.is_ending()
     }
