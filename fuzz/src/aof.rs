@@ -9,7 +9,7 @@ use holdfast::node::Node;
 use holdfast::route::replay::Replay;
 use holdfast_config::{Config, Request};
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::Date;
 use holdfast_store::claim::Claims;
 
 fn node() -> &'static Arc<Node> {
@@ -39,7 +39,7 @@ impl Read for Pieces<'_> {
 /// Runs the commands on an empty server. Returns where they end, and whether that is an error.
 fn replayed(input: &[u8], step: usize) -> (u64, Option<bool>) {
     let mut replay = Replay::new(node());
-    replay.set_time(SourceTime::After(UnixMillis(1000)));
+    replay.set_time(SourceTime::After(Date(1000)));
     for command in [&[&b"FLUSHALL"[..]][..], &[b"FUNCTION", b"FLUSH"]] {
         replay.run(node(), command).expect("it runs");
     }
@@ -52,10 +52,15 @@ fn replayed(input: &[u8], step: usize) -> (u64, Option<bool>) {
 /// The first byte chooses the length of the reads.
 pub fn run(data: &[u8]) {
     let Some((step, input)) = data.split_first() else { return };
+    // No limit stops a script that has written, so one with a loop may never end.
+    let text = String::from_utf8_lossy(input);
+    if text.contains("call") && ["while", "repeat", "for"].iter().any(|word| text.contains(word)) {
+        return;
+    }
     let whole = replayed(input, input.len().max(1));
     assert!(whole.0 <= input.len() as u64);
     assert_eq!(replayed(input, usize::from(*step) + 1), whole);
-    if let Ok(names) = files_of(&String::from_utf8_lossy(input)) {
+    if let Ok(names) = files_of(&text) {
         assert!(names.iter().all(|name| !name.contains('/')), "{names:?}");
     }
 }

@@ -21,7 +21,7 @@ pub mod warning;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Instant;
 
@@ -32,7 +32,7 @@ use holdfast_config::settings::ClientMode;
 use holdfast_config::{Config, Settings};
 use holdfast_engine::CommandError;
 use holdfast_engine::effects::EventClass;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{Date, DateOffset, DbIndex, UnixMillis};
 use holdfast_raft::types::GroupId;
 use holdfast_store::Persist;
 use holdfast_store::claim::Claims;
@@ -173,8 +173,6 @@ pub struct Process {
     /// are one word.
     events: AtomicU32,
     refreshing: parking_lot::Mutex<()>,
-    /// The offset from wall time, in ms, when it was last checked.
-    pub(crate) last_clock_offset_ms: AtomicI64,
     /// CLIENT PAUSE.
     pub pause: Arc<Pause>,
     /// What this node tells clients of Redis Sentinel.
@@ -217,9 +215,10 @@ impl Node {
         let clock = Clock::resumed_from(last);
         let log_time = settings.raft().then(Arc::default);
         let holders = Holders::new(settings.admin_port() != 0);
-        let started_unix_s = clock.now_ms() / 1000;
+        let started_unix_s = clock.date_ms() / 1000;
         holdfast_engine::value::seed_members(hash_seed);
         let replica = Replica::new(databases, hash_seed, log_time);
+        replica.engine.keyspace().set_date_offset(clock.date_offset());
         let process = Process {
             started_unix_s,
             groups: OnceLock::new(),
@@ -248,7 +247,6 @@ impl Node {
             tls: Arc::default(),
             events: AtomicU32::new(0),
             refreshing: parking_lot::Mutex::new(()),
-            last_clock_offset_ms: AtomicI64::new(0),
             pause: Arc::default(),
             replica_nodes: Default::default(),
             sentinel: Sentinel::default(),
@@ -331,6 +329,26 @@ impl Node {
             None => UnixMillis(self.clock.now_ms() as i64),
             Some(applied) => applied.now(),
         }
+    }
+
+    /// What converts between dates and the times of this node's data.
+    #[inline]
+    #[must_use]
+    pub fn date_offset(&self) -> DateOffset {
+        self.replica.engine.keyspace().date_offset()
+    }
+
+    /// The date of this server, or that of its cluster.
+    #[must_use]
+    pub fn date(&self) -> Date {
+        self.date_offset().date(self.running_time())
+    }
+
+    /// The time by which keys should expire if this machine's date is right. It is for files that are read while
+    /// there may be no cluster to tell the time.
+    #[must_use]
+    pub fn wall_time(&self) -> UnixMillis {
+        self.date_offset().time(Date(self.clock.date_ms() as i64))
     }
 
     /// The time that a proposal made now would get. On a leader without writes it is ahead of

@@ -15,6 +15,8 @@ pub mod client;
 pub mod clock_rate;
 #[cfg(unix)]
 pub mod cluster;
+#[cfg(unix)]
+pub mod dates;
 pub mod feeds;
 #[cfg(unix)]
 pub mod firewall;
@@ -24,7 +26,6 @@ pub mod followers;
 pub mod groups;
 pub mod load;
 pub mod mock_source;
-#[cfg(unix)]
 pub mod modes;
 pub mod neighbour;
 #[cfg(unix)]

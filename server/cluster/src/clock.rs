@@ -1,11 +1,13 @@
-//! Keeps the cluster's clock running through elections and outages, and close to wall time.
+//! Keeps the cluster's clock running through elections and outages, and its dates close to wall time.
+//!
+//! Wall clocks count here less the offset of dates, so that they can be compared with the cluster's clock.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::AcqRel;
 use std::time::Duration;
 
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{DateOffset, UnixMillis};
 use holdfast_raft::types::{Batch, LeaderId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
@@ -19,7 +21,9 @@ use crate::state::clock::SLEW_PARTS;
 use crate::state::role::Role;
 
 /// Wall clocks agree if they differ by no more than this.
-const AGREEMENT_US: i64 = 1_000_000;
+pub(crate) const AGREEMENT_US: i64 = 1_000_000;
+/// Dates that are further from the wall clocks get another offset. A smaller gap is closed by slewing.
+pub const DATES_GAP_MAX_MS: u64 = 5_000;
 /// How long a leader after an outage waits for wall clocks that agree. Members start at about the
 /// same time, and one of those that have elected it may be the one whose clock is wrong.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -60,13 +64,17 @@ impl Timekeeper {
     }
 
     /// The time that TIME returns, which never goes back. `None` at a member that has not heard the
-    /// clock of the latest leader: its log's time may be old, and its wall clock wrong.
+    /// clock of the latest leader: its log's time may be old, and its wall clock wrong. Also `None`
+    /// while it replays its log and its dates look wrong, because a later entry may set them.
     #[must_use]
     pub fn time(&self) -> Option<UnixMillis> {
         if self.replica.running().is_none() {
             return Some(self.replica.clock());
         }
-        if !self.replica.knows_time() {
+        let applied = self.replica.applied();
+        let is_replaying = applied.is_restarting() || applied.disturbances.mark().is_none();
+        let looks_wrong = || self.clock_offset_ms().unsigned_abs() > DATES_GAP_MAX_MS;
+        if !self.replica.knows_time() || is_replaying && looks_wrong() {
             return None;
         }
         let now_ms = self.replica.clock().0;
@@ -88,21 +96,27 @@ impl Timekeeper {
         Ok(())
     }
 
-    /// The cluster's clock less this node's wall clock.
+    /// The cluster's date less this node's wall clock.
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {
-        self.replica.clock().0.saturating_sub(self.replica.env().wall_ms())
+        self.replica.date().0.saturating_sub(self.replica.env().wall_ms())
     }
 
-    /// The cluster's clock less the wall time on which a majority agrees; `None` if there is no such time.
+    /// The cluster's date less the wall time on which a majority agrees; `None` if there is no such time.
     #[must_use]
     pub fn majority_offset_ms(&self) -> Option<i64> {
         Some(self.replica.clock().0.saturating_sub(self.wall_us(agreed)? / 1000))
     }
 
+    /// The offset of dates in group 0, for any other group.
+    pub(crate) fn home_date_offset(&self) -> Option<DateOffset> {
+        (self.replica.group() != 0).then(|| self.first.date_offset())
+    }
+
     /// Chooses among the wall clocks of all nodes, or else among those of this group's voters.
     fn wall_us(&self, choose: impl Fn(Vec<i64>, usize) -> Option<i64>) -> Option<i64> {
         let own_us = self.replica.env().wall_ms().saturating_mul(1000);
+        let offset_us = self.replica.date_offset().0.saturating_mul(1000);
         [&self.first, &self.replica].into_iter().find_map(|raft| {
             let running = raft.running()?;
             let wall_us = |id: &NodeId| match *id == running.id {
@@ -110,7 +124,8 @@ impl Timekeeper {
                 false => self.replica.peers().reach().wall_us(*id),
             };
             let voters = running.voter_ids();
-            choose(voters.iter().filter_map(wall_us).collect(), voters.len())
+            let walls_us = voters.iter().filter_map(wall_us).map(|us| us.saturating_sub(offset_us));
+            choose(walls_us.collect(), voters.len())
         })
     }
 
@@ -127,7 +142,7 @@ impl Timekeeper {
     /// Wall time without the delay of the messages that tell it. This node's own wall clock supplies that,
     /// as far as it is plausible.
     fn undelayed_wall_us(&self) -> Option<i64> {
-        let own_us = self.replica.env().wall_ms().saturating_mul(1000);
+        let own_us = self.replica.env().wall_time().0.saturating_mul(1000);
         let is_near = |us: i64| own_us.abs_diff(us) <= AGREEMENT_US.unsigned_abs();
         match self.wall_us(agreed) {
             Some(us) if is_near(us) => {
@@ -161,7 +176,7 @@ impl Timekeeper {
             Some(_) => UnixMillis(0),
             None if clock.has_kept_time(self.replica.env().monotonic_us()) => UnixMillis(0),
             None if applied.now() == UnixMillis(0) => {
-                UnixMillis(self.aim_us().map_or(self.replica.env().wall_ms(), |us| us / 1000))
+                self.aim_us().map_or(self.replica.env().wall_time(), |us| UnixMillis(us / 1000))
             }
             None => loop {
                 match self.step_clock(running).await {

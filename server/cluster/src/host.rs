@@ -13,7 +13,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Candidate, Lookups};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{Date, UnixMillis};
 use holdfast_raft::types::NodeId;
 use holdfast_store::clock::Clock;
 
@@ -227,6 +227,11 @@ impl std::ops::Deref for Environment {
 }
 
 impl Environment {
+    /// What the cluster's clock should show, if this node's wall clock is right.
+    pub(crate) fn wall_time(&self) -> UnixMillis {
+        self.engine().keyspace().date_offset().time(Date(self.wall_ms()))
+    }
+
     /// The data.
     #[inline]
     #[must_use]

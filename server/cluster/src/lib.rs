@@ -30,6 +30,7 @@ mod state;
 mod tests;
 mod upkeep;
 
+pub use clock::DATES_GAP_MAX_MS;
 pub use cluster::Cluster;
 pub use entry::outcome::{Outcome, Refusal, RetryReason};
 pub use error::{OperationError, StartError};

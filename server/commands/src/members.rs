@@ -238,12 +238,12 @@ fn pttl<C: Events>(view: &View<'_>, args: Args<'_>) -> CommandResult {
 /// `SEXPIRETIME key MEMBERS nummembers member [member …]`: for each member its expiry in seconds
 /// since the Unix epoch, rounded up; -1 and -2 as in STTL. O(N).
 fn expiretime<C: Events>(view: &View<'_>, args: Args<'_>) -> CommandResult {
-    of_expiries::<C>(view, args, |at| seconds(at.0))
+    of_expiries::<C>(view, args, |at| seconds(view.date_of(at).0))
 }
 
 /// `SPEXPIRETIME key MEMBERS nummembers member [member …]`: as SEXPIRETIME, in milliseconds. O(N).
 fn pexpiretime<C: Events>(view: &View<'_>, args: Args<'_>) -> CommandResult {
-    of_expiries::<C>(view, args, |at| at.0)
+    of_expiries::<C>(view, args, |at| view.date_of(at).0)
 }
 
 const UPDATE: &[KeySpec] = &[KeySpec::one(1, Access::Modify)];

@@ -527,7 +527,7 @@ fn evict(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> bool {
     }
     effects.event(EventClass::EVICTED, "evicted", view.db(), key);
     if view.hooks() & hooks::TELL != 0 {
-        view.retell_call(View::note_write, |view, (), told| told.value(view.db(), key, None));
+        view.retell_call(View::note_write, |view, (), told| told.removal(view.db(), key));
     }
     true
 }

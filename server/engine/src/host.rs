@@ -113,11 +113,7 @@ pub trait Host: Sync {
         self.is_replica()
     }
 
-    /// The current time for commands, if the host has a clock that can be set. The engine asks only
-    /// after [`Keyspace::step_time`](crate::keyspace::Keyspace::step_time) has set the clock.
-    fn clock(&self) -> Option<UnixMillis>;
-
-    /// Microseconds since 1970 at this moment, for TIME. `None` if the command may be replayed, and so must
+    /// The clock in microseconds at this moment, for TIME. `None` if the command may be replayed, and so must
     /// keep to the time of its context.
     fn time_us(&self) -> Option<i64> {
         None
@@ -267,11 +263,6 @@ pub trait SimpleHost: Sync {
         false
     }
 
-    /// See [`Host::clock`].
-    fn clock(&self) -> Option<UnixMillis> {
-        None
-    }
-
     /// See [`Host::waiting_for_lock`].
     fn waiting_for_lock(&self, waited_us: u64) -> Result<(), CommandError> {
         let _ = waited_us;
@@ -394,10 +385,6 @@ impl<T: SimpleHost> Host for T {
 
     fn is_replica(&self) -> bool {
         SimpleHost::is_replica(self)
-    }
-
-    fn clock(&self) -> Option<UnixMillis> {
-        SimpleHost::clock(self)
     }
 
     fn waiting_for_lock(&self, waited_us: u64) -> Result<(), CommandError> {

@@ -58,7 +58,7 @@ pub(crate) fn retell(
         _ => {
             let _ = row.each_key(args, |index, access| {
                 if !matches!(access, Access::Read | Access::Look | Access::NotKey) {
-                    told.value(view.db(), args[index], view.peek(args[index]));
+                    told.value(view.db(), args[index], view.peek(args[index]), view.date_offset());
                 }
             });
         }
@@ -67,10 +67,10 @@ pub(crate) fn retell(
 
 fn expiry(view: &View<'_>, key: &[u8], told: &mut Told) {
     match view.peek(key).map(|record| record.own_expiry()) {
-        None => told.push(view.db(), &[b"UNLINK", key]),
+        None => told.removal(view.db(), key),
         Some(None) => told.push(view.db(), &[b"PERSIST", key]),
         Some(Some(at)) => {
-            told.push(view.db(), &[b"PEXPIREAT", key, at.0.to_string().as_bytes()]);
+            told.push(view.db(), &[b"PEXPIREAT", key, view.date_of(at).0.to_string().as_bytes()]);
         }
     }
 }
@@ -84,7 +84,7 @@ fn kept_feeds((row, args): (&Command, Args<'_>), view: &View<'_>, told: &mut Tol
             NamedDatabases::All => [Some(feed.place.db), None],
         };
         for db in dbs.into_iter().flatten().filter(|_| dbs.contains(&Some(feed.place.db))) {
-            told.value(db, &feed.key, view.stored(db, &feed.key));
+            told.value(db, &feed.key, view.stored(db, &feed.key), view.date_offset());
         }
     }
 }

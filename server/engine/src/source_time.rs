@@ -8,7 +8,7 @@ use crate::command::{Args, Group};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::handler::options::ExpiryForm;
-use crate::time::UnixMillis;
+use crate::time::{Date, DateOffset, UnixMillis};
 use crate::transaction::Step;
 use crate::value::integer_text;
 
@@ -16,7 +16,7 @@ use crate::value::integer_text;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceTime {
     /// As points in time. It ran the commands after this one, so their expiries are later.
-    After(UnixMillis),
+    After(Date),
     /// As its clients have sent them, often counted from now. Redis 5 and 6 do so.
     Relative,
 }
@@ -27,6 +27,7 @@ impl Engine {
     #[must_use]
     pub fn time_for(&self, steps: &[Step<'_>], source: SourceTime, context: Context) -> UnixMillis {
         let now = context.now;
+        let offset = self.keyspace().date_offset();
         let adjusts = context.rules().adjusts_source_time;
         // Commands on streams store when entries were delivered, so they must not run too early.
         // They set no expiry.
@@ -36,16 +37,20 @@ impl Engine {
             SourceTime::Relative => match steps {
                 [Step { row, args, .. }] if adjusts && row.group == Group::String => {
                     let options = args.get(3..).unwrap_or_default();
-                    instants(absolute_options(options)).map(just_before).fold(now, UnixMillis::min)
+                    instants(absolute_options(options), offset)
+                        .map(just_before)
+                        .fold(now, UnixMillis::min)
                 }
                 _ => now,
             },
             SourceTime::After(_) if steps.iter().all(is_of_stream) => now,
             SourceTime::After(earliest) if adjusts && steps.iter().any(is_of_stream) => {
                 let others = steps.iter().filter(|step| !is_of_stream(step));
-                others.filter_map(|step| self.latest_for(step, earliest)).fold(now, UnixMillis::min)
+                others
+                    .filter_map(|step| self.latest_for(step, offset.time(earliest)))
+                    .fold(now, UnixMillis::min)
             }
-            SourceTime::After(earliest) => earliest.min(now),
+            SourceTime::After(earliest) => offset.time(earliest).min(now),
         };
         for Step { row, args, db } in steps {
             // A command whose keys cannot be found fails when it runs.
@@ -66,7 +71,8 @@ impl Engine {
             return Some(earliest);
         }
         let after_key = row.deadline.zip(args.get(2).copied());
-        let given = instants(after_key.into_iter().chain(absolute_options(args)));
+        let offset = self.keyspace().date_offset();
+        let given = instants(after_key.into_iter().chain(absolute_options(args)), offset);
         let mut expiries: Vec<UnixMillis> = given.filter(|at| *at > earliest).collect();
         let _ = row.each_key(args, |index, _| {
             expiries.extend(self.keyspace().stored_field_expiry(*db, args[index]));
@@ -85,10 +91,11 @@ fn absolute_options<'a>(args: Args<'a>) -> impl Iterator<Item = (ExpiryForm, &'a
 /// The points in time that are valid among these.
 fn instants<'a>(
     given: impl Iterator<Item = (ExpiryForm, &'a [u8])>,
+    offset: DateOffset,
 ) -> impl Iterator<Item = UnixMillis> {
     let epoch = UnixMillis(0);
     given
-        .filter_map(move |(form, text)| form.instant(integer_text(text)?, epoch))
+        .filter_map(move |(form, text)| form.instant(integer_text(text)?, epoch, offset))
         .filter(move |at| *at > epoch)
 }
 

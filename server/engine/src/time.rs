@@ -1,6 +1,7 @@
 //! Points in time and databases as types, so that they cannot be swapped for other numbers.
 
-/// Milliseconds since the Unix epoch, on the server's clock.
+/// Milliseconds on the clock by which keys and locks expire. That clock begins at Unix time, but is never set, so
+/// it can be far from the wall clock. Users give and get a [`Date`] instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct UnixMillis(pub i64);
 
@@ -18,6 +19,44 @@ impl UnixMillis {
     }
 }
 
+/// Milliseconds since the Unix epoch by the wall clock, as commands, replies, files and replicas have them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct Date(pub i64);
+
+/// By how many milliseconds dates are ahead of the clock by which keys expire.
+///
+/// It changes when the wall clock is corrected, so that no stored time has to. The time 0 and those from
+/// [`DateOffset::NEVER_MS`] on stand for "none" and "never", and are the same on both sides.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct DateOffset(pub i64);
+
+impl DateOffset {
+    /// For bytes that only return to the same clock.
+    pub const NONE: Self = Self(0);
+    /// This is over a hundred million years ahead, and leaves room for any offset.
+    pub const NEVER_MS: i64 = 1 << 62;
+
+    /// The date of a time of the clock.
+    #[inline]
+    #[must_use]
+    pub fn date(self, time: UnixMillis) -> Date {
+        Date(shifted(time.0, self.0))
+    }
+
+    /// The time that the clock shows at a date.
+    #[inline]
+    #[must_use]
+    pub fn time(self, date: Date) -> UnixMillis {
+        UnixMillis(shifted(date.0, self.0.saturating_neg()))
+    }
+}
+
+#[inline]
+fn shifted(ms: i64, by_ms: i64) -> i64 {
+    let is_fixed = ms == 0 || ms.unsigned_abs() >= DateOffset::NEVER_MS.unsigned_abs();
+    if is_fixed { ms } else { ms.saturating_add(by_ms) }
+}
+
 /// The number of a database, as in SELECT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct DbIndex(pub u16);
@@ -28,5 +67,23 @@ impl DbIndex {
     #[must_use]
     pub fn index(self) -> usize {
         usize::from(self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_comes_back_from_its_date_and_the_ends_stay() {
+        for offset in [DateOffset(7_200_000), DateOffset(-7_200_000)] {
+            assert_eq!(offset.date(UnixMillis(9_000_000)), Date(9_000_000 + offset.0));
+            for ms in [i64::MIN, -1, 0, 5, 1_800_000_000_000, i64::MAX] {
+                assert_eq!(offset.time(offset.date(UnixMillis(ms))), UnixMillis(ms));
+            }
+            for ms in [i64::MIN, 0, i64::MAX] {
+                assert_eq!(offset.time(Date(ms)), UnixMillis(ms));
+            }
+        }
     }
 }

@@ -31,21 +31,22 @@ _holdfast_server_options() {
         --appendfilename --appenddirname --auto-aof-rewrite-percentage --auto-aof-rewrite-min-size \
         --aof-load-truncated --backup-url --backup-endpoint --backup-region --backup-key-file \
         --backup-lag --backup-interval --backup-retention --replicaof --rdb-skip-modules \
-        --masteruser --masterauth --replica-read-only --replica-announced --replica-priority \
-        --repl-ping-replica-period --repl-timeout --repl-backlog-size --repl-backlog-ttl \
-        --min-replicas-to-write --raft --raft-peers --raft-expect --raft-join --raft-groups \
-        --raft-replace-after --raft-spread-keys --raft-split-size --raft-autopilot-paused \
-        --availability-zone --raft-preferred-zone --raft-preferred-zone-paused-until --raft-port \
-        --raft-secret --raft-secret-alternate --raft-client-mode --raft-outage --raft-tls \
-        --raft-announce --raft-election-timeout --raft-wait-timeout --raft-compare-interval \
-        --redeliver-keys --raft-snapshot-log-size --raft-stale-reads --raft-lease-reads \
-        --raft-replicas --raft-ordered-pipelines --cross-slot --sentinel --sentinel-port \
-        --sentinel-master-name --tls-port --tls-replication --tls-cluster --tls-auth-clients \
-        --tls-auth-clients-user --tls-cert-file --tls-key-file --tls-client-cert-file \
-        --tls-client-key-file --tls-ca-cert-file --tls-ca-cert-dir --tls-protocols \
-        --tls-ciphersuites --activedefrag --active-defrag-ignore-bytes \
-        --active-defrag-threshold-lower --active-defrag-threshold-upper --active-defrag-cycle-min \
-        --active-defrag-cycle-max --active-defrag-max-scan-fields
+        --masteruser --masterauth --replica-serve-stale-data --replica-read-only \
+        --replica-announced --replica-priority --repl-ping-replica-period --repl-timeout \
+        --repl-backlog-size --repl-backlog-ttl --min-replicas-to-write --raft --raft-peers \
+        --raft-expect --raft-join --raft-groups --raft-replace-after --raft-spread-keys \
+        --raft-split-size --raft-autopilot-paused --availability-zone --raft-preferred-zone \
+        --raft-preferred-zone-paused-until --raft-port --raft-secret --raft-secret-alternate \
+        --raft-client-mode --raft-outage --raft-tls --raft-announce --raft-election-timeout \
+        --raft-wait-timeout --raft-compare-interval --redeliver-keys --raft-snapshot-log-size \
+        --raft-stale-reads --raft-lease-reads --raft-replicas --raft-ordered-pipelines \
+        --cross-slot --sentinel --sentinel-port --sentinel-master-name --tls-port \
+        --tls-replication --tls-cluster --tls-auth-clients --tls-auth-clients-user --tls-cert-file \
+        --tls-key-file --tls-client-cert-file --tls-client-key-file --tls-ca-cert-file \
+        --tls-ca-cert-dir --tls-protocols --tls-ciphersuites --activedefrag \
+        --active-defrag-ignore-bytes --active-defrag-threshold-lower \
+        --active-defrag-threshold-upper --active-defrag-cycle-min --active-defrag-cycle-max \
+        --active-defrag-max-scan-fields
 }
 
 _holdfast_server_values() {
@@ -77,6 +78,7 @@ _holdfast_server_values() {
         --appendfsync) echo everysec always no ;;
         --aof-load-truncated) echo yes no ;;
         --rdb-skip-modules) echo yes no ;;
+        --replica-serve-stale-data) echo yes no ;;
         --replica-read-only) echo yes no ;;
         --replica-announced) echo yes no ;;
         --raft) echo yes no ;;

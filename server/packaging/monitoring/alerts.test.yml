@@ -84,7 +84,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: The cluster's clock is 39 s from the wall clock of a
-              description: If only this node says so, set its clock. If all do, TIME, EXPIREAT and stream ids are off by as much, and the gap closes by only 1.8 s per hour. See "A wrong clock" in docs/recovery.md.
+              description: If only this node says so, set its clock. If all do, TIME, EXPIREAT and stream ids are off by as much. The cluster closes a gap of over 5 s within a minute, and a smaller one by 1.8 s per hour.
   # The backup of a has forked, and that of b fails for a moment.
   - interval: 1m
     input_series:

@@ -45,14 +45,6 @@ groups:
           summary: "The files of {{ $labels.instance }} were deleted while it ran"
           description: Its memory may hold the only copy of the data, so do not kill it. See "Deleted files" in docs/recovery.md.
 
-      - alert: HoldfastServerClockOffset
-        expr: abs(holdfast_clock_offset_seconds) > 1
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "The clock of the server {{ $labels.instance }} is {{ $value }} s from its wall clock"
-          description: TIME, EXPIREAT and stream ids are off by as much, and the gap closes by only 1.8 s per hour. See "A wrong clock" in docs/recovery.md.
-
       - alert: HoldfastDiskFull
         expr: holdfast_disk_free_bytes / holdfast_disk_size_bytes < 0.1
         for: 1m
@@ -107,7 +99,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster's clock is {{ $value }} s from the wall clock of {{ $labels.instance }}"
-          description: If only this node says so, set its clock. If all do, TIME, EXPIREAT and stream ids are off by as much, and the gap closes by only 1.8 s per hour. See "A wrong clock" in docs/recovery.md.
+          description: If only this node says so, set its clock. If all do, TIME, EXPIREAT and stream ids are off by as much. The cluster closes a gap of over 5 s within a minute, and a smaller one by 1.8 s per hour.
 
       - alert: HoldfastGroupDown
         expr: holdfast_raft_group_has_quorum == 0

@@ -190,7 +190,7 @@ fn server_in_mode(node: &Node, mode: &str, out: &mut String) {
     let offset_ms = node.clock.wall_offset_ms();
     let executable = std::env::current_exe().unwrap_or_default();
     let config_file = node.config.path().map(|path| path.display().to_string());
-    let now_us = node.now().0 * 1000;
+    let now_us = node.date().0.saturating_mul(1000);
     let wall = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let wall_ms = wall.map_or(0, |since| since.as_millis());
     lines!(out,

@@ -271,7 +271,7 @@ pub(super) fn loadaof(call: &mut Call<'_>) -> Answer {
         node.persist.stop_journal(&node.replica.engine);
         empty(node)?;
         let engine = &node.replica.engine;
-        let replayed = node.persist.load_journal(engine, node.now());
+        let replayed = node.persist.load_journal(engine);
         limits::hand_over(node, &node.settings);
         if records {
             node.persist.resume_journal(engine, &replayed?, on_failure(node))?;
@@ -306,7 +306,7 @@ fn empty(node: &Arc<Node>) -> io::Result<()> {
 }
 
 fn with_clients_refused<T>(node: &Node, work: impl FnOnce() -> T) -> T {
-    node.persist.loading.begin(node.clock.now_ms() / 1000);
+    node.persist.loading.begin(node.clock.date_ms() / 1000);
     let done = run_long(work);
     node.persist.loading.end();
     done
@@ -384,7 +384,7 @@ pub(super) fn info(node: &Node, out: &mut String) {
     }
     if loading {
         let (started_s, total, done) = node.persist.loading.progress();
-        let elapsed_s = (node.clock.now_ms() / 1000).saturating_sub(started_s);
+        let elapsed_s = (node.clock.date_ms() / 1000).saturating_sub(started_s);
         let perc = done as f64 * 100.0 / total.max(1) as f64;
         let eta_s = match done {
             0 => 1,

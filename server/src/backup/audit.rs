@@ -28,7 +28,7 @@ impl Audit {
         let Some(running) = raft.running() else { return };
         let term = raft.known().leadership().term;
         if term != self.term {
-            *self = Self { term, since_ms: node.running_time().0, ..Self::default() };
+            *self = Self { term, since_ms: node.date().0, ..Self::default() };
         }
         let claimed_ms = raft.operations.backed_up_ms.load(Relaxed);
         let lag = Duration::from_secs(node.settings.backup_lag_s());

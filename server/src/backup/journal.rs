@@ -11,7 +11,7 @@ use holdfast_alloc::buffers::Buffer;
 use holdfast_backup::{Changes, Error, Relation, Segment, Time};
 use holdfast_cluster::digest;
 use holdfast_engine::keyspace::ShardId;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{Date, DateOffset, UnixMillis};
 use holdfast_store::files;
 use parking_lot::Mutex;
 
@@ -44,6 +44,8 @@ pub(super) struct Journaled {
     run: u64,
     round: Mutex<Round>,
     history: Mutex<History>,
+    /// Invariant: a chain has one offset of dates, so its times ascend.
+    date_offset: Mutex<DateOffset>,
 }
 
 /// A way through all shards.
@@ -73,6 +75,7 @@ impl Journaled {
             node: Arc::clone(node),
             run: random_u64(),
             round: Mutex::default(),
+            date_offset: node.date_offset().into(),
             history: History::read(&node.persist.state_dir()).into(),
         }
     }
@@ -84,14 +87,14 @@ impl Journaled {
     }
 
     /// Returns at the cut of a snapshot, with its time, its position and its file.
-    pub(super) fn snapshot(&self) -> io::Result<(UnixMillis, Vec<u8>, Box<dyn Read + Send>)> {
+    pub(super) fn snapshot(&self) -> io::Result<(Date, Vec<u8>, Box<dyn Read + Send>)> {
         let (node, (tell, cut)) = (Arc::clone(&self.node), mpsc::channel());
         let thread = std::thread::Builder::new().name("snapshot".into()).spawn(move || {
             snapshot_for_client(&node, Reader::AnyRedis, String::new(), || {
                 let offset = node.persist.journal.appended();
                 node.persist.journal.tap.begin(offset);
                 node.persist.record_limits(&node.replica.engine);
-                let _ = tell.send((node.now(), offset));
+                let _ = tell.send((node.date(), offset));
             })
         })?;
         let mut file = Awaited(Some(thread), None);
@@ -110,7 +113,7 @@ impl Journaled {
             .filter(|of| of.run == self.run)
             .ok_or_else(|| Error::Gap("the server has restarted".into()))?;
         let (journal, digests) = (&self.node.persist.journal, self.digests());
-        let (time, end, began) = (Time(self.node.now().0), journal.appended(), Instant::now());
+        let (time, end, began) = (Time(self.node.date().0), journal.appended(), Instant::now());
         while journal.written() < end {
             if began.elapsed() > WRITE_TIMEOUT {
                 return Err(Error::Unavailable("the journal is not being written".into()));
@@ -120,6 +123,10 @@ impl Journaled {
         let bytes = journal.tap.take(from.offset).ok_or_else(|| {
             Error::Gap("the store has fallen too far behind, or the journal has begun anew".into())
         })?;
+        let offset = self.node.date_offset();
+        if std::mem::replace(&mut *self.date_offset.lock(), offset) != offset {
+            return Err(Error::Gap("the server's dates were corrected".into()));
+        }
         let position = Position {
             offset: from.offset + bytes.len() as u64,
             digests: from.digests + digests.len() as u64,

@@ -18,12 +18,12 @@ use holdfast_engine::dump::journal::Reader;
 use holdfast_engine::dump::record::Detail;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::host::Alone;
-use holdfast_engine::keyspace::{Keyspace, Locks};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::keyspace::Keyspace;
+use holdfast_engine::time::{Date, UnixMillis};
 use holdfast_store::claim::Claims;
 use holdfast_store::files;
 use holdfast_store::journal::{self, Player};
-use holdfast_store::rdb::{self, Expired, Joined, ReadOptions};
+use holdfast_store::rdb::{self, Joined, ReadOptions};
 use parking_lot::Mutex;
 
 use super::format::{About, Origin, Position, Records};
@@ -156,7 +156,7 @@ fn restore(archive: &Archive, until: Option<Time>, node: &Node) -> Done<String> 
 fn write_rdb(loader: &mut Loader<'_>, node: &Node, out: &mut File) -> Done<()> {
     let failed =
         |error| format!("{} cannot be written: {error}", node.persist.rdb_path().display());
-    let mut file = Joined::begin(out, &[], &Locks::default().save()).map_err(failed)?;
+    let mut file = Joined::begin(out, &[], 0).map_err(failed)?;
     let mut token = loader.restore.last_token;
     let mut len = 0;
     loader.load(&mut |loader, keyspace| {
@@ -172,7 +172,7 @@ fn write_rdb(loader: &mut Loader<'_>, node: &Node, out: &mut File) -> Done<()> {
     })?;
     // Not the end of the backup, which moves on while its source runs.
     let since_ms = loader.restore.begins.0.unsigned_abs();
-    file.raise_token(tokens::after_loss(token, since_ms, node.clock.now_ms())).map_err(failed)?;
+    file.raise_token(tokens::after_loss(token, since_ms, node.clock.date_ms())).map_err(failed)?;
     file.end().map_err(failed)?;
     Ok(())
 }
@@ -240,8 +240,13 @@ impl<'a> Loader<'a> {
         self.hand_over(node.replica.engine.keyspace(), visit)
     }
 
+    /// The time of what is loaded, by the clock of that data.
+    fn time_in(&self, keyspace: &Keyspace) -> UnixMillis {
+        keyspace.date_offset().time(Date(self.time.0))
+    }
+
     fn hand_over(&mut self, keyspace: &Keyspace, visit: Visit<'_>) -> Done<()> {
-        let sizes = keyspace.sizes(UnixMillis(self.time.0));
+        let sizes = keyspace.sizes(self.time_in(keyspace));
         self.keys += sizes.iter().map(|(_, size)| size.keys).sum::<usize>();
         visit(self, keyspace)
     }
@@ -267,7 +272,7 @@ impl<'a> Loader<'a> {
     }
 
     fn load_cluster(&mut self, about: &About, visit: Visit<'_>) -> Done<()> {
-        let until = UnixMillis(self.until.0);
+        let until = Date(self.until.0);
         let mut passes = Passes::new(&self.restore.manifest.position)?;
         while !passes.is_done() {
             // The allocator would keep the pages of earlier groups for a while, beside those of this one.
@@ -290,7 +295,7 @@ impl<'a> Loader<'a> {
             self.time =
                 passes.left_out().map_or(self.time, |first| self.time.min(Time(first.0 - 1)));
             if let Some(group) = group {
-                let context = Context::at(UnixMillis(self.time.0), 0);
+                let context = Context::at(self.time_in(group.engine().keyspace()), 0);
                 for what in group.engine().return_all_jobs(
                     context,
                     &Alone,
@@ -306,15 +311,15 @@ impl<'a> Loader<'a> {
     }
 
     fn load_journal(&mut self, node: &Node) -> Done<()> {
-        let (engine, until, mut compared) =
-            (&node.replica.engine, UnixMillis(self.until.0), self.compared);
-        let options = ReadOptions::new(UnixMillis(i64::MIN), Expired::Kept);
+        let (engine, mut compared) = (&node.replica.engine, self.compared);
+        let options = ReadOptions::before_records(UnixMillis(i64::MIN));
         rdb::read(
             engine.keyspace(),
             self.restore.files(&|| self.tell_objects()).next().ok_or("its snapshot has no file")?,
             options,
             |_, _| {},
         )?;
+        let until = node.date_offset().time(Date(self.until.0));
         // `None` from the first record on that is too late.
         let (mut player, mut next) =
             (Player::new(engine), Some(Position::decode(&self.restore.manifest.position)?.offset));

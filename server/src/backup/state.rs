@@ -32,7 +32,7 @@ pub fn state(node: &Node) -> Option<State> {
     let url = Some(node.settings.backup_url()).filter(|url| !url.is_empty())?;
     let age_s = Some(node.backup.restorable_ms.load(Relaxed))
         .filter(|ms| *ms > 0)
-        .map(|ms| (node.running_time().0 - ms).max(0) as f64 / 1000.0);
+        .map(|ms| (node.date().0 - ms).max(0) as f64 / 1000.0);
     let Report { branch, error } = match node.replica.raft() {
         Some(raft) if !raft.leads() => node.backup.report_of_follower(),
         _ => node.backup.report(),

@@ -107,7 +107,7 @@ fn write(node: &Arc<Node>, url: &str, runtime: &Handle) -> Result<std::convert::
 
 /// Gives the last records a moment to reach the store. In a cluster the next leader uploads them.
 pub async fn finish(node: &Node) {
-    let (now, began) = (node.running_time(), Instant::now());
+    let (now, began) = (node.date(), Instant::now());
     node.backup.is_ending.store(true, Relaxed);
     let writes = || {
         !node.settings.backup_url().is_empty()
@@ -211,7 +211,7 @@ impl Source for Server<'_> {
     }
 
     fn now(&self) -> Time {
-        Time(self.node.running_time().0)
+        Time(self.node.date().0)
     }
 
     fn profile(&self) -> Vec<u8> {

@@ -1,8 +1,9 @@
-//! Tells the operator that the clock by which keys expire is far from the system clocks. It never sets a clock.
+//! Tells the operator that a cluster's dates are far from the system clocks. It never sets a clock.
 
+use holdfast_cluster::DATES_GAP_MAX_MS;
 use holdfast_store::clock::Clock;
 
-use super::locks::CLOCK_OFFSET_TOLD_MS;
+use super::clock::GAP_MAX_MS;
 use crate::node::Node;
 
 /// An offset counts after this many looks in a row. Members learn each other's clocks by messages, which can be late.
@@ -11,22 +12,18 @@ const LOOKS_MIN: u32 = 3;
 /// Which clock is compared with which.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Comparison {
-    /// A single server's clock with its system clock.
-    Server,
-    /// The cluster's clock with the system clocks on which most members agree.
+    /// The cluster's date with the system clocks on which most members agree.
     Majority,
-    /// The cluster's clock with this member's system clock.
+    /// The cluster's date with this member's system clock.
     Member,
 }
 
-/// The first comparison that shows at least `least_ms`, and by how much the clock of the keys is ahead in it.
+/// The first comparison that shows at least `least_ms`, and by how much the cluster's date is ahead in it.
 fn offset(node: &Node, least_ms: i64) -> Option<(Comparison, i64)> {
     let large = |comparison, ahead_ms: i64| {
         (ahead_ms.saturating_abs() >= least_ms).then_some((comparison, ahead_ms))
     };
-    let Some(raft) = node.replica.raft() else {
-        return large(Comparison::Server, -node.clock.wall_offset_ms());
-    };
+    let raft = node.replica.raft()?;
     let timekeeper = &raft.timekeeper;
     raft.running().and(timekeeper.time())?;
     let majority = timekeeper.majority_offset_ms().and_then(|ms| large(Comparison::Majority, ms));
@@ -34,23 +31,19 @@ fn offset(node: &Node, least_ms: i64) -> Option<(Comparison, i64)> {
 }
 
 fn describe(comparison: Comparison, ahead_ms: i64) -> String {
-    let (direction, expiry) = if ahead_ms > 0 { ("ahead of", "early") } else { ("behind", "late") };
+    let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
     let offset = format!("{:.0} s {direction}", ahead_ms.unsigned_abs() as f64 / 1000.0);
-    let (clock, system) = match comparison {
-        Comparison::Server => ("server", "the system clock"),
-        Comparison::Majority => ("cluster", "the system clocks of most members"),
-        Comparison::Member => {
-            return format!(
-                "the cluster's clock is {offset} this machine's system clock. It follows only a time on which most \
-                 members agree: check the time service of this machine"
-            );
-        }
+    if comparison == Comparison::Member {
+        return format!(
+            "the cluster's time is {offset} this machine's system clock. It follows only a time on which most \
+             members agree: check the time service of this machine"
+        );
+    }
+    let remedy = match ahead_ms.unsigned_abs() > DATES_GAP_MAX_MS {
+        true => "It follows them within a minute, once all members run this release".to_owned(),
+        false => format!("It closes that gap in {} min", Clock::slewed_in_s(ahead_ms).div_ceil(60)),
     };
-    let hours = Clock::slewed_in_s(ahead_ms).div_ceil(3600);
-    format!(
-        "the {clock}'s clock is {offset} {system}, and needs {hours} h to close that gap. Until then TIME is off, and keys \
-         with EXPIREAT expire that much {expiry}. To correct it at once, see \"A wrong clock\" in docs/recovery.md"
-    )
+    format!("the cluster's time is {offset} the system clocks of most members. {remedy}")
 }
 
 /// The periodic check.
@@ -66,7 +59,7 @@ impl ClockWatch {
     /// To be called every second.
     pub(crate) fn look(&mut self, node: &Node) {
         // An offset that slowly shrinks must not cross one limit again and again.
-        let least_ms = CLOCK_OFFSET_TOLD_MS / if self.logged.is_some() { 2 } else { 1 };
+        let least_ms = GAP_MAX_MS / if self.logged.is_some() { 2 } else { 1 };
         let offset = offset(node, least_ms);
         let found = offset.map(|(comparison, ahead_ms)| (comparison, ahead_ms > 0));
         self.looks = if found == self.found { LOOKS_MIN.min(self.looks + 1) } else { 1 };
@@ -76,11 +69,7 @@ impl ClockWatch {
         }
         let text = offset.map(|(comparison, ahead_ms)| describe(comparison, ahead_ms));
         let is_news = std::mem::replace(&mut self.logged, found) != found;
-        // A single server logs its offset when it tries to set its clock.
-        if is_news
-            && node.replica.raft().is_some()
-            && let Some(text) = &text
-        {
+        if is_news && let Some(text) = &text {
             tracing::warn!("{text}");
         }
         node.wrong_clock.set(text);

@@ -19,7 +19,7 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::dump::payload;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::record::{Record, Value, feed_of, is_pinned};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::DbIndex;
 use holdfast_raft::ENTRY_LEN_MAX;
 use holdfast_raft::runtime::notices;
 use holdfast_store::files;
@@ -58,7 +58,7 @@ fn read(
     pick: &mut dyn FnMut(DbIndex, &Record) -> Pick,
 ) -> io::Result<Loaded> {
     let path = node.persist.rdb_path();
-    let now = UnixMillis(node.clock.now_ms() as i64);
+    let now = node.wall_time();
     let skips_modules = node.settings.rdb_skip_modules();
     let options = ReadOptions { skips_modules, ..ReadOptions::new(now, Expired::Dropped) };
     let loaded = File::open(&path).and_then(|file| {
@@ -93,7 +93,7 @@ pub(super) fn load_core(node: &Node) -> io::Result<()> {
             || watched.iter().any(|(place, prefix)| *place == db && key.starts_with(prefix));
         if is_core { Pick::Load } else { Pick::Skip }
     })?;
-    loaded.return_jobs(engine, UnixMillis(node.clock.now_ms() as i64));
+    loaded.return_jobs(engine, node.wall_time());
     for what in &loaded.lost {
         tracing::warn!("the RDB file is loaded without {what}");
     }
@@ -190,13 +190,15 @@ impl Importer {
         let mut len = 0;
         let mut count = 0_u64;
         let mut told = Instant::now();
-        read(&self.node, &self.node.replica.engine.stage(), &mut |db, record| {
+        let staged = self.node.replica.engine.stage();
+        let offset = staged.keyspace().date_offset();
+        read(&self.node, &staged, &mut |db, record| {
             // With a margin, because a value need not take the same memory each time it is read.
             if is_pinned(record) || value_len(record) > 2 * VALUE_LEN_MAX {
                 return Pick::Skip;
             }
-            let payload = payload::dump(record);
-            let expires_at = record.expires_at().map_or(0, |at| at.0).to_string();
+            let payload = payload::dump(record, offset);
+            let expires_at = record.expires_at().map_or(0, |at| offset.date(at).0).to_string();
             len += record.key().len() + payload.len();
             count += 1;
             batch.push(Dumped { db, key: record.key().to_vec(), expires_at, payload });

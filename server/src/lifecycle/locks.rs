@@ -1,23 +1,15 @@
-//! Carries locks and the clock over a restart: reads what the last run saved, and saves it for the
-//! next.
+//! Carries locks over a restart: reads what the last run saved, and saves it for the next.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_config::settings::FsyncPolicy;
 use holdfast_engine::host::GrantKind;
-use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::lock;
-use holdfast_raft::runtime::threads::run_long;
-use holdfast_store::clock::{Clock, kept};
 use holdfast_store::journal::Policy as Sync;
 use holdfast_store::quarantine::{HOW_TO_END, HeldLocks, Policy, Recovery};
 
+use super::clock;
 use crate::node::{Node, steady_us};
-use crate::route::live::Live;
-
-/// From this offset from wall time on, the clock is set, or a warning is logged.
-pub(super) const CLOCK_OFFSET_TOLD_MS: i64 = 1_000;
 
 /// Reads and applies what the last run saved of its locks and tokens in the data directory.
 ///
@@ -63,18 +55,8 @@ pub fn open(node: &Arc<Node>) -> std::io::Result<()> {
         }
         Ok(())
     });
-    let offset_ms = correct_clock(node);
-    keep_clock(node);
-    if offset_ms.abs() >= CLOCK_OFFSET_TOLD_MS {
-        tracing::warn!(
-            "The server's clock goes on from the last run's, and is {} ms {} wall time. To begin \
-             at wall time, stop the server and delete holdfast-clock in {}: locks held then \
-             end early or late by as much",
-            offset_ms.abs(),
-            if offset_ms > 0 { "behind" } else { "ahead of" },
-            dir.display()
-        );
-    }
+    clock::correct_dates(node);
+    clock::keep(node);
     if left_ms > 0 {
         tracing::warn!(
             "Locks granted before the restart may still be held: none is granted for {} ms, and \
@@ -106,83 +88,13 @@ pub fn lower_bounds(node: &Node) {
     });
 }
 
-/// Sets the clock to wall time if it is far off and nothing expires by it. Otherwise logs that it
-/// slews. Returns the remaining offset in ms. Must be called periodically.
-pub fn correct_clock(node: &Arc<Node>) -> i64 {
-    let offset_ms = node.clock.wall_offset_ms();
-    if offset_ms.abs() < CLOCK_OFFSET_TOLD_MS {
-        return offset_ms;
-    }
-    let stepped = match node.replica.log_time() {
-        // A cluster counts time by its log, which slews by itself.
-        Some(_) => {
-            node.clock.step_to_wall();
-            true
-        }
-        None => {
-            let step = || {
-                let now = UnixMillis(node.clock.step_to_wall() as i64);
-                node.persist.record_clock_set(now);
-                // Saves the clock before any command runs at the new time. If the server were
-                // killed first, the next one would continue the old clock, and locks granted since
-                // would end early or late.
-                keep_clock(node);
-                now
-            };
-            let keyspace = node.replica.engine.keyspace();
-            run_long(|| keyspace.step_time(&Live::new(node), step)).unwrap_or(false)
-        }
-    };
-    if stepped {
-        let effect = match node.replica.log_time() {
-            Some(_) => "That does not set the cluster's clock, by which keys and locks expire",
-            None => "No key or lock expires here, so the server's clock was set, too",
-        };
-        tracing::warn!(
-            "The wall clock was set {} by {} ms. {effect}",
-            if offset_ms > 0 { "ahead" } else { "back" },
-            offset_ms.abs()
-        );
-        node.last_clock_offset_ms.store(0, Relaxed);
-        return 0;
-    }
-    // Warns once for each time that the wall clock is set.
-    let told_ms = node.last_clock_offset_ms.swap(offset_ms, Relaxed);
-    if (told_ms - offset_ms).abs() >= CLOCK_OFFSET_TOLD_MS && told_ms.abs() < offset_ms.abs() {
-        tracing::warn!(
-            "The server's clock is {} ms {} wall time. Keys or locks expire by it, so it is not \
-             set at once but runs {} by 0.05 % until it is right, in {} s (see INFO server). To \
-             correct it at once, see \"A wrong clock\" in docs/recovery.md",
-            offset_ms.abs(),
-            if offset_ms > 0 { "behind" } else { "ahead of" },
-            if offset_ms > 0 { "faster" } else { "slower" },
-            Clock::slewed_in_s(offset_ms)
-        );
-    }
-    offset_ms
-}
-
-/// Saves the clock if there is a journal, because its records use this clock. Must be called
-/// periodically.
-pub fn keep_clock(node: &Node) {
-    if node.settings.appendonly() && node.replica.log_time().is_none() {
-        keep_clock_for_the_next(node);
-    }
-}
-
-fn keep_clock_for_the_next(node: &Node) {
-    if let Err(error) = kept::keep(&node.persist.dir(), node.clock.moment()) {
-        tracing::debug!("the clock could not be saved: {error}");
-    }
-}
-
 /// Saves how long the current locks may still be held, for the quarantine of the next run. That is
 /// not necessary if the locks themselves are `kept` on disk. The caller must refuse grants first.
 pub fn close(node: &Node, kept: bool) {
     let keyspace = node.replica.engine.keyspace();
     let kept = kept || node.quarantine.is_saved();
     if kept && node.replica.log_time().is_none() {
-        keep_clock_for_the_next(node);
+        clock::keep_for_the_next(node);
     }
     let may_hold = !kept && (lock::count() > 0 || node.settings.lock_quarantine_all());
     if may_hold && node.scripts.any_busy() {

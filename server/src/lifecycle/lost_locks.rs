@@ -44,7 +44,7 @@ fn write(dir: &Path, end_ms: u64, messages_due_ms: u64) -> io::Result<()> {
 /// # Errors
 /// If the file cannot be written.
 pub(crate) fn note_restore(node: &Node, backup_ms: u64) -> io::Result<String> {
-    let now_ms = node.clock.now_ms();
+    let now_ms = node.clock.date_ms();
     let wait_ms = wait_after_restore_ms(backup_ms, now_ms);
     if wait_ms == 0 {
         return Ok(String::new());
@@ -102,7 +102,7 @@ fn load(node: &Node, path: &Path) -> io::Result<()> {
     let (end_ms, due) = times
         .and_then(|(end, due)| Some((end.parse::<u64>().ok()?, due)))
         .ok_or(io::Error::other("it is damaged, or of a later release"))?;
-    let end_ms = if is_waived(node) { end_ms.min(node.clock.now_ms()) } else { end_ms };
+    let end_ms = if is_waived(node) { end_ms.min(node.clock.date_ms()) } else { end_ms };
     let end = end_ms.to_string();
     let pairs = [SETTING, &end, MESSAGES_DUE, due].map(str::as_bytes);
     shared_settings::set(node, &pairs, Origin::Local).map(drop).map_err(io::Error::other)
@@ -113,9 +113,23 @@ fn set_here(node: &Node, end_ms: u64) -> Result<(), CommandError> {
     shared_settings::set(node, &[SETTING.as_bytes(), end.as_bytes()], Origin::Local).map(drop)
 }
 
+/// Keeps what is left of a single server's wait, if dates that are about to be set ahead by `ahead_ms` would end it.
+pub(super) fn outlast_correction(node: &Node, ahead_ms: i64) {
+    let Ok(ahead_ms) = u64::try_from(ahead_ms) else { return };
+    let end_ms = node.settings.lost_locks_end_ms();
+    let left_ms = end_ms.saturating_sub(node.clock.date_ms());
+    // A replica has the dates of its source, which were right all along.
+    if (1..=ahead_ms).contains(&left_ms)
+        && !node.source.is_set()
+        && let Err(error) = set_here(node, end_ms + ahead_ms)
+    {
+        tracing::warn!("the quarantine of locks ends early: {error}");
+    }
+}
+
 /// Ends the wait on all members, and for good: the operator may set `lock-quarantine auto` again.
 async fn end_now(node: Arc<Node>) {
-    let now_ms = node.clock.now_ms();
+    let now_ms = node.clock.date_ms();
     if node.settings.lost_locks_end_ms() <= now_ms {
         return;
     }

@@ -2,7 +2,9 @@
 
 mod agreement;
 pub mod bind_error;
+pub mod clock;
 pub(crate) mod clock_watch;
+pub(crate) mod command_line;
 pub(crate) mod deleted_files;
 pub mod descriptors;
 pub mod drain;

@@ -10,7 +10,6 @@ use holdfast_cluster::marks;
 use holdfast_cluster::membership::disaster;
 use holdfast_config::Config;
 use holdfast_engine::dump::record::Detail;
-use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_store::claim::{Claims, lock_inner};
 use holdfast_store::files;
@@ -51,7 +50,7 @@ pub fn restore(config: Config, file: &Path) -> Result<String, String> {
 fn restore_file(node: &Arc<Node>, file: &Path, source: &Path) -> Result<String, String> {
     let (dir, target) = (node.settings.dir(), node.persist.rdb_path());
     let engine = &node.replica.engine;
-    let now = UnixMillis(node.clock.now_ms() as i64);
+    let now = node.wall_time();
     let options = ReadOptions::new(now, Expired::Dropped);
     let named = |what: String| format!("{} cannot be restored: {what}", source.display());
     let open = || File::open(file).map_err(|error| named(error.to_string()));
@@ -77,7 +76,7 @@ fn restore_file(node: &Arc<Node>, file: &Path, source: &Path) -> Result<String, 
         .and_then(|backup_ms| lost_locks::note_restore(node, backup_ms))
         .map_err(|error| named(error.to_string()))?;
     let locks = engine.keyspace().locks();
-    let now_ms = node.clock.now_ms();
+    let now_ms = node.clock.date_ms();
     locks.raise_token(tokens::after_loss(locks.token(), now_ms, now_ms));
     let written = if is_copied {
         let body = BufReader::new(open()?.take(loaded.body_len));

@@ -13,7 +13,7 @@ use std::time::SystemTime;
 use bytes::BytesMut;
 use holdfast_config::settings::path;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{Date, UnixMillis};
 use holdfast_resp::CommandReader;
 use holdfast_store::journal::Location;
 use holdfast_store::load::last_change;
@@ -126,7 +126,7 @@ pub(super) fn load(node: &Arc<Node>, files: &Files) -> io::Result<()> {
     }
     node.persist.loading.set_total(total);
     let mut replay = Replay::new(node);
-    replay.set_time(SourceTime::After(BEFORE_ALL_EXPIRIES));
+    replay.set_time(SourceTime::After(Date(BEFORE_ALL_EXPIRIES.0)));
     let mut done = 0;
     for (nth, path) in paths.iter().enumerate() {
         tracing::info!("Loading {}, an append-only file of Redis", path.display());

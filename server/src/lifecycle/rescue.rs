@@ -16,7 +16,6 @@ use holdfast_cluster::{LocalGroup, deletion, marks};
 use holdfast_engine::dump::Sink;
 use holdfast_engine::dump::record::Detail;
 use holdfast_engine::host::Alone;
-use holdfast_engine::keyspace::Locks;
 use holdfast_engine::slots::SlotRange;
 use holdfast_raft::runtime::{notices, tasks};
 use holdfast_store::files::{self, InSteps};
@@ -147,9 +146,7 @@ fn write(node: &Node, replica: &LocalGroup, part: Part, file: &File) -> io::Resu
         aux.push((b"raft-index", index.as_bytes()));
         return rdb::write(keyspace, &mut snapshot, &aux, true, out, |_| Ok(())).map(drop);
     }
-    let tokens = Locks::default();
-    tokens.raise_token(keyspace.locks().token());
-    let mut joined = Joined::begin(out, &aux, &tokens.save())?;
+    let mut joined = Joined::begin(out, &aux, keyspace.locks().token())?;
     rdb::write_part(snapshot, part.slots, PIECE_LEN, |piece| joined.put(piece))?;
     joined.end().map(drop)
 }

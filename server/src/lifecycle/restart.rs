@@ -11,7 +11,7 @@ use std::{env, io};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use crate::program::command_line;
+use super::command_line;
 
 /// Set in the environment of a start that must not use the Raft directory.
 const WITHOUT_FILES: &str = "HOLDFAST_WITHOUT_FILES";

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{DateOffset, UnixMillis};
 use holdfast_store::choice::{Conflict, Journaling, Source, choose};
 use holdfast_store::load::Survey;
 use holdfast_store::sharing::keeps_data;
@@ -61,7 +61,10 @@ pub(crate) fn load(node: &Arc<Node>) -> io::Result<()> {
     let dump_digest = choice.is_err().then(|| dump_digest(node, now)).transpose()?;
     let mut replayed = None;
     match (source, &redis) {
-        (Source::Journal, _) => replayed = Some(persist.load_journal(engine, now)?),
+        (Source::Journal, _) => {
+            let journal = replayed.insert(persist.load_journal(engine)?);
+            node.clock.continue_journal(node.date_offset(), journal.last);
+        }
         (Source::Dump, _) if import::is_needed(node) => import::load_core(node)?,
         (Source::Dump, _) => persist.load_dump(engine, now)?,
         (Source::RedisAof, Some(files)) => redis_aof::load(node, files)?,
@@ -82,6 +85,9 @@ pub(crate) fn load(node: &Arc<Node>) -> io::Result<()> {
             None => _ = persist.start_journal(engine, &Live::new(node), on_failure(node))?,
         }
         persist.record_limits(engine);
+        if source == Source::Empty && node.date_offset() != DateOffset::NONE {
+            persist.record_date_offset(node.date_offset());
+        }
     } else if let Some(changed) = redis_changed {
         outlast_second(changed);
     }

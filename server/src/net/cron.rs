@@ -22,7 +22,7 @@ use super::workers::Workers;
 use crate::admin::sentinel;
 use crate::lifecycle::clock_watch::ClockWatch;
 use crate::lifecycle::deleted_files::DeletionWatch;
-use crate::lifecycle::locks;
+use crate::lifecycle::{clock, locks};
 use crate::node::{Node, Shutdown};
 use crate::observe::stats::Totals;
 use crate::observe::{Counter, logging};
@@ -60,7 +60,6 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
     let mut shutdown = node.shutdown_signal();
     let mut next_round = Instant::now();
     let (mut next_tidy, mut next_shrink) = (next_round + TIDY_EVERY, next_round + SHRINK_EVERY);
-    let mut clock = ClockCorrection::default();
     let mut clock_watch = ClockWatch::default();
     let deletions = Arc::default();
     let mut excess = Excess::default();
@@ -84,7 +83,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         crate::lifecycle::failure::end_if_stopped(&node, || forming::dispensable(&node)).await;
         crate::lifecycle::saves::tick(&node);
         note_pauses(&node);
-        node.observe.hot_keys.stop_if_due(node.clock.now_ms());
+        node.observe.hot_keys.stop_if_due(node.clock.date_ms());
         // Evicts what commands had no time for, and what a lower `maxmemory` requires.
         while memory::evict_between_commands(&node) {
             if began.elapsed() > EVICTION_MAX {
@@ -106,7 +105,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
             maintain_files(&node, &deletions);
             tidy(&node);
             node.clients.measure_buffers();
-            clock.look(&node);
+            clock::correct_dates(&node);
             clock_watch.look(&node);
         }
         if is_shrinking {
@@ -168,7 +167,7 @@ fn forget_holders(node: &Arc<Node>) {
 /// snapshots.
 fn note_pauses(node: &Node) {
     let threshold_ms = node.settings.latency_monitor_threshold_ms();
-    let unix_s = node.clock.now_ms() / 1000;
+    let unix_s = node.clock.date_ms() / 1000;
     let raft = node.replica.raft();
     for (event, durations) in [
         ("aof-fsync", Some(&node.persist.journal.syncs)),
@@ -191,7 +190,7 @@ fn maintain_files(node: &Arc<Node>, deletions: &Arc<Mutex<DeletionWatch>>) {
         let Some(mut deletions) = deletions.try_lock() else { return };
         deletions.look(&node);
         locks::lower_bounds(&node);
-        locks::keep_clock(&node);
+        clock::keep(&node);
         forget_holders(&node);
     });
 }
@@ -207,27 +206,6 @@ fn totals(workers: &Workers) -> Totals {
         }
     }
     totals
-}
-
-/// Corrects a clock that is far from wall time. While it cannot be set, the attempts become rarer,
-/// because each of them locks every shard.
-#[derive(Debug, Default)]
-struct ClockCorrection {
-    rounds_left: u32,
-    pause: u32,
-}
-
-impl ClockCorrection {
-    fn look(&mut self, node: &Arc<Node>) {
-        const PAUSE_MAX: u32 = 30;
-        self.rounds_left = self.rounds_left.saturating_sub(1);
-        if self.rounds_left > 0 {
-            return;
-        }
-        let is_off = locks::correct_clock(node).abs() >= 1_000;
-        self.pause = if is_off { (self.pause * 2).clamp(1, PAUSE_MAX) } else { 0 };
-        self.rounds_left = self.pause;
-    }
 }
 
 /// Removes expired keys and fields, for at most 12.5 ms times `active-expire-effort` or `pressure`.
@@ -267,7 +245,7 @@ async fn expire(node: &Arc<Node>, pressure: usize) -> bool {
     }
     node.observe.stats.add(Counter::ExpireCycleUs, worked_us);
     let threshold_ms = node.settings.latency_monitor_threshold_ms();
-    let unix_s = node.clock.now_ms() / 1000;
+    let unix_s = node.clock.date_ms() / 1000;
     node.observe.latency.record(threshold_ms, "expire-cycle", unix_s, worked_us / 1000);
     node.clock.monotonic_us() - began_us > budget_us
 }

@@ -16,7 +16,7 @@ pub const MESSAGES_DUE: &str = "source-messages-due";
 fn left_ms(node: &Node) -> u64 {
     let left_ms = match node.settings.lost_locks_end_ms() {
         0 => 0,
-        end_ms => end_ms.saturating_sub(node.clock.now_ms()),
+        end_ms => end_ms.saturating_sub(node.clock.date_ms()),
     };
     if left_ms > 0 && is_waived(node) { 0 } else { left_ms }
 }
@@ -46,7 +46,7 @@ pub fn check(node: &Node) -> Result<(), CommandError> {
 pub fn token_floor(node: &Node) -> u64 {
     match node.settings.lost_locks_end_ms() {
         0 => 0,
-        end_ms => tokens::at(end_ms.min(node.clock.now_ms())),
+        end_ms => tokens::at(end_ms.min(node.clock.date_ms())),
     }
 }
 

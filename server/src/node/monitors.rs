@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::{Acquire, Release};
 
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Args, Flags};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{Date, DbIndex};
 
 use crate::observe::redact::without_passwords;
 use crate::session::{Client, Session};
@@ -44,13 +44,7 @@ impl Monitors {
 
     /// Shows a client's command unless it is one of administration. The database is the one
     /// selected now.
-    pub(crate) fn show_client(
-        &self,
-        now: UnixMillis,
-        session: &Session,
-        row: &Command,
-        args: Args<'_>,
-    ) {
+    pub(crate) fn show_client(&self, now: Date, session: &Session, row: &Command, args: Args<'_>) {
         if row.flags.has(Flags::ADMIN) {
             return;
         }
@@ -64,12 +58,12 @@ impl Monitors {
     }
 
     /// Shows a command that a script calls.
-    pub fn show_script(&self, now: UnixMillis, db: DbIndex, args: Args<'_>) {
+    pub fn show_script(&self, now: Date, db: DbIndex, args: Args<'_>) {
         self.show(now, db, "lua", args);
     }
 
     /// Shows a command: `1339518083.107412 [0 127.0.0.1:60866] "keys" "*"`.
-    fn show(&self, now: UnixMillis, db: DbIndex, from: &str, args: Args<'_>) {
+    fn show(&self, now: Date, db: DbIndex, from: &str, args: Args<'_>) {
         let unix_us = now.0 * 1000;
         let mut line = format!(
             "{}.{:06} [{} {from}]",

@@ -33,7 +33,7 @@ pub fn after_loss(last: u64, since_ms: u64, now_ms: u64) -> u64 {
 #[must_use]
 pub fn beginning(node: &Node) -> Option<u64> {
     let is_new = node.replica.engine.keyspace().locks().token() == 0;
-    (is_new && !node.config.is_given("lock-token-floor")).then(|| at(node.clock.now_ms()))
+    (is_new && !node.config.is_given("lock-token-floor")).then(|| at(node.clock.date_ms()))
 }
 
 #[cfg(test)]

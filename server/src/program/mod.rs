@@ -2,7 +2,6 @@
 //!
 //! It is in the library, because a binary compiles every `async fn` that it awaits once more.
 
-pub(crate) mod command_line;
 mod directories;
 mod image;
 mod new_cluster;
@@ -29,7 +28,7 @@ const DRAIN: Duration = Duration::from_millis(200);
 /// Runs the program to its end.
 #[must_use]
 pub fn main() -> ExitCode {
-    let argv = command_line::hide_secrets();
+    let argv = lifecycle::command_line::hide_secrets();
     crate::commands::install();
     lifecycle::restart::origin();
     let config = match argv.and_then(Config::from_args) {

@@ -67,7 +67,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     };
     let _pid_file = supervise::PidFile::create(&node.settings);
     let addresses = listeners.addresses();
-    node.persist.loading.begin(node.clock.now_ms() / 1000);
+    node.persist.loading.begin(node.clock.date_ms() / 1000);
     saves::follow_settings(&node);
     // Before the data is loaded, so that health checks can see that it is.
     if let Err(error) = crate::admin_port::start(&node, &workers) {

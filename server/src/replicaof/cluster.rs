@@ -121,15 +121,6 @@ pub fn shown_link(node: &Node) -> Option<Link> {
     Some(link)
 }
 
-/// Whether the link is up. A follower knows the leader's, as of the log that it has applied.
-#[must_use]
-pub fn is_link_up(node: &Node) -> bool {
-    match node.replica.raft().is_none_or(|raft| raft.leads()) {
-        true => node.source.is_up(),
-        false => node.settings.replicaof_link()[..] == *b"up",
-    }
-}
-
 /// Proposes the state of this leader's link, if the log has another.
 async fn share_link(node: &Node) {
     let (Some(raft), Some(link)) = (node.replica.raft(), node.source.link()) else { return };

@@ -2,7 +2,7 @@
 //! of changes moves on.
 
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{Date, DbIndex};
 
 use super::handshake::Position;
 use crate::node::Node;
@@ -43,7 +43,7 @@ impl Kept {
             [host, port, history, offset, db, time] => {
                 let time = match time {
                     "relative" => SourceTime::Relative,
-                    ms => SourceTime::After(UnixMillis(ms.parse().ok()?)),
+                    ms => SourceTime::After(Date(ms.parse().ok()?)),
                 };
                 let offset = offset.parse().ok()?;
                 let position = Position { history: history.to_owned(), offset };
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn the_state_is_read_as_written() {
         let position = Position { history: "a".repeat(40), offset: u64::MAX };
-        let times = [SourceTime::Relative, SourceTime::After(UnixMillis(5))];
+        let times = [SourceTime::Relative, SourceTime::After(Date(5))];
         let at = times.map(|time| Progress::At(position.clone(), DbIndex(7), time));
         for progress in [Progress::Nothing, Progress::Loading].into_iter().chain(at) {
             let address = Address { host: "::1".to_owned(), port: 6379 };

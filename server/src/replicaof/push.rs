@@ -16,7 +16,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::record::Record;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{Date, DateOffset, DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_store::rdb::{self, Pick, ReadOptions};
 
@@ -45,7 +45,7 @@ pub(super) fn push(
     address: &Address,
     snapshot: Received<'_>,
     reached: Progress,
-    asked: UnixMillis,
+    asked: Date,
 ) -> Result<(), Failure> {
     let Received { mut file, options, staged } = snapshot;
     file.rewind()?;
@@ -81,7 +81,7 @@ pub(super) fn push(
         if is_full(&items) {
             proposed = propose(std::mem::replace(&mut items, empty()));
         }
-        add(db, record, &mut items);
+        add(db, record, staged.keyspace().date_offset(), &mut items);
         if proposed.is_ok() { Pick::Skip } else { Pick::Stop }
     });
     proposed?;
@@ -91,10 +91,10 @@ pub(super) fn push(
 }
 
 /// Adds the proposal that creates a key.
-fn add(db: DbIndex, record: &Record, items: &mut Items) {
-    let payload = payload::dump(record);
+fn add(db: DbIndex, record: &Record, offset: DateOffset, items: &mut Items) {
+    let payload = payload::dump(record, offset);
     // For RESTORE, 0 means that the key never expires.
-    let expires_at = record.expires_at().map_or(0, |at| at.0.max(1)).to_string();
+    let expires_at = record.expires_at().map_or(0, |at| offset.date(at).0.max(1)).to_string();
     let restore: [&[u8]; 6] = [
         b"RESTORE",
         record.key(),

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{Date, DbIndex};
 use holdfast_store::files::{self, InSteps};
 use holdfast_store::rdb::{self, Expired, Loaded, Pick, ReadOptions};
 use tokio::runtime::Handle;
@@ -36,7 +36,7 @@ const SIGN_EVERY: Duration = Duration::from_secs(1);
 const TRAILER_LEN: u64 = 9;
 
 /// How the writer of a snapshot with these fields sends expiries.
-fn time_of(aux: &[(Vec<u8>, Vec<u8>)], asked: UnixMillis) -> SourceTime {
+fn time_of(aux: &[(Vec<u8>, Vec<u8>)], asked: Date) -> SourceTime {
     let version = aux.iter().find(|(name, _)| name == b"redis-ver");
     match version.and_then(|(_, text)| text.split(|byte| *byte == b'.').next()) {
         Some(b"5" | b"6") => SourceTime::Relative,
@@ -74,7 +74,7 @@ pub(super) fn sync(
     turn: Turn,
     wire: &mut Wire,
     (address, position): (&Address, &Position),
-    asked: UnixMillis,
+    asked: Date,
 ) -> Result<Sequel, Failure> {
     let line = wire.line()?;
     let bounds = Bounds::announced(&line)

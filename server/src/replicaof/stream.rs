@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use holdfast_cluster::entry::batch::Items;
 use holdfast_engine::command::Args;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{Date, DbIndex};
 use holdfast_resp::CommandReader;
 
 use super::apply::Applier;
@@ -31,8 +31,8 @@ const COMMANDS_PER_TURN: usize = 1024;
 const CLOCKS_DIFFER_MAX_MS: i64 = 60_000;
 
 /// The earliest time that the source's clock may show now.
-pub(super) fn earliest_at_source(node: &Node) -> UnixMillis {
-    UnixMillis(node.clock.now_ms() as i64 - CLOCKS_DIFFER_MAX_MS)
+pub(super) fn earliest_at_source(node: &Node) -> Date {
+    Date(node.clock.date_ms() as i64 - CLOCKS_DIFFER_MAX_MS)
 }
 
 /// What remains of the stream from one connection to the next.
@@ -47,7 +47,7 @@ pub(super) struct Stream {
     /// When the changes in the input were made.
     time: SourceTime,
     /// When the last read found everything that the source had sent; `None` if it did not.
-    all_arrived_at: Option<UnixMillis>,
+    all_arrived_at: Option<Date>,
     /// Bytes of a transaction that is not complete.
     queued_len: u64,
     reader: CommandReader,

@@ -10,7 +10,7 @@ use holdfast_config::commands;
 use holdfast_config::settings::Origin;
 use holdfast_engine::command::Args;
 use holdfast_engine::keyspace::{Keyspace, Withheld};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::Date;
 use holdfast_store::rdb::Loaded;
 use tokio::runtime::Handle;
 
@@ -24,7 +24,7 @@ const STEP_MS: u64 = 1000;
 /// A source sends a message within this time after it is due.
 const DELIVERY_MS: u64 = 2000;
 
-fn millis(time: UnixMillis) -> u64 {
+fn millis(time: Date) -> u64 {
     u64::try_from(time.0).unwrap_or(0)
 }
 
@@ -50,7 +50,7 @@ pub(super) fn note_snapshot(
     if due_ms != node.settings.source_messages_due_ms() {
         set(node, MESSAGES_DUE, due_ms)?;
     }
-    let (last, now_ms) = (staged.locks().token(), node.clock.now_ms());
+    let (last, now_ms) = (staged.locks().token(), node.clock.date_ms());
     if last == 0 {
         return Ok(());
     }
@@ -79,7 +79,7 @@ pub(super) fn note_command(node: &Node, args: Args<'_>) -> Result<bool, Failure>
         Some(Withheld::Message(due)) => (MESSAGES_DUE, due_ms, due),
         None => {
             // The clock alone would not tell: a source that is down or paused sends no message.
-            if due_ms > 0 && due_ms.saturating_add(DELIVERY_MS) < node.clock.now_ms() {
+            if due_ms > 0 && due_ms.saturating_add(DELIVERY_MS) < node.clock.date_ms() {
                 set(node, MESSAGES_DUE, 0)?;
             }
             return Ok(false);

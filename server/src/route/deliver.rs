@@ -105,7 +105,10 @@ fn note_flush(node: &Node, Flush { at, db }: Flush) {
     if db.is_none() {
         node.persist.flushes.fetch_add(1, Relaxed);
     }
-    let flush = holdfast_backup::Flush { time: holdfast_backup::Time(at.0), db: db.map(|db| db.0) };
+    let flush = holdfast_backup::Flush {
+        time: holdfast_backup::Time(node.date_offset().date(at).0),
+        db: db.map(|db| db.0),
+    };
     // Every group runs it, and every node has the first one.
     if node.replica.engine.keyspace().slots().contains(0) && node.backup.note_flush(flush) {
         match node.settings.backup_url().is_empty() {
@@ -242,7 +245,12 @@ fn note_lock_event(node: &Node, event: &KeyEvent) {
     let events = &node.observe.lock_events;
     // A member that restarts or catches up applies entries long after they were made.
     let at = node.replica.log_time().map_or_else(|| node.now(), |applied| applied.entry_time());
-    events.record(u64::try_from(at.0).unwrap_or(0), event.db.0, &event.key, event.name);
+    events.record(
+        u64::try_from(node.date_offset().date(at).0).unwrap_or(0),
+        event.db.0,
+        &event.key,
+        event.name,
+    );
     if event.name != "lock.granted"
         && let Some((client, since)) = node.holders.end(event.db, &event.key)
     {

@@ -399,7 +399,7 @@ pub async fn finish(
         scratch.tally.note(node, &session.client, (entry, &args), took_ns, failed);
         measure::executed(node, session, (entry.row, &args), &scratch.tally, replies.last());
         if node.monitors.any() {
-            node.monitors.show_client(node.now(), session, entry.row, &args);
+            node.monitors.show_client(node.date(), session, entry.row, &args);
         }
     }
     if transaction.remembers_scripts {

@@ -10,7 +10,7 @@ use holdfast_engine::host::{
     ScriptProgress,
 };
 use holdfast_engine::keyspace::Lookups;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, CommandResult};
 use parking_lot::Mutex;
 
@@ -117,10 +117,6 @@ impl<'a> Live<'a> {
 }
 
 impl Host for Live<'_> {
-    fn clock(&self) -> Option<UnixMillis> {
-        Some(self.node.now())
-    }
-
     fn time_us(&self) -> Option<i64> {
         match self.node.replica.raft() {
             Some(raft) => raft.clock_us(),
@@ -253,7 +249,7 @@ impl Host for Live<'_> {
             track_reads(self.node, tracked, entry.row, args);
         }
         if self.node.monitors.any() {
-            self.node.monitors.show_script(self.node.now(), db, args);
+            self.node.monitors.show_script(self.node.date(), db, args);
         }
     }
 

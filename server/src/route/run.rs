@@ -294,11 +294,11 @@ fn run_monitored(
     scratch: &mut Scratch,
 ) -> Answer {
     if entry.row.flags.has(Flags::SKIP_MONITOR) {
-        node.monitors.show_client(node.now(), session, entry.row, args);
+        node.monitors.show_client(node.date(), session, entry.row, args);
         return run_entry(node, session, entry, args, tracked, scratch);
     }
     let answer = run_entry(node, session, entry, args, tracked, scratch);
-    node.monitors.show_client(node.now(), session, entry.row, args);
+    node.monitors.show_client(node.date(), session, entry.row, args);
     answer
 }
 

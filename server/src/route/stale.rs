@@ -5,7 +5,6 @@ use holdfast_engine::command::{Args, Flags};
 
 use super::table::{At, CommandEntry, RunBy, table};
 use crate::node::Node;
-use crate::replicaof::cluster::is_link_up;
 use crate::session::Session;
 
 const MASTER_DOWN: CommandError = CommandError::known(
@@ -16,6 +15,14 @@ const MASTER_DOWN: CommandError = CommandError::known(
 #[inline]
 pub(super) fn is_stale(node: &Node) -> bool {
     node.source.is_set() && !node.settings.replica_serve_stale_data() && !is_link_up(node)
+}
+
+/// Whether the link is up. A follower knows the leader's, as of the log that it has applied.
+fn is_link_up(node: &Node) -> bool {
+    match node.replica.raft().is_none_or(|raft| raft.leads()) {
+        true => node.source.is_up(),
+        false => node.settings.replicaof_link()[..] == *b"up",
+    }
 }
 
 /// Checks that a command may run while [`is_stale`] holds. EXEC stands for its queue.

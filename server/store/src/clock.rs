@@ -1,25 +1,24 @@
 //! The server clock, by which keys expire.
 //!
-//! It starts at wall time, advances with `CLOCK_BOOTTIME` (which counts suspended time and is never
-//! set) and slews toward wall time by at most [`SLEW_PPM_MAX`]. A jump of wall time therefore
-//! neither frees a lock early nor keeps it for hours: an offset of 1 s takes about half an hour to
-//! correct. A server with a journal continues its clock when it restarts in the same boot, see
-//! [`kept`]. Relative TTLs are durations on this clock; EXPIREAT times are compared with it as they
-//! are.
+//! It advances with `CLOCK_BOOTTIME`, which counts suspended time and is never set, and slews by at most
+//! [`SLEW_PPM_MAX`] until its dates are wall time. A jump of wall time therefore neither frees a lock
+//! early nor keeps it for hours: the server answers it with another offset of dates. A server with a
+//! journal continues its clock when it restarts in the same boot, see [`kept`].
 //!
 //! [`SlewClock`] is the arithmetic on readings; [`Clock`] reads this machine's clocks every 10 ms
 //! and extrapolates between with the CPU's time stamp counter. A wrong counter (suspend, migration)
 //! therefore misleads for 10 ms at most.
 //!
 //! Invariant: `now_ms` never decreases, across all threads. The only exception is
-//! [`Clock::step_to_wall`], which may run only while nothing measures time by this clock.
+//! [`Clock::continue_journal`], which runs before the first command.
 
 pub mod kept;
 
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use holdfast_engine::time::{DateOffset, UnixMillis};
 use holdfast_os::boot_time_ns as boot_ns;
 use kept::Moment;
 use parking_lot::Mutex;
@@ -38,6 +37,7 @@ const REFRESH_NS: u64 = 10_000_000;
 /// Readings are repeated if they took longer than this.
 const READING_NS_MAX: u64 = 20_000;
 
+const MILLI_NS: i64 = 1_000_000;
 const SECOND_NS: i64 = 1_000_000_000;
 const PPM: i128 = 1_000_000;
 
@@ -101,6 +101,9 @@ pub struct Clock {
     /// The counter's value when the clock was created.
     origin: u64,
     slew: Mutex<SlewClock>,
+    /// Whether it continues the clock of an earlier process.
+    is_resumed: bool,
+    date_offset_ms: AtomicI64,
     /// Server time minus counter time, in nanoseconds, wrapping.
     base_ns: AtomicU64,
     /// Counter time of the last refresh.
@@ -145,6 +148,8 @@ impl Clock {
             counter,
             origin,
             slew: Mutex::new(SlewClock::new(begin.0, begin.1)),
+            is_resumed: last.is_some(),
+            date_offset_ms: AtomicI64::new(last.map_or(0, |last| last.date_offset.0)),
             base_ns: AtomicU64::new(0),
             refreshed_ns: AtomicU64::new(0),
             last: Padded(AtomicU64::new(0)),
@@ -154,7 +159,7 @@ impl Clock {
         clock
     }
 
-    /// Milliseconds since 1970 on the server clock.
+    /// The time in milliseconds.
     #[inline]
     #[must_use]
     pub fn now_ms(&self) -> u64 {
@@ -169,7 +174,26 @@ impl Clock {
         self.advance(last, counted.wrapping_add(self.base_ns.load(Relaxed)) / 1_000_000)
     }
 
-    /// Microseconds since 1970 on the server clock. Up to a million calls a second get distinct times.
+    /// The date in milliseconds. It follows a jump of wall time within a second or two.
+    #[inline]
+    #[must_use]
+    pub fn date_ms(&self) -> u64 {
+        self.now_ms().saturating_add_signed(self.date_offset().0)
+    }
+
+    /// The offset by which it tells dates, and toward which it slews.
+    #[inline]
+    #[must_use]
+    pub fn date_offset(&self) -> DateOffset {
+        DateOffset(self.date_offset_ms.load(Relaxed))
+    }
+
+    /// Sets that offset. The time stays.
+    pub fn set_date_offset(&self, offset: DateOffset) {
+        self.date_offset_ms.store(offset.0, Relaxed);
+    }
+
+    /// The time in microseconds. Up to a million calls a second get distinct times.
     #[must_use]
     pub fn now_us(&self) -> u64 {
         /// A refresh may correct the counter backwards. Times then go on growing, up to this far ahead of it.
@@ -203,29 +227,41 @@ impl Clock {
     pub fn moment(&self) -> Moment {
         let _ = self.refresh();
         let (slew, boot_ns) = (self.slew.lock(), boot_ns());
-        Moment { boot_ns, clock_ns: slew.at(boot_ns) }
+        Moment { boot_ns, clock_ns: slew.at(boot_ns), date_offset: self.date_offset() }
     }
 
-    /// How far wall time is ahead of this clock, in milliseconds. For INFO and a warning.
+    /// How far wall time is ahead of this clock's date, in milliseconds.
     #[must_use]
     pub fn wall_offset_ms(&self) -> i64 {
-        let _ = self.refresh();
-        self.slew.lock().offset_ns() / 1_000_000
+        let mut slew = self.slew.lock();
+        let (_, boot, wall) = readings(|| self.counted_ns());
+        slew.update(boot, self.aim_ns(wall));
+        slew.offset_ns() / MILLI_NS
     }
 
-    /// Sets this clock to wall time and returns it, in milliseconds. Call it only while nothing
-    /// measures time by this clock.
-    pub fn step_to_wall(&self) -> u64 {
+    /// Becomes the clock of a journal that has this offset of dates, and whose latest record is of `last`.
+    ///
+    /// After a reboot only wall time tells how long the server was down. If that is wrong, the clock still
+    /// does not go back, because keys that have expired would come back. Call it before the first command.
+    pub fn continue_journal(&self, offset: DateOffset, last: UnixMillis) {
         let mut slew = self.slew.lock();
+        self.set_date_offset(offset);
+        if self.is_resumed {
+            return;
+        }
         let (counted, boot, wall) = readings(|| self.counted_ns());
-        *slew = SlewClock::new(boot, wall);
-        let now = u64::try_from(wall).unwrap_or(0);
-        let now_ms = now / 1_000_000;
+        let now = self.aim_ns(wall).max(last.0.saturating_mul(MILLI_NS));
+        *slew = SlewClock::new(boot, now);
+        let now = u64::try_from(now).unwrap_or(0);
         self.base_ns.store(now.wrapping_sub(counted), Relaxed);
         self.refreshed_ns.store(counted, Relaxed);
         let set = (self.last.0.load(Relaxed) >> EPOCH_SHIFT) + 1;
-        self.last.0.store((set << EPOCH_SHIFT) | now_ms, Release);
-        now_ms
+        self.last.0.store((set << EPOCH_SHIFT) | (now / 1_000_000), Release);
+    }
+
+    /// The time whose date is `wall_ns`.
+    fn aim_ns(&self, wall_ns: i64) -> i64 {
+        wall_ns.saturating_sub(self.date_offset().0.saturating_mul(MILLI_NS))
     }
 
     /// Seconds that this clock needs to correct an offset at its greatest rate.
@@ -248,11 +284,11 @@ impl Clock {
             return self.advance(last, now / 1_000_000);
         };
         let (counted, boot, wall) = readings(|| self.counted_ns());
-        let now = slew.update(boot, wall);
+        let now = slew.update(boot, self.aim_ns(wall));
         let now = u64::try_from(now).unwrap_or(0);
         self.base_ns.store(now.wrapping_sub(counted), Relaxed);
         self.refreshed_ns.store(counted, Relaxed);
-        // `Relaxed` suffices, because `step_to_wall` stores `last` under this lock.
+        // `Relaxed` suffices, because `continue_journal` stores `last` under this lock.
         self.advance(self.last.0.load(Relaxed), now / 1_000_000)
     }
 
@@ -373,24 +409,31 @@ mod tests {
     }
 
     #[test]
-    fn it_is_set_to_wall_time_in_either_direction() {
-        for ahead in [HOUR_NS, -HOUR_NS] {
-            let now = Clock::new().moment();
-            let wrong = Moment { clock_ns: now.clock_ns + ahead, ..now };
-            let clock = Clock::resumed_from(Some(wrong));
+    fn after_a_reboot_it_shows_wall_time_by_the_offset_of_its_journal() {
+        for offset_ms in [3_600_000, -3_600_000] {
+            let clock = Clock::new();
             let before = clock.now_ms();
             let last = clock.last.0.load(Relaxed);
-            let stepped = clock.step_to_wall();
-            let moved = stepped as i64 - before as i64;
-            assert!((moved + ahead / 1_000_000).abs() < 1_000, "{moved}");
+            clock.continue_journal(DateOffset(offset_ms), UnixMillis(1));
             // A thread that read the old time before the step stores it afterwards.
             clock.advance(last, before);
-            std::thread::sleep(Duration::from_millis(30));
-            let now = clock.now_ms();
-            assert!((stepped..stepped + 60_000).contains(&now), "{now} after {stepped}");
+            let moved = clock.now_ms() as i64 - before as i64;
+            assert!((moved + offset_ms).abs() < 60_000, "{moved}");
             assert!(clock.wall_offset_ms().abs() < 1_000);
+            assert!(clock.date_ms().abs_diff(before) < 60_000);
         }
         assert_eq!(Clock::slewed_in_s(-3_600_000), 7_200_000);
+    }
+
+    #[test]
+    fn it_begins_no_earlier_than_its_journal_ends_and_a_resumed_one_stays() {
+        let clock = Clock::new();
+        let last = clock.now_ms() + 3_600_000;
+        clock.continue_journal(DateOffset::NONE, UnixMillis(last as i64));
+        assert!((last..last + 60_000).contains(&clock.now_ms()));
+        let next = Clock::resumed_from(Some(clock.moment()));
+        next.continue_journal(DateOffset(-7_200_000), UnixMillis(1));
+        assert!((last..last + 60_000).contains(&next.now_ms()));
     }
 
     #[test]

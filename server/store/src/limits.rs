@@ -3,9 +3,9 @@
 use holdfast_engine::context::Touch;
 use holdfast_engine::dump::journal::{Call, Changes};
 use holdfast_engine::engine::Engine;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{DateOffset, DbIndex};
 
-use super::journal::{CLOCK_WAS_SET, Journal, SETTINGS_RECORD};
+use super::journal::{DATE_OFFSET, Journal, SETTINGS_RECORD};
 
 /// Records the size limits of compact encodings, so that replay chooses the same encodings.
 pub(super) fn append_limits(journal: &Journal, engine: &Engine) {
@@ -14,10 +14,10 @@ pub(super) fn append_limits(journal: &Journal, engine: &Engine) {
     journal.append(&mut |out| changes.write(SETTINGS_RECORD, out));
 }
 
-/// Records that the server's clock was set. Call it while no command runs.
-pub(super) fn append_clock_set(journal: &Journal, now: UnixMillis) {
+/// Records the offset of dates. Call it while no command runs.
+pub(super) fn append_date_offset(journal: &Journal, offset: DateOffset) {
     let mut changes = Changes::default();
-    push_setting(&mut changes, CLOCK_WAS_SET, now.0);
+    push_setting(&mut changes, DATE_OFFSET, offset.0);
     journal.append(&mut |out| changes.write(SETTINGS_RECORD, out));
 }
 

@@ -219,7 +219,7 @@ impl Persist {
     ///
     /// # Errors
     /// When there is none, or it is damaged or cannot be read; the text says what to do.
-    pub fn load_journal(&self, engine: &Engine, now: UnixMillis) -> io::Result<Replayed> {
+    pub fn load_journal(&self, engine: &Engine) -> io::Result<Replayed> {
         let began = Instant::now();
         let location = self.location();
         if self.settings.appendonly() {
@@ -233,12 +233,6 @@ impl Persist {
             journal::replay(engine, &location, manifest, truncate, |told| teller.tell(told))?;
         self.replayed_whole.store(!replayed.tail.is_torn(), Release);
         self.note_load(replayed.keys, 0);
-        if replayed.last > now {
-            tracing::warn!(
-                "the wall clock was set back since the last change, by {} ms at least: keys expire that much later",
-                replayed.last.0 - now.0
-            );
-        }
         tracing::info!(
             "DB loaded from the journal: {} keys of its base and {} changes in {:.3} seconds",
             replayed.keys,

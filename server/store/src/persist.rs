@@ -10,7 +10,7 @@ use holdfast_config::Settings;
 use holdfast_config::settings::{FsyncPolicy, path};
 use holdfast_engine::CommandError;
 use holdfast_engine::engine::Engine;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::DateOffset;
 use parking_lot::Mutex;
 
 use super::FollowedDir;
@@ -18,7 +18,7 @@ use super::claim::Claims;
 use super::dumps::KnownFiles;
 use super::durations::Durations;
 use super::journal::{Journal, Location, Names, Policy};
-use super::limits::{append_clock_set, append_limits};
+use super::limits::{append_date_offset, append_limits};
 use super::sharing;
 
 /// A job that writes a snapshot. At most one runs at a time.
@@ -457,10 +457,10 @@ impl Persist {
         self.update_refusal(engine);
     }
 
-    /// Records that the server's clock was set. Call it while no command runs.
-    pub fn record_clock_set(&self, now: UnixMillis) {
+    /// Records the offset of dates. Call it while no command runs.
+    pub fn record_date_offset(&self, offset: DateOffset) {
         if self.journal.is_on() {
-            append_clock_set(&self.journal, now);
+            append_date_offset(&self.journal, offset);
         }
     }
 

@@ -3,6 +3,7 @@
 mod clock;
 mod crowds;
 mod cut_clients;
+mod dates;
 mod disaster;
 mod failover;
 mod held;

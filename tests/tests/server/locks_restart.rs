@@ -319,58 +319,15 @@ fn a_restart_at_another_wall_time_neither_ends_locks_nor_keeps_them() {
         assert!(client.line("LOCK.ACQUIRE k b 1000").is_nil(), "{seconds} s");
         let left_ms = client.line("LOCK.INFO k").elements()[5].int();
         assert!((500_000..=600_000).contains(&left_ms), "{seconds} s: {left_ms} ms");
-        assert!(server.log().contains("delete holdfast-clock"), "{}", server.log());
     }
-    // A damaged clock file is ignored: the clock starts at wall time.
+    // A damaged clock file is ignored: the clock starts at wall time, by the journal's offset of dates.
     server.crash();
     let path = server.dir().join("holdfast-clock");
     let mut bytes = fs::read(&path).unwrap();
     bytes[60] ^= 1;
     fs::write(&path, bytes).unwrap();
-    wall_clock::set(dir.0.path(), 0);
     server.start_again(&JOURNAL).unwrap();
     assert!(server.client().cmd(&["LOCK.CHECK", "k", &held.to_string()]).is_ok());
-}
-
-/// A machine may start with a wrong wall clock. Once that is corrected, the server's clock is set
-/// to it, unless a lock or an expiry depends on the clock.
-#[test]
-fn a_wall_clock_that_is_set_right_is_followed_while_nothing_expires() {
-    let dir = Dir::new();
-    let environment = match wall_clock::environment(dir.0.path()) {
-        Ok(environment) => environment,
-        Err(why) => return skip::unsupported(&format!("a wall clock that is set: {why}")),
-    };
-    for wrong_s in [7_200, -7_200] {
-        wall_clock::set(dir.0.path(), wrong_s);
-        let server = Server::start_in(Kind::Ours, &[], &environment);
-        let mut client = server.client();
-        let time_s = |client: &mut Client| client.line("TIME").elements()[0].int();
-        let right_s = time_s(&mut client) - wrong_s;
-        assert!(client.line("SET plain v").is_ok());
-        let held = token(&client.line("LOCK.ACQUIRE k a 600000"));
-        wall_clock::set(dir.0.path(), 0);
-        // While a lock is held, the server's clock is only slewed, and the log says so.
-        wait_until_within(Duration::from_secs(60), "the log says how the clock runs", || {
-            server.log().contains("runs ")
-        });
-        assert!(client.cmd(&["LOCK.CHECK", "k", &held.to_string()]).is_ok());
-        let left_ms = client.line("LOCK.INFO k").elements()[5].int();
-        assert!((300_000..=600_000).contains(&left_ms), "{left_ms} ms");
-        let right_in_s: i64 = client.info("server", "holdfast_clock_right_in_s").parse().unwrap();
-        assert!((7_000 * 2_000..7_400 * 2_000).contains(&right_in_s), "{right_in_s} s");
-        // After the release the clock is set.
-        assert!(!client.line("LOCK.RELEASE k a").is_nil());
-        wait_until_within(Duration::from_secs(120), "the clock is set", || {
-            client.info("server", "holdfast_clock_right_in_s") == "0"
-        });
-        let now_s = time_s(&mut client);
-        assert!((right_s - 5..right_s + 300).contains(&now_s), "{now_s} and not {right_s}");
-        let soon = (right_s + 600).to_string();
-        assert!(client.cmd(&["SET", "lives", "v", "EXAT", &soon]).is_ok());
-        let ttl = client.line("TTL lives").int();
-        assert!((200..=605).contains(&ttl), "{ttl}");
-    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod acl;
 mod admin_port;
 mod checklist;
 mod container;
+mod dates;
 mod defaults;
 mod deleted_files;
 mod directories;

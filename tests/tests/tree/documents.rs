@@ -61,10 +61,9 @@ const MIGRATION_PAGE: &str = "docs/migration.md";
 const MEMBERS_PAGE: &str = "docs/members.md";
 const GROUPS_SECTION: &str = "With several groups";
 const PRODUCTION_SECTION: &str = "With the autopilot";
-/// Two sections of this page need a fault, and a cluster of their own.
+/// One section of this page needs a fault, and a cluster of its own.
 const RECOVERY_PAGE: &str = "docs/recovery.md";
 const DELETION_SECTION: &str = "Deleted files";
-const CLOCK_SECTION: &str = "A wrong clock";
 
 /// The text of every `sh` block, in order.
 fn blocks(document: &str) -> Vec<String> {
@@ -131,7 +130,6 @@ fn common_part(name: &str) -> String {
         .replace(&members_section(GROUPS_SECTION), "")
         .replace(&members_section(PRODUCTION_SECTION), "")
         .replace(&section(RECOVERY_PAGE, DELETION_SECTION), "")
-        .replace(&section(RECOVERY_PAGE, CLOCK_SECTION), "")
         .replace(&staging_block(), "true")
 }
 
@@ -216,12 +214,11 @@ fn procedures_for_several_groups_work() {
 }
 
 #[test]
-fn procedures_for_deleted_files_and_a_wrong_clock_work() {
+fn the_procedure_for_deleted_files_works() {
     let Some(_turn) = turn() else { return };
     let server = Server::start(Kind::Ours, &[]);
     let mut hosts = Hosts::new(&server.dir().join("reader"), (server.addr().port(), 0), &[]);
     recovery::recover_deleted_files(&blocks(&section(RECOVERY_PAGE, DELETION_SECTION)), &mut hosts);
-    recovery::correct_the_clock(&blocks(&section(RECOVERY_PAGE, CLOCK_SECTION))[0], &mut hosts);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod data;
+mod dates;
 mod jobs;
 mod memory;
 

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
-use holdfast_engine::keyspace::Locks;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
 use holdfast_store::rdb::{Joined, Written};
@@ -177,18 +176,16 @@ impl Backups {
         aux: &[(&'static str, String)],
         out: &mut (dyn Write + Send),
     ) -> io::Result<Written> {
-        let locks = Locks::default();
-        snapshots.iter().for_each(|begun| locks.raise_token(begun.numbers.0));
+        let token = snapshots.iter().map(|begun| begun.numbers.0).max().unwrap_or(0);
         let cluster =
             format!("{:016x}", self.groups.home().running().map_or(0, |running| running.cluster));
-        let (count, now) =
-            (snapshots.len().to_string(), self.groups.home().applied().now().0.to_string());
+        let (count, now) = (snapshots.len().to_string(), self.groups.home().date().0.to_string());
         let about =
             [("raft-cluster-id", &cluster), ("raft-groups", &count), ("raft-time-ms", &now)];
         let about = about.into_iter().chain(aux.iter().map(|(name, value)| (*name, value)));
         let about: Vec<_> =
             about.map(|(name, value)| (name.as_bytes(), value.as_bytes())).collect();
-        let mut file = Joined::begin(out, &about, &locks.save())?;
+        let mut file = Joined::begin(out, &about, token)?;
         for begun in snapshots {
             while let piece = self.next_piece(id, begun).await?
                 && !piece.is_empty()

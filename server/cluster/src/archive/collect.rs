@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
 use holdfast_engine::slots::{SLOTS, SlotRange};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::Date;
 use holdfast_raft::log::READ_LEN_MAX;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{Entry, GroupId};
@@ -20,7 +20,7 @@ use super::format::{EntriesEncoder, Fingerprint, Progress, Round};
 use crate::entry::codec::{Wire, wire_struct};
 use crate::error::{OperationError, refused};
 use crate::groups::table::Groups;
-use crate::machine::held::applying::skips;
+use crate::machine::held::applying::{find_proposal, skips};
 use crate::peers::links::Target;
 use crate::protocol::rpc::{EncodedReply, numbered_requests};
 use crate::state::applied::ERA_TERMS;
@@ -45,7 +45,7 @@ pub struct Collected {
     /// Also for that call, and for [`is_own`](super::is_own).
     pub fingerprint: Vec<u8>,
     /// They include each write that was acknowledged before this time. `None` if more must follow.
-    pub time: Option<UnixMillis>,
+    pub time: Option<Date>,
     /// The greatest fencing token so far.
     pub token: u64,
 }
@@ -85,6 +85,10 @@ numbered_requests! {
 
 impl EncodedReply for Head {}
 impl EncodedReply for Vec<Entry> {}
+
+fn sets_dates(entry: &Entry) -> bool {
+    find_proposal(entry, |proposal| proposal.sets_dates().then_some(())).is_some()
+}
 
 /// Reads the committed entries of all groups for a backup.
 pub struct Collector {
@@ -133,6 +137,10 @@ impl Collector {
                     if more.iter().any(|entry| skips(entry).is_some()) {
                         return Err(Halt::Gap(format!("group {group} has skipped an entry")));
                     }
+                    // Invariant: a chain has one offset of dates, so its times ascend.
+                    if more.iter().any(sets_dates) {
+                        return Err(Halt::Gap("the cluster's dates were corrected".to_owned()));
+                    }
                     progress.fetched.insert(group, range.start + more.len() as u64);
                     fingerprint.extend(group, &more);
                     entries.extend(group, &more);
@@ -156,7 +164,7 @@ impl Collector {
     }
 
     async fn begin_round(&self, progress: &mut Progress) -> Result<Round, Halt> {
-        let time = self.groups.home().clock();
+        let time = self.groups.home().date();
         let (first, second) = (self.heads(progress).await?, self.heads(progress).await?);
         if let Some(group) =
             self.groups.home().applied().ledger().layout.retired.difference(&progress.ended).next()

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_alloc::buffers::{Buffer, ChargedVec};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::Date;
 use holdfast_raft::types::{Entry, GroupId};
 use holdfast_raft::wire::{self, Malformed, Reader};
 use openraft::EntryPayload;
@@ -33,7 +33,7 @@ pub(super) struct Progress {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Round {
     /// From before the first question.
-    pub(super) time: UnixMillis,
+    pub(super) time: Date,
     pub(super) settled: Indexes,
     pub(super) until: Indexes,
     pub(super) emptied: BTreeSet<GroupId>,

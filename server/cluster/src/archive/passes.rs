@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use holdfast_engine::slots::{SLOTS, SlotRange};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::Date;
 use holdfast_raft::types::GroupId;
 
 use super::format::{Indexes, Progress};
@@ -24,7 +24,7 @@ pub struct Passes {
     second: VecDeque<Lineage>,
     /// Where each log ends, from the end of the first pass on.
     ends: Option<Indexes>,
-    left_out: Option<UnixMillis>,
+    left_out: Option<Date>,
     visited: BTreeSet<GroupId>,
     decided: BTreeMap<u64, Decided>,
     restored: Vec<SlotRange>,
@@ -119,7 +119,7 @@ impl Passes {
 
     /// The time of the first entry that was read and is left out.
     #[must_use]
-    pub fn left_out(&self) -> Option<UnixMillis> {
+    pub fn left_out(&self) -> Option<Date> {
         self.left_out
     }
 

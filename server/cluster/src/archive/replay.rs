@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::engine::Engine;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{Date, DateOffset};
 use holdfast_raft::types::{Batch, Entry, GroupId};
 use openraft::EntryPayload;
 
@@ -107,11 +107,12 @@ impl<'a> Replay<'a> {
         })
     }
 
-    /// Takes the records of the next segment, and applies what has happened up to the time `until`.
+    /// Takes the records of the next segment, and applies what has happened up to `until`.
     ///
     /// # Errors
     /// If they do not continue the earlier ones, cannot be applied, or lead to other data than the cluster had.
-    pub fn take(&mut self, records: &[u8], until: UnixMillis) -> io::Result<()> {
+    pub fn take(&mut self, records: &[u8], until: Date) -> io::Result<()> {
+        let until = self.date_offset().time(until);
         let Entries { groups, settled } = Entries::decoded(records)?;
         for (group, entries) in groups {
             let is_needed = self.finds_ends || self.lineage[self.generation..].contains(&group);
@@ -228,13 +229,18 @@ impl<'a> Replay<'a> {
     }
 
     /// The time of the first entry that was read and is left out.
-    pub(super) fn left_out(&self) -> Option<UnixMillis> {
+    pub(super) fn left_out(&self) -> Option<Date> {
         self.windows
             .values()
             .flat_map(|window| &window.entries)
             .map(|of| of.stamp)
             .filter(|stamp| stamp.0 > 0)
             .min()
+            .map(|stamp| self.date_offset().date(stamp))
+    }
+
+    fn date_offset(&self) -> DateOffset {
+        self.machine.node.engine().keyspace().date_offset()
     }
 
     /// How many digests of shards were compared.

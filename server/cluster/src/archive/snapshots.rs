@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{Date, UnixMillis};
 use tokio::sync::oneshot;
 
 use super::backup::{Backups, Begun, SnapshotKind};
@@ -18,7 +18,7 @@ use crate::state::applied::ERA_TERMS;
 /// One snapshot of each group, in the order of their ids. The members keep them until this is dropped.
 pub struct Snapshots {
     /// They have no later write.
-    pub time: UnixMillis,
+    pub time: Date,
     /// For `Collector::collect`, and for a restore.
     pub position: Vec<u8>,
     /// It goes with the position.
@@ -72,7 +72,7 @@ impl Snapshots {
                 Progress { fetched, ended, eras, ..Progress::default() }.encoded().into();
             let time = UnixMillis(begun.iter().map(|of| of.numbers.1 as i64).max().unwrap_or(0));
             Ok(Snapshots {
-                time,
+                time: backups.groups().home().date_offset().date(time),
                 position,
                 fingerprint,
                 backups: Arc::clone(backups),

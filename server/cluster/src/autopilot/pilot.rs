@@ -150,7 +150,7 @@ impl Pilot {
                 seen.setbacks.note_try(group, node);
             }
             match taken {
-                Ok(()) => home.operations.note_action(home.clock().0, describe(step)),
+                Ok(()) => home.operations.note_action(home.date().0, describe(step)),
                 Err(text) => {
                     seen.failed.insert(
                         step,

@@ -94,6 +94,8 @@ pub(crate) enum Action {
     Spread { prefixes: Vec<Bytes> },
     /// Take the colocated prefixes of a backup. It does nothing after the first split, or if there are some.
     Colocated { prefixes: Vec<Bytes> },
+    /// Set the offset of dates. Also for a cluster of one group.
+    SetDates { offset_ms: i64 },
 }
 
 /// What the coordinator learns from the prepared groups and from the client.
@@ -184,6 +186,7 @@ wire_enum!(Action:
     24 => Copy { len_max, reservation },
     25 => Spread { prefixes },
     26 => Colocated { prefixes },
+    27 => SetDates { offset_ms },
 );
 wire_enum!(Answer:
     1 => Prepared { loans, token },
@@ -208,6 +211,7 @@ impl Action {
             Self::Split { .. }
                 | Self::NewGroup
                 | Self::StepClock
+                | Self::SetDates { .. }
                 | Self::LeaveSource
                 | Self::Spread { .. }
                 | Self::Colocated { .. }
@@ -237,6 +241,11 @@ impl Proposal<'_> {
     pub fn is_of_program(&self) -> bool {
         matches!(self, Self::Across { action: [17, ..], .. })
     }
+
+    /// Whether it sets the offset of dates.
+    pub(crate) fn sets_dates(&self) -> bool {
+        matches!(self, Self::Across { action: [27, ..], .. })
+    }
 }
 
 impl Answer {
@@ -265,6 +274,8 @@ mod tests {
         assert_eq!(spread.encoded()[..], [25, 1, 0, 0, 0, 2, 0, 0, 0, b'c', b':']);
         let colocated = Action::Colocated { prefixes: vec!["q".into()] };
         assert_eq!(colocated.encoded()[..], [26, 1, 0, 0, 0, 1, 0, 0, 0, b'q']);
+        let dates = Action::SetDates { offset_ms: -2 };
+        assert_eq!(dates.encoded()[..], [27, 254, 255, 255, 255, 255, 255, 255, 255]);
         let abort = Action::Finish { id: 5, commit: None };
         assert_eq!(abort.encoded()[..], [3, 5, 0, 0, 0, 0, 0, 0, 0, 0]);
     }

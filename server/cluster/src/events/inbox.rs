@@ -90,7 +90,10 @@ impl Subscribers {
     ) -> BoxFuture<'a, Vec<u64>> {
         Box::pin(async move {
             let node = self.groups.home().env();
-            if messages.iter().all(|one| node.local_receivers(one.audience, &one.channel) == 0) {
+            let is_unheard =
+                |one: &Publication| node.local_receivers(one.audience, &one.channel) == 0;
+            // A Redis replica may have subscribers of its own.
+            if !node.engine().keyspace().has_replicas() && messages.iter().all(is_unheard) {
                 let mut passed_over = self.passed_over.lock();
                 for &(group, next) in behind {
                     let most = passed_over.entry(group).or_default();

@@ -10,7 +10,6 @@ use std::sync::atomic::Ordering::Release;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use holdfast_engine::time::UnixMillis;
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::runtime::notices::warn;
@@ -179,8 +178,7 @@ impl Enrollment {
             };
             let dir = &self.peers.options().dir;
             let keyspace = self.home.engine().keyspace();
-            let wall = UnixMillis(self.home.env().wall_ms());
-            let holds_data = !keyspace.is_pristine(wall);
+            let holds_data = !keyspace.is_pristine(self.home.env().wall_time());
             if holds_data {
                 let now_us = self.home.env().monotonic_us();
                 self.home

@@ -26,6 +26,7 @@ use crate::request::session::Demand;
 use crate::state::directory::Directory;
 use crate::state::operations::Operations;
 use crate::state::snapshot::{Loaded, Store};
+use crate::upkeep::dates;
 use crate::upkeep::periodic::Upkeep;
 use crate::upkeep::repair::Repair;
 use crate::upkeep::snapshots::Snapshotter;
@@ -119,6 +120,11 @@ impl LocalGroup {
         let (voter, election) = (Arc::clone(replica), Arc::clone(&self.election));
         tasks::spawn_urgent(async move { _ = voter.until_retired(election.run()).await });
         replica.spawn(Arc::clone(&self.timekeeper).run());
+        replica.spawn(dates::correct(
+            Arc::clone(replica),
+            Arc::clone(&self.timekeeper),
+            Arc::clone(client),
+        ));
         replica.spawn(Arc::clone(&self.monitor).run());
         replica.spawn(
             Arc::new(Upkeep::new(replica, leader, &self.snapshots, changes, succession)).run(),

@@ -4,7 +4,7 @@ use std::io;
 
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Context;
-use holdfast_engine::time::DbIndex;
+use holdfast_engine::time::{DateOffset, DbIndex};
 use holdfast_raft::types::GroupId;
 
 use super::multi::across::Work;
@@ -61,6 +61,9 @@ impl Run<'_> {
                 let lengthened =
                     keyspace.lengthen_locks(by_ms, context, &self.host(false), self.effects);
                 lengthened.map_err(|error| io::Error::other(error.to_string()))?;
+            }
+            Ok(Action::SetDates { offset_ms }) => {
+                self.node.engine().keyspace().set_date_offset(DateOffset(offset_ms));
             }
             Ok(Action::Recover) => {
                 let mut ledger = state.applied.ledger();

@@ -136,11 +136,6 @@ impl Host for CommandHost<'_> {
         self.server().map_or(Ok(()), |server| server.may_grant(grant))
     }
 
-    fn clock(&self) -> Option<UnixMillis> {
-        // Entries have their own time.
-        None
-    }
-
     fn time_us(&self) -> Option<i64> {
         let Leading { server, tenure, .. } = self.leading?;
         let now_us = server.time_us()?;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::stream;
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::Notice;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{DateOffset, DbIndex, UnixMillis};
 use holdfast_raft::log::LogStore;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{LeaderId, LogId};
@@ -166,6 +166,8 @@ impl StateMachine {
                 .map_err(|of| io::Error::other(of.to_string()))?;
             (*copy.applied.once(), *copy.applied.ledger()) = (once, ledger.unwrap_or_default());
             copy.applied.move_on(0, |place| *place = position);
+        } else {
+            keyspace.set_date_offset(DateOffset::NONE);
         }
         let (from, until) = (copy.applied.next_index(), self.applied.next_index());
         let changes = self.limit_changes.split_off(&(from, 0));

@@ -91,7 +91,7 @@ impl Joins {
         }
         self.changes.change(Change::Remove(id)).await?;
         self.operations.note_action(
-            self.replica.clock().0,
+            self.replica.date().0,
             format!("removed node {id}, because an empty node is at {}", at.client_addr),
         );
         Ok(())

@@ -22,7 +22,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{Date, DateOffset, UnixMillis};
 use holdfast_raft::peers::contacts::Contacts;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::pulses::Pulses;
@@ -279,6 +279,18 @@ impl Replica {
     #[must_use]
     pub fn clock(&self) -> UnixMillis {
         self.applied.time(&self.env)
+    }
+
+    /// The date of this replica's clock.
+    #[must_use]
+    pub fn date(&self) -> Date {
+        self.date_offset().date(self.clock())
+    }
+
+    /// The offset of dates, as far as this replica has applied its log.
+    #[must_use]
+    pub fn date_offset(&self) -> DateOffset {
+        self.engine().keyspace().date_offset()
     }
 
     /// The time of this replica's clock in microseconds, once its cluster has one.

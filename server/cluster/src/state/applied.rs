@@ -201,7 +201,7 @@ impl Applied {
     /// The time of this replica's clock. Wall time, until its cluster has one.
     pub(crate) fn time(&self, env: &Environment) -> UnixMillis {
         let now = self.clock.now(env.monotonic_us());
-        now.unwrap_or_else(|| UnixMillis(env.wall_ms())).max(self.now())
+        now.unwrap_or_else(|| env.wall_time()).max(self.now())
     }
 
     /// The index after the last applied entry; 0 if there is none.

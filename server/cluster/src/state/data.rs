@@ -12,7 +12,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::SnapshotError;
 use holdfast_engine::time::UnixMillis;
-use holdfast_store::rdb::{self, Expired, ReadOptions};
+use holdfast_store::rdb::{self, ReadOptions};
 
 fn bad(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
@@ -68,7 +68,7 @@ pub(crate) fn load(engine: &Engine, now: UnixMillis, from: &mut impl Read) -> io
             .map_err(|_| bad("a script of the snapshot does not compile"))?;
     }
     // Expired keys stay, because the log entries that follow expect them.
-    let options = ReadOptions::new(now, Expired::Kept);
+    let options = ReadOptions::before_records(now);
     let loaded = rdb::read(staged.keyspace(), source.inner_mut(), options, |_, _| {})
         .map_err(|error| bad(error.to_string()))?;
     if let Some(lost) = loaded.lost.first() {

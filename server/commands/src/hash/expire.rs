@@ -149,8 +149,8 @@ pub(crate) fn parse_instant(
     if number < 0 {
         return Err(CommandError::known("ERR invalid expire time, must be >= 0"));
     }
-    form.instant(number, view.now())
-        .filter(|at| *at <= FIELD_EXPIRY_MAX)
+    form.instant(number, view.now(), view.date_offset())
+        .filter(|at| view.date_of(*at) <= FIELD_EXPIRY_MAX)
         .ok_or_else(|| CommandError::invalid_expire(command))
 }
 
@@ -318,12 +318,12 @@ fn hpttl(view: &View<'_>, args: Args<'_>) -> CommandResult {
 /// `HEXPIRETIME key FIELDS numfields field [field …]`: for each field its expiry in seconds since
 /// the Unix epoch, rounded up; -1 and -2 as in HTTL. O(N).
 fn hexpiretime(view: &View<'_>, args: Args<'_>) -> CommandResult {
-    of_expiries(view, args, |at| seconds(at.0))
+    of_expiries(view, args, |at| seconds(view.date_of(at).0))
 }
 
 /// `HPEXPIRETIME key FIELDS numfields field [field …]`: as HEXPIRETIME, in milliseconds. O(N).
 fn hpexpiretime(view: &View<'_>, args: Args<'_>) -> CommandResult {
-    of_expiries(view, args, |at| at.0)
+    of_expiries(view, args, |at| view.date_of(at).0)
 }
 
 const UPDATE: &[KeySpec] = &[KeySpec::one(1, Access::Modify)];
@@ -337,7 +337,7 @@ fn tell_swept(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
     let record = view.peek(args[1]);
     let is_stream = |record: &Record| matches!(record.value(), Value::Object(Object::Stream(_)));
     if !record.is_some_and(is_stream) {
-        told.value(view.db(), args[1], record);
+        told.value(view.db(), args[1], record, view.date_offset());
     }
 }
 

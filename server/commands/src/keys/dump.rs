@@ -9,7 +9,7 @@ use holdfast_engine::handler::options::{ExpiryForm, Options, integer, is};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::is_lock;
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::Date;
 
 use crate::lock::spare_lock;
 use crate::overwrite::OldType;
@@ -22,7 +22,7 @@ fn dump(view: &View<'_>, args: Args<'_>) -> CommandResult {
         )),
         Some(record) => {
             view.expects(record.free_effort())?;
-            Ok(Reply::Bulk(payload::dump(record).into()))
+            Ok(Reply::Bulk(payload::dump(record, view.date_offset()).into()))
         }
         None => Ok(Reply::Nil),
     }
@@ -86,7 +86,7 @@ fn restore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     let expires_at = match ttl {
         ..=-1 => return Err(BAD_TTL),
         0 => None,
-        at if extras.absolute => Some(UnixMillis(at)),
+        at if extras.absolute => Some(view.date_offset().time(Date(at))),
         ms => Some(now.checked_add_ms(ms).ok_or(BAD_TTL)?),
     };
     spare_lock(view, key)?;
@@ -96,10 +96,11 @@ fn restore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
         if is_origin { payload::downgrade(args[3]).map_err(unreadable)? } else { None };
     let body = payload::unframe(downgraded.as_deref().unwrap_or(args[3]))
         .ok_or(CommandError::known("ERR DUMP payload version or checksum are wrong"))?;
-    let value = payload::restore(body, view.limits()).map_err(|error| match error {
-        DumpError::Unsupported(_) if is_origin => unreadable(error),
-        _ => BAD_FORMAT,
-    })?;
+    let value =
+        payload::restore(body, view.limits(), view.date_offset()).map_err(|error| match error {
+            DumpError::Unsupported(_) if is_origin => unreadable(error),
+            _ => BAD_FORMAT,
+        })?;
     if let Some(downgraded) = downgraded {
         view.replace_argument(3, downgraded);
     }
@@ -283,7 +284,7 @@ mod tests {
         let limits = holdfast_engine::limits::Limits::default();
         let text = b"\x00\xc0\n\n\x00n\x9fWE\x0e\xaec\xbb";
         let body = payload::unframe(text).expect("a valid frame");
-        let value = payload::restore(body, &limits).expect("a valid value");
+        let value = payload::restore(body, &limits, Default::default()).expect("a valid value");
         let record: Record = value.into_record(b"k", None);
         assert!(matches!(record.value(), holdfast_engine::record::Value::Integer(10)));
     }

@@ -71,7 +71,7 @@ fn set_expiry(
     let key = args[1];
     let conditions = Conditions::parse(args)?;
     let expires_at = form
-        .instant(integer(args[2])?, view.now())
+        .instant(integer(args[2])?, view.now(), view.date_offset())
         .ok_or_else(|| CommandError::invalid_expire(command))?;
     spare_lock(view, key)?;
     let Some(record) = view.uncounted(|view| view.get(key)) else {

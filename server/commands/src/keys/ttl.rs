@@ -42,12 +42,12 @@ fn pttl(view: &View<'_>, args: Args<'_>) -> CommandResult {
 /// `EXPIRETIME key`: the expiry in seconds since the Unix epoch, rounded; -1 and -2 as in TTL.
 /// O(1).
 fn expiretime(view: &View<'_>, args: Args<'_>) -> CommandResult {
-    of_expiry(view, args, |at| seconds(at.0))
+    of_expiry(view, args, |at| seconds(view.date_of(at).0))
 }
 
 /// `PEXPIRETIME key`: the expiry in milliseconds since the Unix epoch; -1 and -2 as in TTL. O(1).
 fn pexpiretime(view: &View<'_>, args: Args<'_>) -> CommandResult {
-    of_expiry(view, args, |at| at.0)
+    of_expiry(view, args, |at| view.date_of(at).0)
 }
 
 const KEY: &[KeySpec] = &[KeySpec::one(1, Access::Read)];

@@ -47,7 +47,7 @@ fn holder(view: &View<'_>, key: &[u8], holder: Holder<'_>, now: UnixMillis) -> R
     if let Some(client) = view.host().lock_holder(view.db(), key, holder.token) {
         fields.push(field("addr", Reply::bulk(client.addr.as_bytes())));
         fields.push(field("name", Reply::bulk(&client.name)));
-        fields.push(field("since", Reply::Integer(client.since.0)));
+        fields.push(field("since", Reply::Integer(view.date_of(client.since).0)));
     }
     Reply::Map(fields)
 }

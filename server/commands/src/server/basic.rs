@@ -27,7 +27,7 @@ fn echo(_view: &View<'_>, args: Args<'_>) -> CommandResult {
 /// As in Redis, it stands still within a script or transaction. Records hold the calls that a script has
 /// made with it, so no replay reads the clock.
 fn time(view: &View<'_>, _args: Args<'_>) -> CommandResult {
-    let now_us = view.time_us();
+    let now_us = view.date_us();
     let part = |number: i64| Reply::bulk(itoa::Buffer::new().format(number).as_bytes());
     Ok(Reply::Array(vec![part(now_us.div_euclid(1_000_000)), part(now_us.rem_euclid(1_000_000))]))
 }
@@ -50,8 +50,7 @@ pub const ROWS: &[Command] = &[
         .without_key_flags()
         .scope(Scope::Free)
         .flags(ANY_TIME.with(Flags::NO_DATA))
-        .doc("2.6.0", "O(1)", "", "Returns the server time.")
-        .differs("Reads the clock that never jumps."),
+        .doc("2.6.0", "O(1)", "", "Returns the server time."),
 ];
 
 #[cfg(test)]

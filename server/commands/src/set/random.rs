@@ -304,7 +304,7 @@ fn srandmember(view: &View<'_>, args: Args<'_>) -> CommandResult {
 fn tell_popped(view: &View<'_>, args: Args<'_>, reply: &Reply, told: &mut Told) {
     let key = args[1];
     if view.peek(key).is_none() {
-        return told.value(view.db(), key, None);
+        return told.removal(view.db(), key);
     }
     removal(key, reply).inspect(|remove| told.push(view.db(), remove));
 }

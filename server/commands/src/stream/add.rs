@@ -8,7 +8,7 @@ use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, Told, View, Withheld};
 use holdfast_engine::limits::Limits;
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{Date, DateOffset, UnixMillis};
 use holdfast_engine::value::Object;
 use holdfast_engine::value::stream::entries::BLOCK_LEN_MAX;
 use holdfast_engine::value::stream::{BlockLimits, Keep, Stream, StreamId, Trim};
@@ -36,8 +36,8 @@ pub(super) struct AddOptions<'a> {
 enum Due {
     /// `DELAY`: this number of milliseconds from now.
     After(i64),
-    /// `AT`: at this time in Unix milliseconds.
-    At(i64),
+    /// `AT`: at this date.
+    At(Date),
 }
 
 impl Due {
@@ -47,27 +47,31 @@ impl Due {
 
     fn parse(option: &[u8], time: &[u8]) -> Result<Self, CommandError> {
         let ms = integer(time)?;
-        Ok(if is(option, "AT") { Self::At(ms) } else { Self::After(ms) })
+        Ok(if is(option, "AT") { Self::At(Date(ms)) } else { Self::After(ms) })
     }
 
-    /// The time in ms; `None` if it has come.
+    /// The time; `None` if it has come.
     ///
     /// # Errors
     /// If the delay is negative, or the time after the year 9999.
-    fn resolve(self, now: UnixMillis) -> Result<Option<u64>, CommandError> {
+    fn resolve(
+        self,
+        now: UnixMillis,
+        offset: DateOffset,
+    ) -> Result<Option<UnixMillis>, CommandError> {
         /// The last millisecond of the year 9999.
-        const LATEST_MS: i64 = 253_402_300_799_999;
+        const LATEST: Date = Date(253_402_300_799_999);
         let at = match self {
             Self::After(..0) => {
                 return Err(CommandError::known("ERR The DELAY argument must be >= 0."));
             }
-            Self::After(ms) => now.checked_add_ms(ms).map(|at| at.0),
-            Self::At(ms) => Some(ms),
+            Self::After(ms) => now.checked_add_ms(ms),
+            Self::At(date) => Some(offset.time(date)),
         };
         let at = at
-            .filter(|at| *at <= LATEST_MS)
+            .filter(|at| offset.date(*at) <= LATEST)
             .ok_or(CommandError::known("ERR The message would be due after the year 9999"))?;
-        Ok(u64::try_from(at).ok().filter(|_| at > now.0))
+        Ok((at > now).then_some(at))
     }
 }
 
@@ -308,13 +312,14 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     if fields.iter().map(|text| text.len()).sum::<usize>() > BLOCK_LEN_MAX {
         return Err(CommandError::known("ERR Elements are too large to be stored"));
     }
-    let due_ms = match options.due {
-        Some(due) => due.resolve(view.now())?,
+    let offset = view.date_offset();
+    let due = match options.due {
+        Some(due) => due.resolve(view.now(), offset)?,
         None => None,
     };
-    let chosen = if due_ms.is_some() { new_id.chosen()? } else { None };
+    let chosen = if due.is_some() { new_id.chosen()? } else { None };
     let now = view.now();
-    let now_ms = u64::try_from(now.0).unwrap_or(0);
+    let now_ms = u64::try_from(offset.date(now).0).unwrap_or(0);
     let rules = view.context().rules();
     let sent = options.mark.map(|mark| (mark.producer, mark.message_id(fields, rules)));
     let first_id = options.mark.and_then(|mark| mark.first_message_id(fields, rules));
@@ -328,8 +333,8 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
         {
             return Ok((id, None));
         }
-        let id = match due_ms {
-            Some(due_ms) => stream.delay(due_ms, chosen, fields).ok_or(TOO_SMALL)?,
+        let id = match due {
+            Some(due) => stream.delay(due, offset, chosen, fields).ok_or(TOO_SMALL)?,
             None => {
                 let id = new_id.resolve(stream, now_ms)?;
                 stream.entries.add(id, fields, BlockLimits::from(limits));
@@ -349,7 +354,7 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     })?;
     let (id, trimmed) = match added {
         Some(added) => {
-            if due_ms.is_none() && added.1.is_some() && view.host().has_blocked_clients() {
+            if due.is_none() && added.1.is_some() && view.host().has_blocked_clients() {
                 effects.ready(view.db(), key);
             }
             added
@@ -364,16 +369,15 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     };
     effects.changed(1);
     let Some(trimmed) = trimmed else { return Ok(id_reply(id)) };
-    let added = due_ms.is_none().then_some(id);
+    let added = due.is_none().then_some(id);
     tell_added(view, key, (added, fields));
     if let (Some(id), Some((producer, message))) = (added, &sent) {
         tell_remembered(view, key, (producer, message), id);
     }
     options.tell(&trimmed, view, key);
-    match due_ms {
-        Some(due_ms) => {
-            let due = UnixMillis(i64::try_from(due_ms).unwrap_or(i64::MAX));
-            view.withhold(Withheld::Message(due));
+    match due {
+        Some(due) => {
+            view.withhold(Withheld::Message(offset.date(due)));
             bookkeeping_event(view, "xdelay", key, effects);
         }
         None => event(view, "xadd", key, effects),
@@ -397,7 +401,7 @@ fn tell_added(view: &mut View<'_>, key: &[u8], (id, fields): (Option<StreamId>, 
         told.push(view.db(), &add);
     } else if peek_stream(view, key).is_ok_and(|of| of.is_some_and(|of| of.entries.is_empty())) {
         // The stream exists, for commands on its groups.
-        told.value(view.db(), key, view.peek(key));
+        told.value(view.db(), key, view.peek(key), view.date_offset());
     }
     view.tell(&told);
 }
@@ -414,7 +418,7 @@ pub(super) fn append(
     effects: &mut Effects,
 ) -> Result<(), CommandError> {
     let limits = view.limits();
-    let now_ms = u64::try_from(view.now().0).unwrap_or(0);
+    let now_ms = u64::try_from(view.date_of(view.now()).0).unwrap_or(0);
     let add = |stream: &mut Stream| -> Result<StreamId, CommandError> {
         let id = NewId::Any.resolve(stream, now_ms)?;
         stream.entries.add(id, fields, BlockLimits::from(limits));

@@ -12,7 +12,7 @@ use holdfast_engine::handler::options::{integer, is};
 use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, LONG_STEPS, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{Date, UnixMillis};
 use holdfast_engine::value::stream::group::one_more;
 use holdfast_engine::value::stream::{Delivery, Entries, Group as StreamGroup, StreamId};
 
@@ -32,7 +32,7 @@ fn named_integer(text: &[u8], error: &'static str) -> Result<i64, CommandError> 
 /// The options of XCLAIM.
 #[derive(Debug)]
 struct Options {
-    delivered_at: Option<i64>,
+    delivered_at: Option<Date>,
     deliveries: Option<u64>,
     force: bool,
     just_id: bool,
@@ -40,7 +40,7 @@ struct Options {
 }
 
 impl Options {
-    fn parse(args: Args<'_>, now: UnixMillis) -> Result<Self, CommandError> {
+    fn parse(args: Args<'_>, now: Date) -> Result<Self, CommandError> {
         let mut options = Self {
             delivered_at: None,
             deliveries: None,
@@ -67,10 +67,10 @@ impl Options {
             rest = after;
             if is(option, "IDLE") {
                 let idle_ms = named_integer(value, "ERR Invalid IDLE option argument for XCLAIM")?;
-                options.delivered_at = Some(now.0.wrapping_sub(idle_ms));
+                options.delivered_at = Some(Date(now.0.wrapping_sub(idle_ms)));
             } else if is(option, "TIME") {
                 let at = named_integer(value, "ERR Invalid TIME option argument for XCLAIM")?;
-                options.delivered_at = Some(at);
+                options.delivered_at = Some(Date(at));
             } else if is(option, "RETRYCOUNT") {
                 let count =
                     named_integer(value, "ERR Invalid RETRYCOUNT option argument for XCLAIM")?;
@@ -302,9 +302,9 @@ fn xclaim(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     let min_idle_ms =
         named_integer(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?.max(0);
     let ids: Vec<StreamId> = args[5..].iter().map_while(|id| StreamId::parse(id, 0)).collect();
-    let options = Options::parse(&args[5 + ids.len()..], now)?;
+    let options = Options::parse(&args[5 + ids.len()..], view.date_of(now))?;
     let delivered_at = match options.delivered_at {
-        Some(at) if (0..=now.0).contains(&at) => UnixMillis(at),
+        Some(at) if (Date(0)..=view.date_of(now)).contains(&at) => view.date_offset().time(at),
         _ => now,
     };
     record_poll(view, key, group, consumer);

@@ -6,7 +6,6 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{integer, is};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::stream::entries::Counting;
 use holdfast_engine::value::stream::group::Consumer;
 use holdfast_engine::value::stream::{Group as StreamGroup, Producers, Stream, StreamId};
@@ -152,12 +151,13 @@ fn full_group(
         Reply::Array(vec![
             id_reply(*id),
             Reply::bulk(&pending.consumer),
-            Reply::Integer(pending.delivered_at.0),
+            Reply::Integer(view.date_of(pending.delivered_at).0),
             Reply::Integer(pending.deliveries as i64),
         ])
     });
     let consumers = group.named_consumers();
-    let consumers = consumers.map(|(name, consumer)| full_consumer(group, name, consumer, count));
+    let consumers =
+        consumers.map(|(name, consumer)| full_consumer(view, group, name, consumer, count));
     let mut told = vec![
         ("name", Reply::bulk(name)),
         ("last-delivered-id", id_reply(group.last_id)),
@@ -173,21 +173,27 @@ fn full_group(
     map(told)
 }
 
-fn full_consumer(group: &StreamGroup, name: &[u8], consumer: &Consumer, count: usize) -> Reply {
+fn full_consumer(
+    view: &View<'_>,
+    group: &StreamGroup,
+    name: &[u8],
+    consumer: &Consumer,
+    count: usize,
+) -> Reply {
     let pending = consumer.pending().iter().take(count);
     let pending =
         pending.filter_map(|id| group.pending().get_key_value(id)).map(|(id, pending)| {
             Reply::Array(vec![
                 id_reply(*id),
-                Reply::Integer(pending.delivered_at.0),
+                Reply::Integer(view.date_of(pending.delivered_at).0),
                 Reply::Integer(pending.deliveries as i64),
             ])
         });
-    let active_at = consumer.active_at.unwrap_or(UnixMillis(-1));
+    let active_ms = consumer.active_at.map_or(-1, |at| view.date_of(at).0);
     map(vec![
         ("name", Reply::bulk(name)),
-        ("seen-time", Reply::Integer(consumer.seen_at.0)),
-        ("active-time", Reply::Integer(active_at.0)),
+        ("seen-time", Reply::Integer(view.date_of(consumer.seen_at).0)),
+        ("active-time", Reply::Integer(active_ms)),
         ("pel-count", Reply::count(consumer.pending().len())),
         ("pending", Reply::Array(pending.collect())),
     ])

@@ -332,7 +332,7 @@ fn tell_group(
             given_back.give_back(name, *id, pending.deliveries);
             continue;
         }
-        let at = pending.delivered_at.0.to_string();
+        let at = view.date_of(pending.delivered_at).0.to_string();
         let count = pending.deliveries.to_string();
         let owner = &pending.consumer[..];
         let claim: [&[u8]; 12] = [

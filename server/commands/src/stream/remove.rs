@@ -120,7 +120,7 @@ fn xsetid(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         let mut told = Told::default();
         if goes_back {
             // A replica may count other ids as deleted, and would refuse to go back before them.
-            told.value(view.db(), key, view.peek(key));
+            told.value(view.db(), key, view.peek(key), view.date_offset());
         } else {
             told.push(view.db(), &[&[&b"XSETID"[..]], &args[1..]].concat());
         }

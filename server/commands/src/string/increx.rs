@@ -259,7 +259,9 @@ fn increx(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     let key = args[1];
     let request = Request::parse(args)?;
     let until = match request.lifetime {
-        Lifetime::Until(expiry) => Some(expiry.resolve(view.now(), "increx")?),
+        Lifetime::Until(expiry) => {
+            Some(expiry.resolve(view.now(), view.date_offset(), "increx")?)
+        }
         _ => None,
     };
     let before = view.uncounted(|view| view.get(key));

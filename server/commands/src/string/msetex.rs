@@ -55,7 +55,9 @@ fn msetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         .ok_or(CommandError::known("ERR wrong number of key-value pairs"))?;
     let (condition, lifetime) = parse_options(Options::after(args, 2 + pairs.len()))?;
     let until = match lifetime {
-        Lifetime::Until(expiry) => Some(expiry.resolve(view.now(), "msetex")?),
+        Lifetime::Until(expiry) => {
+            Some(expiry.resolve(view.now(), view.date_offset(), "msetex")?)
+        }
         _ => None,
     };
     let (pairs, _) = pairs.as_chunks::<2>();

@@ -186,7 +186,7 @@ fn set_with_options(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) 
     let (key, value) = (args[1], args[2]);
     let options = SetOptions::parse(args)?;
     let until = match options.lifetime {
-        Lifetime::Until(expiry) => Some(expiry.resolve(view.now(), "set")?),
+        Lifetime::Until(expiry) => Some(expiry.resolve(view.now(), view.date_offset(), "set")?),
         _ => None,
     };
     let before = match options.answer {
@@ -229,7 +229,7 @@ fn set_for(
     effects: &mut Effects,
 ) -> CommandResult {
     let text = args[2];
-    let expires_at = ExpiryArg { form, text }.resolve(view.now(), command)?;
+    let expires_at = ExpiryArg { form, text }.resolve(view.now(), view.date_offset(), command)?;
     assign_until(view, (args[1], args[3]), expires_at, effects)?;
     Ok(Reply::Ok)
 }
@@ -279,7 +279,7 @@ fn getex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
             }
         }
         Lifetime::Until(expiry) => {
-            let expires_at = expiry.resolve(view.now(), "getex")?;
+            let expires_at = expiry.resolve(view.now(), view.date_offset(), "getex")?;
             effects.changed(1);
             if expires_at <= view.now() {
                 view.remove(key, effects);

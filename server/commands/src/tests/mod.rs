@@ -1,6 +1,6 @@
 //! Tests of the engine that need commands.
 
-mod clock_steps;
+mod dates;
 mod feeds;
 mod protocol;
 mod records;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use holdfast_engine::Reply;
 use holdfast_engine::context::PROTOCOL;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{Date, DbIndex};
 use holdfast_engine::transaction::Step;
 
 use crate::table;
@@ -104,7 +104,7 @@ fn a_transaction_of_a_source_with_a_stream_runs_as_late_as_its_expiries_allow() 
             args,
             db: DbIndex(0),
         });
-        let (source, context) = (SourceTime::After(UnixMillis(earliest)), bench.next_context());
+        let (source, context) = (SourceTime::After(Date(earliest)), bench.next_context());
         bench.engine.time_for(&steps, source, context).0
     };
     assert_eq!(time_of(1, "INCR n"), earliest);

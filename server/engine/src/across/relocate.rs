@@ -15,7 +15,7 @@ use crate::keyspace::locks::Joining;
 use crate::keyspace::{LockMode, Locks, Plan, View};
 use crate::record::{Record, feed_of, is_lock};
 use crate::slots::SlotRange;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{DateOffset, DbIndex, UnixMillis};
 use crate::value::Object;
 
 impl Engine {
@@ -53,12 +53,11 @@ impl Engine {
     #[must_use]
     pub fn pack_locks(&self, slots: SlotRange, now: UnixMillis) -> Vec<u8> {
         let locks = Locks::default();
-        // Cannot fail: these bytes were made by the same code.
-        let _ = locks.restore(&self.keyspace().locks().save());
+        locks.copy_from(self.keyspace().locks());
         locks.narrow(slots, &self.keyspace().colocation());
         // No lock keeps those from being renewed or revoked meanwhile. The other group gets them with a first key.
         locks.drop_keyless(now);
-        locks.save()
+        locks.save(DateOffset::NONE)
     }
 
     /// Whether a lease lists one of these keys.
@@ -83,7 +82,7 @@ impl Engine {
     ) -> Result<Vec<u64>, CommandError> {
         let (mut records, arriving) = (records_of(loans, context.now)?, Locks::default());
         arriving
-            .restore(locks)
+            .restore(locks, DateOffset::NONE)
             .ok_or(CommandError::known("ERR the leases of another group are damaged"))?;
         arriving.lengthen_leases(later_ms);
         for record in records.iter_mut().flatten() {

@@ -153,7 +153,7 @@ pub(super) fn encode_hash_with_expiries(
     earliest: UnixMillis,
     sink: &mut Sink<impl Drain>,
 ) {
-    sink.raw(&earliest.0.to_le_bytes());
+    sink.time(earliest);
     sink.len(hash.stored_len() as u64);
     hash.each_stored(|field, value| {
         let at = hash.field_expiry(field.text(&mut itoa::Buffer::new()));

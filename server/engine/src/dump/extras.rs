@@ -14,7 +14,7 @@ use super::source::{DumpError, Source, capacity};
 use super::spool::Spool;
 use super::{kind, stream};
 use crate::limits::Limits;
-use crate::time::UnixMillis;
+use crate::time::{DateOffset, UnixMillis};
 use crate::value::Object;
 use crate::value::mortal::Perishable;
 use crate::value::set::Set;
@@ -82,7 +82,7 @@ impl Extras {
         for (name, mut told) in fields {
             match &name[..] {
                 AUX_FEED => set_feed(&mut value, &read_all(&mut told)?)?,
-                _ => complete(&mut value, &name, &mut told)?,
+                _ => complete(&mut value, &name, &mut told, source.offset)?,
             }
         }
         Ok(value)
@@ -94,11 +94,12 @@ pub(super) fn complete(
     value: &mut Decoded,
     name: &[u8],
     told: &mut dyn BufRead,
+    offset: DateOffset,
 ) -> Result<(), DumpError> {
     const BAD_TIMES: DumpError = DumpError::Damaged("the field holdfast-active-times is not valid");
     match (name, value) {
         (AUX_FIELD_EXPIRIES, Decoded::Object(Object::Hash(hash))) => {
-            for expiry in expiries(told, BAD_FIELDS)? {
+            for expiry in expiries(told, offset, BAD_FIELDS)? {
                 let (field, at) = expiry?;
                 hash.get(&field, UnixMillis(i64::MIN)).ok_or(BAD_FIELDS)?;
                 hash.set_field_expiry(&field, Some(at));
@@ -107,16 +108,20 @@ pub(super) fn complete(
         }
         (AUX_FIELD_EXPIRIES, _) => Err(BAD_FIELDS),
         (AUX_MEMBER_EXPIRIES, Decoded::Object(Object::Set(set))) => {
-            expiries(told, BAD_MEMBERS)?.try_for_each(|expiry| set_expiry(set, expiry))
+            expiries(told, offset, BAD_MEMBERS)?.try_for_each(|expiry| set_expiry(set, expiry))
         }
         (AUX_MEMBER_EXPIRIES, Decoded::Object(Object::SortedSet(set))) => {
-            expiries(told, BAD_MEMBERS)?.try_for_each(|expiry| set_expiry(set, expiry))
+            expiries(told, offset, BAD_MEMBERS)?.try_for_each(|expiry| set_expiry(set, expiry))
         }
         (AUX_MEMBER_EXPIRIES, _) => Err(BAD_MEMBERS),
-        (AUX_STREAM, Decoded::Object(Object::Stream(stream))) => stream::set_extras(stream, told),
+        (AUX_STREAM, Decoded::Object(Object::Stream(stream))) => {
+            stream::set_extras(stream, told, offset)
+        }
         (AUX_STREAM, _) => Err(stream::BAD_EXTRAS),
         (_, Decoded::Object(Object::Stream(stream))) => {
-            stream::set_active_times(stream, &read_all(told)?).then_some(()).ok_or(BAD_TIMES)
+            stream::set_active_times(stream, &read_all(told)?, offset)
+                .then_some(())
+                .ok_or(BAD_TIMES)
         }
         _ => Err(BAD_TIMES),
     }
@@ -144,9 +149,11 @@ type Expiry = Result<(Vec<u8>, UnixMillis), DumpError>;
 /// The expiries in an AUX field. If anything follows them, the last item is `damaged`.
 fn expiries(
     told: &mut dyn BufRead,
+    offset: DateOffset,
     damaged: DumpError,
 ) -> Result<impl Iterator<Item = Expiry>, DumpError> {
     let mut source = Source::new(told);
+    source.set_dates(offset);
     let mut left = 0..source.length()?;
     let mut damaged = Some(damaged);
     Ok(std::iter::from_fn(move || match left.next() {
@@ -158,7 +165,7 @@ fn expiries(
 
 fn read_expiry(source: &mut Source<impl Read>) -> Expiry {
     let len = source.length()?;
-    Ok((source.bytes(len)?, UnixMillis(i64::from_le_bytes(source.array()?))))
+    Ok((source.bytes(len)?, source.time()?))
 }
 
 fn set_expiry(set: &mut impl Perishable, expiry: Expiry) -> Result<(), DumpError> {
@@ -172,7 +179,7 @@ fn set_expiry(set: &mut impl Perishable, expiry: Expiry) -> Result<(), DumpError
 
 /// The expiries of a set are written in the order of its members, so both are read side by side.
 fn large_set<R: Read>(source: &mut Source<R>, told: &mut Spool) -> Result<Set, DumpError> {
-    let mut expiries = expiries(told, BAD_MEMBERS)?.peekable();
+    let mut expiries = expiries(told, source.offset, BAD_MEMBERS)?.peekable();
     let count = source.length()?;
     let mut set = Set::hashed(capacity(count));
     let limits = Limits::default();
@@ -197,7 +204,7 @@ fn large_sorted_set<R: Read>(
     told: &mut Spool,
 ) -> Result<SortedSet, DumpError> {
     let mut loader = Loader::default();
-    for expiry in expiries(told, BAD_MEMBERS)? {
+    for expiry in expiries(told, source.offset, BAD_MEMBERS)? {
         let (member, at) = expiry?;
         loader.set_expiry(&member, at);
     }

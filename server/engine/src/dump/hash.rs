@@ -7,7 +7,7 @@ use super::form::{Fit, Form};
 use super::kind;
 use super::source::{DumpError, Source, capacity};
 use super::template;
-use crate::time::UnixMillis;
+use crate::time::Date;
 use crate::value::hash::{FieldExpiry, FieldSet, Hash, HashLimits, Table as HashTable};
 use crate::value::listpack::{Listpack, Packed};
 
@@ -131,7 +131,7 @@ pub(super) fn hash_with_expiries<R: Read>(
     let pre_ga = matches!(kind, kind::HASH_METADATA_PRE_GA | kind::HASH_LISTPACK_EX_PRE_GA);
     // Previews store each field's expiry itself. Starting at 1 cancels the subtraction below.
     let earliest = if pre_ga { 1 } else { i64::from_le_bytes(source.array()?) };
-    let mut expiries: Vec<(Vec<u8>, UnixMillis)> = Vec::new();
+    let mut expiries: Vec<(Vec<u8>, Date)> = Vec::new();
     let mut made;
     if matches!(kind, kind::HASH_METADATA | kind::HASH_METADATA_PRE_GA) {
         let count = source.length()?;
@@ -142,7 +142,7 @@ pub(super) fn hash_with_expiries<R: Read>(
             made.add(&field, &value)?;
             if distance > 0 {
                 let at = i64::try_from(distance - 1).ok().and_then(|ms| earliest.checked_add(ms));
-                expiries.push((field, UnixMillis(at.ok_or(BAD_EXPIRY)?)));
+                expiries.push((field, Date(at.ok_or(BAD_EXPIRY)?)));
             }
         }
     } else {
@@ -156,7 +156,7 @@ pub(super) fn hash_with_expiries<R: Read>(
             made.add(&field.to_vec(), &value.to_vec())?;
             match at.integer().ok_or(BAD_EXPIRY)? {
                 0 => {}
-                at => expiries.push((field.to_vec(), UnixMillis(at))),
+                at => expiries.push((field.to_vec(), Date(at))),
             }
         }
     }
@@ -165,7 +165,7 @@ pub(super) fn hash_with_expiries<R: Read>(
         if at.0 < 0 {
             return Err(BAD_EXPIRY);
         }
-        hash.set_field_expiry(&field, Some(at));
+        hash.set_field_expiry(&field, Some(source.offset.time(at)));
     }
     Ok(hash)
 }
@@ -184,12 +184,12 @@ pub(super) fn valkey_hash<R: Read>(
         match i64::from_le_bytes(source.array()?) {
             -1 => {}
             at if at < 0 => return Err(BAD_EXPIRY),
-            at => expiries.push((field, UnixMillis(at))),
+            at => expiries.push((field, Date(at))),
         }
     }
     let mut hash = made.finish()?;
     for (field, at) in expiries {
-        hash.set_field_expiry(&field, Some(at));
+        hash.set_field_expiry(&field, Some(source.offset.time(at)));
     }
     Ok(hash)
 }

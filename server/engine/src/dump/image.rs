@@ -16,7 +16,7 @@ use super::sink::Streaming;
 use super::spool::Spool;
 use super::{kind, stream};
 use crate::record::{Record, Value};
-use crate::time::UnixMillis;
+use crate::time::{DateOffset, UnixMillis};
 use crate::value::Object;
 use crate::value::hash::{Expiries, Pair};
 use crate::value::listpack::Listpack;
@@ -50,10 +50,10 @@ enum Elements {
 }
 
 impl Image {
-    pub(crate) fn of(record: &Record) -> Self {
-        let content = Frozen::new(|| match Elements::of(record).map(Box::new) {
+    pub(crate) fn of(record: &Record, offset: DateOffset) -> Self {
+        let content = Frozen::new(|| match Elements::of(record, offset).map(Box::new) {
             Some(elements) => {
-                let head = |kind| Spool::of(|out| write_head(record, kind, out));
+                let head = |kind| Spool::of(offset, |out| write_head(record, kind, out));
                 let dump_head = expiring_hash(record).map(|_| head(kind::HASH_METADATA));
                 Content::Collection { head: head(kind_of(record)), dump_head, elements }
             }
@@ -86,7 +86,7 @@ impl Image {
 }
 
 impl Elements {
-    fn of(record: &Record) -> Option<Self> {
+    fn of(record: &Record, offset: DateOffset) -> Option<Self> {
         let Value::Object(object) = record.value() else { return None };
         Some(match object {
             Object::List(list) => Self::List(list.nodes().cloned().collect()),
@@ -96,7 +96,7 @@ impl Elements {
             },
             Object::Set(set) => Self::Set(set.image()?),
             Object::SortedSet(set) => Self::SortedSet(set.image()?),
-            Object::Stream(stream) => Self::Stream(StreamImage::of(stream)),
+            Object::Stream(stream) => Self::Stream(StreamImage::of(stream, offset)),
             Object::String(_) | Object::ShortLock(_) | Object::Lock(_) => return None,
         })
     }
@@ -123,7 +123,7 @@ impl Elements {
         };
         let earliest = expiries.iter().map(|(_, at)| *at).min().unwrap_or(UnixMillis(0));
         expiries.sort_unstable();
-        out.raw(&earliest.0.to_le_bytes());
+        out.time(earliest);
         out.len(pairs.len() as u64);
         for pair in pairs {
             let (field, value) = pair.split();
@@ -179,16 +179,18 @@ struct StreamImage {
 }
 
 impl StreamImage {
-    fn of(stream: &Stream) -> Self {
+    fn of(stream: &Stream, offset: DateOffset) -> Self {
         let none = Delayed::default();
         let delayed = stream.delayed.as_deref().unwrap_or(&none);
         Self {
-            active_times: Spool::of(|out| push_active_times(stream, out)),
+            active_times: Spool::of(offset, |out| push_active_times(stream, out)),
             delayed: delayed.image(),
             other_extras: stream::has_extras(stream, stream.delayed.as_deref())
-                .then(|| Spool::of(|out| stream::write_other_extras(stream, delayed, out))),
+                .then(|| Spool::of(offset, |out| stream::write_other_extras(stream, delayed, out))),
             blocks: stream.entries.blocks().map(|(first, block)| (first, block.image())).collect(),
-            counters_and_groups: Spool::of(|out| stream::write_counters_and_groups(stream, out)),
+            counters_and_groups: Spool::of(offset, |out| {
+                stream::write_counters_and_groups(stream, out)
+            }),
         }
     }
 

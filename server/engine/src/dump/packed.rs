@@ -7,7 +7,7 @@ use super::record::{AUX_KEYS, AUX_LOCK, Beside, Chunk, Detail, opcode, read_lock
 use super::sink::Sink;
 use super::source::{DumpError, Source};
 use crate::record::Record;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{DateOffset, DbIndex, UnixMillis};
 
 /// Stands instead of a time for [`Expiry::Exact`].
 const EXACT: [u8; 8] = i64::MIN.to_le_bytes();
@@ -59,13 +59,13 @@ pub(crate) fn unpack(bytes: &[u8], now: UnixMillis) -> Result<Option<Record>, Du
     let mut extras = Extras::default();
     let kind = loop {
         match source.byte()? {
-            opcode::EXPIRE_MS => expires_at = Some(UnixMillis(i64::from_le_bytes(source.array()?))),
+            opcode::EXPIRE_MS => expires_at = Some(source.time()?),
             opcode::AUX => {
                 let name = source.string()?;
                 match &name[..] {
                     AUX_KEYS => form = Beside::read(&source.string()?)?.next_form(),
                     AUX_LOCK => {
-                        let (mut lock, _) = read_lock(&source.string()?)?;
+                        let (mut lock, _) = read_lock(&source.string()?, DateOffset::NONE)?;
                         lock.set_expiry(lock.expires_at().map(shifted));
                         return Ok(Some(lock));
                     }

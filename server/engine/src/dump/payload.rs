@@ -18,17 +18,18 @@ use super::{
 use crate::error::CommandError;
 use crate::limits::Limits;
 use crate::record::Record;
+use crate::time::DateOffset;
 
 const FOOTER_LEN: usize = 10;
 
 /// The payload of a record's value. A hash with expiring fields has the format of Redis 7.4. Older
 /// versions refuse that, so the expiries are never lost silently.
 #[must_use]
-pub fn dump(record: &Record) -> Vec<u8> {
-    dump_into(record, Sink::compressing())
+pub fn dump(record: &Record, offset: DateOffset) -> Vec<u8> {
+    dump_into(record, Sink::compressing().with_dates(offset))
 }
 
-/// [`dump`] through an empty sink, which decides about compression.
+/// [`dump`] through an empty sink, which decides about compression and dates.
 pub(crate) fn dump_into(record: &Record, mut sink: Sink) -> Vec<u8> {
     let mut version = RDB_VERSION_WRITTEN;
     if let Some((hash, earliest)) = expiring_hash(record) {
@@ -45,8 +46,8 @@ pub(crate) fn dump_into(record: &Record, mut sink: Sink) -> Vec<u8> {
 
 /// The payload of a record's value for replicas. Redis 7.0 reads it, whatever the value is.
 #[must_use]
-pub fn dump_value(record: &Record) -> Vec<u8> {
-    let mut sink = Sink::compressing();
+pub fn dump_value(record: &Record, offset: DateOffset) -> Vec<u8> {
+    let mut sink = Sink::compressing().with_dates(offset);
     sink.byte(kind_of(record));
     encode(record, &mut sink);
     push_extras(record, NotDue::Omitted, &mut sink);
@@ -182,15 +183,20 @@ pub fn downgrade(payload: &[u8]) -> Result<Option<Vec<u8>>, DumpError> {
 ///
 /// # Errors
 /// If it is invalid or contains more than one value.
-pub fn restore((body, writer): (&[u8], Writer), limits: &Limits) -> Result<Decoded, DumpError> {
+pub fn restore(
+    (body, writer): (&[u8], Writer),
+    limits: &Limits,
+    offset: DateOffset,
+) -> Result<Decoded, DumpError> {
     let mut source = Source::new(body);
     source.set_writer(writer);
+    source.set_dates(offset);
     source.is_payload = true;
     let kind = source.byte()?;
     let mut value = decode(kind, &mut source, Fit::By(limits))?;
     if source.inner().first() == Some(&opcode::AUX) {
         source.byte()?;
-        complete(&mut value, &source.string()?, &mut source.spool()?)?;
+        complete(&mut value, &source.string()?, &mut source.spool()?, offset)?;
     }
     if source.inner().is_empty() {
         Ok(value)

@@ -12,7 +12,7 @@ use super::sink::{Drain, Sink, Streaming};
 use super::source::{DumpError, Source};
 use super::{kind, stream};
 use crate::record::{Record, Value, feed_of};
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{DateOffset, DbIndex, UnixMillis};
 use crate::value::Object;
 use crate::value::hash::Hash;
 use crate::value::lock::{Lock, codec};
@@ -133,6 +133,11 @@ impl Chunk {
             keys: sink,
             has_field_expiries: false,
         }
+    }
+
+    /// The offset by which its times are written as dates.
+    pub(crate) fn date_offset(&self) -> DateOffset {
+        self.keys.offset
     }
 
     pub(super) fn detail(&self) -> Detail {
@@ -258,7 +263,12 @@ pub(super) fn write_record(record: &Record, detail: Detail, out: &mut Sink<impl 
         let mut told = record.version().to_le_bytes().to_vec();
         told.extend_from_slice(&(record.key().len() as u32).to_le_bytes());
         told.extend_from_slice(record.key());
-        codec::encode(lock, record.expires_at().unwrap_or(UnixMillis(i64::MAX)), &mut told);
+        codec::encode(
+            lock,
+            record.expires_at().unwrap_or(UnixMillis(i64::MAX)),
+            out.offset,
+            &mut told,
+        );
         return push_aux(AUX_LOCK, &told, out);
     }
     if let Value::Object(Object::Stream(stream)) = record.value() {
@@ -276,7 +286,7 @@ pub(super) fn write_record(record: &Record, detail: Detail, out: &mut Sink<impl 
 }
 
 pub(super) fn push_active_times(stream: &Stream, out: &mut Sink<impl Drain>) {
-    if let Some(times) = stream::active_times(stream) {
+    if let Some(times) = stream::active_times(stream, out.offset) {
         push_aux(AUX_ACTIVE_TIMES, &times, out);
     }
 }
@@ -286,9 +296,9 @@ pub(super) fn write_head(record: &Record, kind: u8, out: &mut Sink<impl Drain>) 
     if let Some((_, rule)) = feed_of(record) {
         push_aux(AUX_FEED, &rule.encode(), out);
     }
-    if let Some(UnixMillis(ms)) = record.own_expiry() {
+    if let Some(at) = record.own_expiry() {
         out.byte(opcode::EXPIRE_MS);
-        out.raw(&ms.to_le_bytes());
+        out.time(at);
     }
     out.byte(kind);
     out.string(record.key());
@@ -345,7 +355,7 @@ pub(super) fn push_expiries(
         each(&mut |name, at| {
             field.len(name.len() as u64);
             field.raw(name);
-            field.raw(&at.0.to_le_bytes());
+            field.time(at);
         });
     });
 }
@@ -415,12 +425,12 @@ impl Beside {
 ///
 /// # Errors
 /// If the field is damaged.
-pub fn read_lock(told: &[u8]) -> Result<(Record, u64), DumpError> {
+pub fn read_lock(told: &[u8], offset: DateOffset) -> Result<(Record, u64), DumpError> {
     const BAD: DumpError = DumpError::Damaged("the field holdfast-lock is not valid");
     let (version, rest) = told.split_first_chunk::<8>().ok_or(BAD)?;
     let (len, rest) = rest.split_first_chunk::<4>().ok_or(BAD)?;
     let (key, lock) = rest.split_at_checked(u32::from_le_bytes(*len) as usize).ok_or(BAD)?;
-    let (object, ends_at) = codec::decode(lock).ok_or(BAD)?;
+    let (object, ends_at) = codec::decode(lock, offset).ok_or(BAD)?;
     Ok((Record::object(key, object, Some(ends_at)), u64::from_le_bytes(*version)))
 }
 

@@ -1,6 +1,7 @@
 //! Writing RDB's primitives: lengths, strings, fixed-width numbers.
 
 use super::lzf::Compressor;
+use crate::time::{DateOffset, UnixMillis};
 
 /// Strings of at least this length may be compressed.
 const COMPRESS_FROM: usize = 21;
@@ -50,6 +51,7 @@ pub struct Sink<D = Closed> {
     pub bytes: Vec<u8>,
     lzf: Option<Compressor>,
     drain: D,
+    pub(super) offset: DateOffset,
 }
 
 impl Sink {
@@ -65,6 +67,12 @@ impl Sink {
         Self { lzf: Some(Compressor::default()), ..Self::default() }
     }
 
+    /// This sink, which writes times as the dates that `offset` gives. Otherwise it writes them as they are stored.
+    #[must_use]
+    pub fn with_dates(self, offset: DateOffset) -> Self {
+        Self { offset, ..self }
+    }
+
     pub(super) fn compresses(&self) -> bool {
         self.lzf.is_some()
     }
@@ -75,7 +83,8 @@ impl Sink {
         put: &mut dyn FnMut(&[u8]),
         write: impl FnOnce(&mut Streaming<'_>),
     ) {
-        let mut sink: Streaming<'_> = Sink { bytes: Vec::new(), lzf: self.lzf.take(), drain: put };
+        let mut sink: Streaming<'_> =
+            Sink { bytes: Vec::new(), lzf: self.lzf.take(), drain: put, offset: self.offset };
         write(&mut sink);
         sink.flush();
         self.lzf = sink.lzf;
@@ -98,13 +107,13 @@ impl<D: Drain> Sink<D> {
                 text.extend_from_slice(piece);
             }
         };
-        Sink::plain().stream(&mut measure, &write);
+        Sink::plain().with_dates(self.offset).stream(&mut measure, &write);
         if text.len() == len {
             return self.string(&text);
         }
         drop(text);
         self.len(len as u64);
-        Sink::plain().stream(&mut |piece| self.raw(piece), &write);
+        Sink::plain().with_dates(self.offset).stream(&mut |piece| self.raw(piece), &write);
     }
 
     /// Writes a byte.
@@ -121,6 +130,12 @@ impl<D: Drain> Sink<D> {
             return self.drain.put(bytes);
         }
         self.bytes.extend_from_slice(bytes);
+    }
+
+    /// Writes a time, as a date of 8 bytes.
+    #[inline]
+    pub(super) fn time(&mut self, time: UnixMillis) {
+        self.raw(&self.offset.date(time).0.to_le_bytes());
     }
 
     /// Writes a length.

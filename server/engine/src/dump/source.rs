@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::lzf;
 use super::spool::Spool;
+use crate::time::{Date, DateOffset, UnixMillis};
 
 const WAY_AROUND: &str =
     "At the source, delete such keys, or store their content in a type of Redis 7";
@@ -77,6 +78,7 @@ pub struct Source<R> {
     pub(super) templates: BTreeMap<u64, Fields>,
     /// Set for the argument of a command, which all members of a cluster must judge alike, whatever their release.
     pub(super) is_payload: bool,
+    pub(super) offset: DateOffset,
 }
 
 /// Who wrote the data, which decides what its numbers of types and opcodes mean. After Redis 7.2,
@@ -99,7 +101,22 @@ impl<R: Read> Source<R> {
             corrected: Vec::new(),
             templates: BTreeMap::new(),
             is_payload: false,
+            offset: DateOffset::NONE,
         }
+    }
+
+    /// Sets the offset by which the dates that follow become times. By default they stay as they are.
+    pub fn set_dates(&mut self, offset: DateOffset) {
+        self.offset = offset;
+    }
+
+    /// Reads a date of 8 bytes, and returns its time.
+    ///
+    /// # Errors
+    /// If the data ends.
+    pub fn time(&mut self) -> Result<UnixMillis, DumpError> {
+        let date = Date(i64::from_le_bytes(self.array()?));
+        Ok(self.offset.time(date))
     }
 
     /// Who wrote the data. The default is Redis.

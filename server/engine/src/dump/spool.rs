@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead, Read};
 
 use super::sink::{Sink, Streaming};
+use crate::time::DateOffset;
 
 /// Bytes in pieces, because one vector would need twice their size while it grows. Reading frees them.
 #[derive(Debug, Default)]
@@ -15,10 +16,10 @@ pub(super) struct Spool {
 }
 
 impl Spool {
-    /// Keeps what `write` writes.
-    pub(super) fn of(write: impl FnOnce(&mut Streaming<'_>)) -> Self {
+    /// Keeps what `write` writes, with the dates that `offset` gives.
+    pub(super) fn of(offset: DateOffset, write: impl FnOnce(&mut Streaming<'_>)) -> Self {
         let mut spool = Self::default();
-        Sink::plain().stream(&mut |piece| spool.push(piece.to_vec()), write);
+        Sink::plain().with_dates(offset).stream(&mut |piece| spool.push(piece.to_vec()), write);
         spool
     }
 

@@ -13,7 +13,7 @@ use super::compact;
 use super::kind;
 use super::sink::{Drain, Sink, Streaming};
 use super::source::{DumpError, Source};
-use crate::time::UnixMillis;
+use crate::time::{Date, DateOffset, UnixMillis};
 use crate::value::stream::block::{Ascending, Block};
 use crate::value::stream::delayed::unpack;
 use crate::value::stream::group::{DeadLetters, Group};
@@ -36,8 +36,10 @@ fn read_id<R: Read>(source: &mut Source<R>) -> Result<StreamId, DumpError> {
     Ok(StreamId::new(source.length()?, source.length()?))
 }
 
-fn read_time<R: Read>(source: &mut Source<R>) -> Result<UnixMillis, DumpError> {
-    Ok(UnixMillis(i64::from_le_bytes(source.array()?)))
+/// A consumer that has never received an entry has the date -1.
+fn active_time(bytes: [u8; 8], offset: DateOffset) -> Option<UnixMillis> {
+    let date = Date(i64::from_le_bytes(bytes));
+    (date.0 != -1).then(|| offset.time(date))
 }
 
 /// Writes a stream.
@@ -74,13 +76,13 @@ pub(super) fn write_counters_and_groups(stream: &Stream, sink: &mut Sink<impl Dr
         sink.len(group.pending().len() as u64);
         for (id, pending) in group.pending() {
             sink.raw(&id.to_bytes());
-            sink.raw(&pending.delivered_at.0.to_le_bytes());
+            sink.time(pending.delivered_at);
             sink.len(pending.deliveries);
         }
         sink.len(group.consumers().len() as u64);
         for (name, consumer) in group.consumers() {
             sink.string(name);
-            sink.raw(&consumer.seen_at.0.to_le_bytes());
+            sink.time(consumer.seen_at);
             sink.len(consumer.pending().len() as u64);
             consumer.pending().iter().for_each(|id| sink.raw(&id.to_bytes()));
         }
@@ -175,7 +177,7 @@ fn read_producers<R: Read>(source: &mut Source<R>) -> Result<Producers, DumpErro
             let message = source.string()?;
             let entry = read_id(source)?;
             // Their ids are those of the time at which they were added.
-            let at = UnixMillis(i64::try_from(entry.ms).unwrap_or(i64::MAX));
+            let at = source.offset.time(Date(i64::try_from(entry.ms).unwrap_or(i64::MAX)));
             producers.remember(&name, &message, entry, at);
         }
     }
@@ -192,19 +194,19 @@ fn read_group<R: Read>(
     let mut pending = BTreeMap::new();
     for _ in 0..source.length()? {
         let id = StreamId::from_bytes(source.array()?);
-        let delivered = (read_time(source)?, source.length()?);
+        let delivered = (source.time()?, source.length()?);
         if pending.insert(id, delivered).is_some() {
             return Err(BAD_GROUP);
         }
     }
     for _ in 0..source.length()? {
         let name = source.string()?;
-        let seen_at = read_time(source)?;
+        let seen_at = source.time()?;
         if !group.create_consumer(&name, seen_at) {
             return Err(BAD_GROUP);
         }
         let active_at = match kind {
-            kind::STREAM_3.. => Some(read_time(source)?).filter(|at| at.0 != -1),
+            kind::STREAM_3.. => active_time(source.array()?, source.offset),
             // The best available estimate.
             _ => Some(seen_at),
         };
@@ -249,26 +251,26 @@ fn read_group<R: Read>(
 
 /// When each consumer last received an entry, in order: ms, -1 for never. `None` if type 19 already
 /// implies the times.
-pub(super) fn active_times(stream: &Stream) -> Option<Vec<u8>> {
+pub(super) fn active_times(stream: &Stream, offset: DateOffset) -> Option<Vec<u8>> {
     let consumers = || stream.groups.values().flat_map(|group| group.consumers().values());
     if consumers().all(|consumer| consumer.active_at == Some(consumer.seen_at)) {
         return None;
     }
-    let times = consumers().map(|consumer| consumer.active_at.map_or(-1, |at| at.0));
+    let times = consumers().map(|consumer| consumer.active_at.map_or(-1, |at| offset.date(at).0));
     Some(times.flat_map(i64::to_le_bytes).collect())
 }
 
 /// Sets the result of [`active_times`]. Returns whether it matches this stream.
-pub(super) fn set_active_times(stream: &mut Stream, told: &[u8]) -> bool {
+pub(super) fn set_active_times(stream: &mut Stream, told: &[u8], offset: DateOffset) -> bool {
     let (times, []) = told.as_chunks::<8>() else { return false };
     let count: usize = stream.groups.values().map(|group| group.consumers().len()).sum();
     if times.len() != count {
         return false;
     }
-    let mut times = times.iter().map(|time| i64::from_le_bytes(*time));
+    let mut times = times.iter();
     for group in stream.groups.values_mut() {
         for (consumer, time) in group.consumers_mut().zip(&mut times) {
-            consumer.active_at = Some(UnixMillis(time)).filter(|at| at.0 != -1);
+            consumer.active_at = active_time(*time, offset);
         }
     }
     true
@@ -303,7 +305,7 @@ pub(super) fn write_delayed<'a>(
 ) {
     told.len(messages.len() as u64);
     for (due_ms, id, packed) in messages {
-        told.raw(&due_ms.to_le_bytes());
+        told.time(UnixMillis(due_ms.cast_signed()));
         told.raw(&id.to_bytes());
         push_text(packed, told);
     }
@@ -335,7 +337,7 @@ pub(super) fn write_other_extras(stream: &Stream, delayed: &Delayed, told: &mut 
         for (producer, message, at, entry) in producers.iter() {
             push_text(producer, told);
             push_text(message, told);
-            told.raw(&at.0.to_le_bytes());
+            told.time(at);
             told.raw(&entry.to_bytes());
         }
     }
@@ -345,14 +347,19 @@ pub(super) fn write_other_extras(stream: &Stream, delayed: &Delayed, told: &mut 
 ///
 /// # Errors
 /// If it is damaged or does not belong to this stream.
-pub(super) fn set_extras(stream: &mut Stream, told: &mut dyn BufRead) -> Result<(), DumpError> {
+pub(super) fn set_extras(
+    stream: &mut Stream,
+    told: &mut dyn BufRead,
+    offset: DateOffset,
+) -> Result<(), DumpError> {
     let mut source = Source::new(told);
+    source.set_dates(offset);
     let text = |source: &mut Source<&mut dyn BufRead>| {
         let len = source.length()?;
         source.bytes(len)
     };
     for _ in 0..source.length()? {
-        let due_ms = u64::from_le_bytes(source.array()?);
+        let due_ms = source.time()?.0.max(0).cast_unsigned();
         let id = StreamId::from_bytes(source.array()?);
         let packed = text(&mut source)?;
         let delayed = stream.delayed.get_or_insert_default();
@@ -379,7 +386,7 @@ pub(super) fn set_extras(stream: &mut Stream, told: &mut dyn BufRead) -> Result<
         producers.configure(Some(duration_s), Some(messages_max));
         for _ in 0..source.length()? {
             let (producer, message) = (text(&mut source)?, text(&mut source)?);
-            let at = read_time(&mut source)?;
+            let at = source.time()?;
             producers.remember(&producer, &message, StreamId::from_bytes(source.array()?), at);
         }
         (producers.added, producers.duplicates) = (added, duplicates);

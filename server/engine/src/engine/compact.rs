@@ -189,11 +189,11 @@ impl Engine {
         values: &mut Changes,
     ) -> bool {
         let record = view.peek(name);
-        let expiry = record.and_then(Record::own_expiry).map(|at| at.0.to_string());
+        let expiry = record.and_then(Record::own_expiry).map(|at| view.date_of(at).0.to_string());
         let text = record.and_then(text_of);
         let dump = record
             .filter(|_| text.is_none())
-            .map(|record| payload::dump_into(record, Sink::plain()));
+            .map(|record| payload::dump_into(record, Sink::plain().with_dates(view.date_offset())));
         let mut calls: Vec<Vec<&[u8]>> = Vec::new();
         calls.extend(text.as_deref().map(|text| vec![b"SET", name, text]));
         calls.extend(dump.as_deref().map(|dump| vec![b"RESTORE", name, b"0", dump, b"REPLACE"]));

@@ -104,7 +104,7 @@ impl Engine {
         let push = jobs.popped.args();
         self.call_in_view(self.row_of_return(&push), &push, view, effects)?;
         if let Some(at) = deadline {
-            let at = at.0.to_string();
+            let at = view.date_of(at).0.to_string();
             let expire = [b"pexpireat", key, at.as_bytes()];
             self.call_in_view(self.row_of_return(&expire), &expire, view, effects)?;
         }

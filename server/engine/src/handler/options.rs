@@ -6,7 +6,7 @@
 
 use crate::command::Args;
 use crate::error::CommandError;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{Date, DateOffset, DbIndex, UnixMillis};
 use crate::value::integer_text;
 
 /// Milliseconds in a second.
@@ -124,12 +124,12 @@ impl ExpiryForm {
 
     /// The point in time for `number`; `None` if it overflows.
     #[must_use]
-    pub fn instant(self, number: i64, now: UnixMillis) -> Option<UnixMillis> {
+    pub fn instant(self, number: i64, now: UnixMillis, offset: DateOffset) -> Option<UnixMillis> {
         let ms = match self {
             Self::InSeconds | Self::AtSecond => number.checked_mul(SECOND_MS)?,
             Self::InMillis | Self::AtMilli => number,
         };
-        if self.is_absolute() { Some(UnixMillis(ms)) } else { now.checked_add_ms(ms) }
+        if self.is_absolute() { Some(offset.time(Date(ms))) } else { now.checked_add_ms(ms) }
     }
 }
 
@@ -148,11 +148,16 @@ impl ExpiryArg<'_> {
     /// # Errors
     /// If the text is not an integer; `ERR invalid expire time in '…' command` if the number is not
     /// positive or too large.
-    pub fn resolve(self, now: UnixMillis, command: &str) -> Result<UnixMillis, CommandError> {
+    pub fn resolve(
+        self,
+        now: UnixMillis,
+        offset: DateOffset,
+        command: &str,
+    ) -> Result<UnixMillis, CommandError> {
         let number = integer(self.text)?;
         Some(number)
             .filter(|number| *number > 0)
-            .and_then(|number| self.form.instant(number, now))
+            .and_then(|number| self.form.instant(number, now, offset))
             .ok_or_else(|| CommandError::invalid_expire(command))
     }
 }
@@ -166,7 +171,7 @@ mod tests {
         let now = UnixMillis(1_000);
         let resolve = |form, text: &'static str| {
             let text = text.as_bytes();
-            ExpiryArg { form, text }.resolve(now, "set")
+            ExpiryArg { form, text }.resolve(now, DateOffset::NONE, "set")
         };
         assert_eq!(resolve(ExpiryForm::InSeconds, "1"), Ok(UnixMillis(2_000)));
         assert_eq!(resolve(ExpiryForm::AtMilli, "1"), Ok(UnixMillis(1)));

@@ -7,7 +7,7 @@ use crate::dump::Sink;
 use crate::dump::image::Image;
 use crate::dump::record::{Chunk, Detail};
 use crate::record::{Record, Table, Value, iterate};
-use crate::time::DbIndex;
+use crate::time::{DateOffset, DbIndex};
 use crate::value::Object;
 
 /// What a shard has yet to contribute to the snapshot.
@@ -32,10 +32,10 @@ pub(super) struct Copied {
 }
 
 impl Copied {
-    pub(super) fn of(record: &Record) -> Self {
+    pub(super) fn of(record: &Record, offset: DateOffset) -> Self {
         holdfast_alloc::settle();
         let growing = Buffer::Snapshot.growing();
-        let image = Image::of(record);
+        let image = Image::of(record, offset);
         holdfast_alloc::settle();
         // A string does not notice when its key lets go of it, so it is paid for in advance.
         let shared_len = match record.value() {
@@ -85,11 +85,11 @@ pub(super) fn has_many_parts(record: &Record) -> bool {
 }
 
 impl Capture {
-    pub(super) fn new(origin: DbIndex, detail: Detail) -> Box<Self> {
+    pub(super) fn new(origin: DbIndex, detail: Detail, offset: DateOffset) -> Box<Self> {
         Box::new(Self {
             origin,
             seen: FixedMap::default(),
-            saved: Chunk::new(origin, detail, Sink::plain()),
+            saved: Chunk::new(origin, detail, Sink::plain().with_dates(offset)),
             large: Vec::new(),
             left: None,
             charge: Charge::default(),

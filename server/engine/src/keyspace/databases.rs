@@ -16,7 +16,7 @@ use super::capture::Orphan;
 use super::feeds::Feeds;
 use super::hooks;
 use super::libraries::Libraries;
-use super::listing::Listings;
+use super::listing_state::Listings;
 use super::locks::Locks;
 use super::place::{SHARD_BITS, SHARDS, ShardId};
 use super::priority::PriorityFlag;
@@ -53,8 +53,8 @@ pub struct Keyspace {
     pub(super) priority: PriorityFlag,
     /// See [`hooks`]. 0 if there is nothing to do, so that commands need only one check.
     pub(super) hooks: AtomicU8,
-    /// The earliest time at which commands run; see [`Keyspace::step_time`].
-    pub(super) not_before_ms: AtomicI64,
+    /// See [`Keyspace::date_offset`].
+    pub(super) date_offset_ms: AtomicI64,
     pub(super) snapshotting: AtomicBool,
     pub(super) orphans: Mutex<Vec<Orphan>>,
     pub(super) listings: Mutex<Listings>,
@@ -194,7 +194,7 @@ impl Keyspace {
             stalls: Stalls::default(),
             priority: PriorityFlag::default(),
             hooks: AtomicU8::new(0),
-            not_before_ms: AtomicI64::new(i64::MIN),
+            date_offset_ms: AtomicI64::new(0),
             snapshotting: AtomicBool::new(false),
             orphans: Mutex::default(),
             listings: Mutex::default(),

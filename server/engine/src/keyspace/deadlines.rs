@@ -1,44 +1,30 @@
-//! Jumps of the clock: whether any state forbids one, and what must be lengthened by one.
+//! Corrections of time: the offset of dates, and what must be lengthened when the clock jumps after an outage.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::databases::Keyspace;
-use super::lock::Held;
 use super::place::{LockMode, Plan};
 use super::view::View;
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::error::CommandError;
 use crate::host::{GrantKind, Host};
-use crate::record::{Record, Value, is_lock, iterate};
-use crate::time::UnixMillis;
+use crate::record::{is_lock, iterate};
+use crate::time::{DateOffset, UnixMillis};
 use crate::value::{Object, lock};
 
 impl Keyspace {
-    /// Calls `step` to set the clock of the commands, if no state depends on it. Returns whether it
-    /// did.
-    ///
-    /// State that depends on the clock: keys, fields, locks and leases that expire, and pending
-    /// entries of streams, whose idle time decides who may claim them.
-    ///
-    /// A command may have read the clock before the step and lock its shards after it. It then runs
-    /// at the new time. With the old time it could set an expiry that has already passed or, after
-    /// a step back, one that lasts too long. This is common, because commands wait while this
-    /// function holds all shards.
-    ///
-    /// # Errors
-    /// `BUSY …` if a script holds shards for too long.
-    pub fn step_time(
-        &self,
-        host: &dyn Host,
-        step: impl FnOnce() -> UnixMillis,
-    ) -> Result<bool, CommandError> {
-        let held = self.lock(&Plan::All, LockMode::Read, host)?;
-        if self.depends_on_clock(&held) {
-            return Ok(false);
-        }
-        self.not_before_ms.store(step().0, Relaxed);
-        Ok(true)
+    /// What converts between dates and the times that are stored. It is part of the data, because a replay must
+    /// convert the dates of commands as they were converted when they first ran.
+    #[inline]
+    #[must_use]
+    pub fn date_offset(&self) -> DateOffset {
+        DateOffset(self.date_offset_ms.load(Relaxed))
+    }
+
+    /// Sets that offset. No command may be writing: call it while loading, or within [`Keyspace::at_rest`].
+    pub fn set_date_offset(&self, offset: DateOffset) {
+        self.date_offset_ms.store(offset.0, Relaxed);
     }
 
     /// Lets every lock and lease that is held at `context.now` end later, because the clock of a cluster
@@ -86,36 +72,6 @@ impl Keyspace {
         Ok(())
     }
 
-    fn depends_on_clock(&self, held: &Held<'_>) -> bool {
-        let expires = |shard: &super::lock::HeldShard<'_>| {
-            shard.db.sides[usize::from(shard.place.shard)].has_expiries()
-        };
-        let is_pending = |record: &Record| match record.value() {
-            Value::Object(Object::Stream(stream)) => {
-                stream.groups.values().any(|group| !group.pending().is_empty())
-            }
-            _ => false,
-        };
-        self.locks.lease_count() > 0
-            || held.shards.iter().any(expires)
-            || held.shards.iter().any(|shard| iterate(shard.guard.table()).any(is_pending))
-    }
-
-    /// Corrects the time of a command that has just locked its shards: no earlier than the last
-    /// step, and no later than the clock is now.
-    #[inline]
-    pub(super) fn keep_in_time(&self, context: &mut Context, host: &dyn Host) {
-        // The value is stored while all shards are locked, so every command that locks one later
-        // sees it.
-        let not_before = UnixMillis(self.not_before_ms.load(Relaxed));
-        if not_before.0 != i64::MIN {
-            let now = host.clock().map_or(context.now, |clock| context.now.min(clock));
-            context.now = now.max(not_before);
-        }
-    }
-}
-
-impl Keyspace {
     /// Calls `found` with the key, the kind and the remaining ms of each lock, including its
     /// lock-delay. If `scope` is `Plain`, every other key with an expiry counts as such a lock.
     ///

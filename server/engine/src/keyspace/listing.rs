@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Release;
 use super::capture::each_of_hash;
 use super::databases::{Db, Keyspace};
 use super::hooks;
+use super::listing_state::Changed;
 use super::lock::HeldShard;
 use super::place::{LockMode, Plan};
 use super::side::Side;
@@ -19,23 +20,6 @@ use crate::time::UnixMillis;
 
 /// This many keys take about as long to list as all shards take to lock, so they are listed at once.
 const LISTED_AT_ONCE: usize = 1024;
-
-/// The listings of a keyspace.
-#[derive(Debug, Default)]
-pub(super) struct Listings {
-    running: usize,
-    last_id: u64,
-}
-
-/// What has changed in a shard that a listing has yet to visit. A flush or a swap drops it.
-#[derive(Debug)]
-pub(super) struct Changed {
-    listing: u64,
-    now: UnixMillis,
-    hashes: FixedMap<u64, ()>,
-    /// The live keys that had these hashes when the listing began.
-    keys: Vec<Box<[u8]>>,
-}
 
 /// Saves the names with this hash, one of which is about to change, for the listings that need them.
 pub(super) fn save_before_change(keyspace: &Keyspace, held: &HeldShard<'_>, hash: u64) {

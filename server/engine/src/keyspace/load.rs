@@ -16,7 +16,7 @@ use crate::effects::{Audience, Effects, EventClass, Notice};
 use crate::error::CommandError;
 use crate::host::{Alone, Host};
 use crate::record::{Record, feed_of, is_lock};
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{DateOffset, DbIndex, UnixMillis};
 use crate::value::stream::feed::History;
 
 impl Keyspace {
@@ -68,16 +68,19 @@ impl Keyspace {
         self.set_hook(hooks::TELL, on);
     }
 
+    /// Whether changes and messages are told to replicas.
+    #[inline]
+    #[must_use]
+    pub fn has_replicas(&self) -> bool {
+        self.hooks.load(Relaxed) & hooks::TELL != 0
+    }
+
     /// Sends replicas, if there are any, a message for their subscribers. Call it after the changes that came before
     /// the message were told.
     pub fn tell_message(&self, audience: Audience, channel: &[u8], payload: &[u8]) {
-        if self.hooks.load(Relaxed) & hooks::TELL != 0 {
-            let command: &[u8] = match audience {
-                Audience::Channel => b"PUBLISH",
-                Audience::Shard => b"SPUBLISH",
-            };
+        if self.has_replicas() {
             let mut told = Told::default();
-            told.push(DbIndex(0), &[command, channel, payload]);
+            told.message(audience, channel, payload);
             self.tell(&told);
         }
     }
@@ -92,9 +95,9 @@ impl Keyspace {
     /// Tells replicas, if there are any, that a key has expired. Its shard must be locked.
     #[inline]
     pub(super) fn tell_expired(&self, db: DbIndex, record: &Record) {
-        if self.hooks.load(Relaxed) & hooks::TELL != 0 && !is_lock(record) {
+        if self.has_replicas() && !is_lock(record) {
             let mut told = Told::default();
-            told.value(db, record.key(), None);
+            told.removal(db, record.key());
             self.tell(&told);
         }
     }
@@ -158,7 +161,7 @@ impl Keyspace {
         }
     }
 
-    /// An empty keyspace with the same seed and limits. A snapshot is loaded into it, and then
+    /// An empty keyspace with the same seed, limits and offset of dates. A snapshot is loaded into it, and then
     /// [`Keyspace::take_over`] moves the data here.
     #[must_use]
     pub fn stage(&self) -> Self {
@@ -166,6 +169,7 @@ impl Keyspace {
         self.limits.each(|name, value| {
             staged.limits.set(name, value);
         });
+        staged.set_date_offset(self.date_offset());
         staged
     }
 
@@ -188,9 +192,9 @@ impl Keyspace {
         effects.notices.push(Notice::Flushed(None));
         view.set_libraries(Libraries::clone(&staged.libraries()));
         self.set_feeds(Feeds::clone(&staged.feeds()));
+        self.set_date_offset(staged.date_offset());
         self.unconfirmed().take_over(staged.unconfirmed());
-        // Cannot fail: these bytes were made by the same code.
-        let _ = self.locks.restore(&staged.locks.save());
+        self.locks.copy_from(&staged.locks);
         if let Some(replicas) = self.replicas.get() {
             self.tell_changes(false);
             replicas.replaced();
@@ -245,11 +249,12 @@ impl Keyspace {
         Ok(displaced)
     }
 
-    /// Whether there are no keys, leases or libraries, and no token was ever issued.
+    /// Whether there are no keys, leases or libraries, no token was ever issued, and dates have no offset.
     #[must_use]
     pub fn is_pristine(&self, now: UnixMillis) -> bool {
         let locks = self.locks();
         self.sizes(now).iter().all(|(_, size)| size.keys == 0)
+            && self.date_offset() == DateOffset::NONE
             && locks.token() == 0
             && locks.lease_count() == 0
             && self.libraries().counts().0 == 0

@@ -13,7 +13,7 @@ use std::hash::Hasher;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::slots::SlotRange;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{Date, DateOffset, DbIndex, UnixMillis};
 
 pub(crate) use copies::Joining;
 pub use copies::Terms;
@@ -254,7 +254,7 @@ impl Locks {
     /// Lease: `id u64 | ttl_ms i64 | expires_at i64 | count u32 | key* | count u32 | (first u16 | end u16)*`.
     /// Key: `db u16 | length u32 | bytes`. Lost: `id u64 | until i64`.
     #[must_use]
-    pub fn save(&self) -> Vec<u8> {
+    pub fn save(&self, offset: DateOffset) -> Vec<u8> {
         let leases = self.leases();
         let mut out = vec![VERSION];
         out.extend_from_slice(&self.token().to_le_bytes());
@@ -262,7 +262,7 @@ impl Locks {
         for (id, lease) in &leases.by_id {
             out.extend_from_slice(&id.to_le_bytes());
             out.extend_from_slice(&lease.ttl_ms.to_le_bytes());
-            out.extend_from_slice(&lease.expires_at.0.to_le_bytes());
+            out.extend_from_slice(&offset.date(lease.expires_at).0.to_le_bytes());
             out.extend_from_slice(&(lease.keys.len() as u32).to_le_bytes());
             for (db, key) in &lease.keys {
                 out.extend_from_slice(&db.0.to_le_bytes());
@@ -276,14 +276,20 @@ impl Locks {
         out.extend((leases.lost.by_end().len() as u32).to_le_bytes());
         for (until, id) in leases.lost.by_end() {
             out.extend(id.to_le_bytes());
-            out.extend(until.0.to_le_bytes());
+            out.extend(offset.date(*until).0.to_le_bytes());
         }
         out
     }
 
+    /// Replaces its leases by those of `other`, and raises its counter to that one's.
+    pub(crate) fn copy_from(&self, other: &Self) {
+        // Cannot fail: these bytes were made by the same code.
+        let _ = self.restore(&other.save(DateOffset::NONE), DateOffset::NONE);
+    }
+
     /// Loads the result of [`Locks::save`]. Its leases replace the present ones; the counter
     /// becomes the greater of both. Returns `None` and changes nothing if the bytes are invalid.
-    pub fn restore(&self, bytes: &[u8]) -> Option<()> {
+    pub fn restore(&self, bytes: &[u8], offset: DateOffset) -> Option<()> {
         let (version @ &(WITHOUT_RANGES | WITHOUT_LOST | VERSION), mut rest) =
             bytes.split_first()?
         else {
@@ -294,7 +300,7 @@ impl Locks {
         for _ in 0..u32::from_le_bytes(take(&mut rest)?) {
             let id = u64::from_le_bytes(take(&mut rest)?);
             let ttl_ms = i64::from_le_bytes(take(&mut rest)?);
-            let expires_at = UnixMillis(i64::from_le_bytes(take(&mut rest)?));
+            let expires_at = offset.time(Date(i64::from_le_bytes(take(&mut rest)?)));
             let mut keys = BTreeSet::new();
             for _ in 0..u32::from_le_bytes(take(&mut rest)?) {
                 let db = DbIndex(u16::from_le_bytes(take(&mut rest)?));
@@ -316,7 +322,7 @@ impl Locks {
         if *version == VERSION {
             for _ in 0..u32::from_le_bytes(take(&mut rest)?) {
                 let id = u64::from_le_bytes(take(&mut rest)?);
-                restored.lost.insert(id, UnixMillis(i64::from_le_bytes(take(&mut rest)?)));
+                restored.lost.insert(id, offset.time(Date(i64::from_le_bytes(take(&mut rest)?))));
             }
         }
         if !rest.is_empty() {
@@ -344,15 +350,15 @@ mod tests {
         let locks = Locks::default();
         let id = locks.next_token();
         assert!(locks.add_lease(id, 50, now) && locks.tie(id, DbIndex(3), b"key"));
-        let bytes = locks.save();
+        let bytes = locks.save(DateOffset::NONE);
         let other = Locks::default();
         other.raise_token(9);
-        other.restore(&bytes).unwrap();
+        other.restore(&bytes, DateOffset::NONE).unwrap();
         assert_eq!((other.token(), other.next_token()), (9, 10));
         assert_eq!(other.lease(id, now), locks.lease(id, now));
         assert_eq!(other.lease(id, UnixMillis(1_050)), None);
         for len in 0..bytes.len() {
-            assert!(other.restore(&bytes[..len]).is_none());
+            assert!(other.restore(&bytes[..len], DateOffset::NONE).is_none());
         }
         // This format is frozen, because existing snapshots have it.
         assert_eq!(bytes[..13], [3, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0]);

@@ -22,6 +22,7 @@ mod fields;
 pub(crate) mod hooks;
 mod libraries;
 mod listing;
+mod listing_state;
 mod load;
 mod lock;
 pub mod locks;

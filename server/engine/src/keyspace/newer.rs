@@ -8,6 +8,7 @@
 
 use crate::command::Args;
 use crate::record::{Record, Value};
+use crate::time::DateOffset;
 use crate::value::hash::FIELD_EXPIRY_MAX;
 use crate::value::stream::group::NOBODY;
 use crate::value::stream::{Entries, Stream, StreamId};
@@ -42,12 +43,12 @@ impl<'a> Newer<'a> {
     }
 
     /// What a replica lacks of a record that it has got in the format of Redis 7.0.
-    pub(super) fn of(record: &'a Record) -> Self {
+    pub(super) fn of(record: &'a Record, offset: DateOffset) -> Self {
         let mut newer = Self::new(record.key());
         match record.value() {
             Value::Object(Object::Hash(hash)) => {
                 for (field, at) in hash.expiries().into_iter().flat_map(|all| all.iter()) {
-                    let at = at.min(FIELD_EXPIRY_MAX).0.to_string();
+                    let at = offset.date(at).min(FIELD_EXPIRY_MAX).0.to_string();
                     newer.attempt(&[b"HPEXPIREAT", at.as_bytes(), b"FIELDS", b"1", field], &[]);
                 }
             }

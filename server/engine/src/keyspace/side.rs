@@ -95,7 +95,7 @@ pub(super) struct Inner {
     /// What the shard has yet to contribute to a snapshot.
     pub(super) capture: Option<Box<super::capture::Capture>>,
     /// What has changed since each KEYS began that has yet to visit the shard.
-    pub(super) listings: Vec<super::listing::Changed>,
+    pub(super) listings: Vec<super::listing_state::Changed>,
     /// The size of the table, once for each script that holds the shard and calls the server.
     pub(super) shown: Vec<(usize, usize)>,
     /// Set from a split until the shard is first used. Its table and its expiries are empty meanwhile.
@@ -196,12 +196,6 @@ impl Side {
     #[inline]
     pub(super) fn has_due_fields(&self, now: UnixMillis) -> bool {
         self.next_field_ms.0.load(Ordering::Relaxed) <= now.0
-    }
-
-    /// Whether a key or a field here has an expiry.
-    pub(super) fn has_expiries(&self) -> bool {
-        let next = [&self.next_expiry_ms, &self.next_field_ms];
-        next.iter().any(|next| next.0.load(Ordering::Relaxed) != i64::MAX)
     }
 
     /// Number of keys that have expired at `now` but are still stored.

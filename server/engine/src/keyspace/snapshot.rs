@@ -25,7 +25,7 @@ use crate::dump::record::{Chunk, Detail};
 use crate::error::CommandError;
 use crate::host::{Alone, Host};
 use crate::record::{Table, iterate};
-use crate::time::DbIndex;
+use crate::time::{DateOffset, DbIndex};
 
 /// Maximum number of keys and of bytes written per lock of a shard: about 10 µs.
 const KEYS_PER_LOCK: usize = 128;
@@ -35,9 +35,13 @@ const BYTES_PER_LOCK: usize = 16 * 1024;
 #[cold]
 pub(super) fn save_before_change(keyspace: &Keyspace, held: &HeldShard<'_>, hash: u64) {
     let (side, table) = (&held.db.sides[usize::from(held.place.shard)], held.guard.table());
-    let save = |capture: &mut Box<Capture>| capture.save(&|key| keyspace.hash(key), table, hash);
-    if side.inner().capture.as_mut().is_some_and(save) {
-        let copies = copy_large(keyspace, table, hash);
+    let save = |capture: &mut Box<Capture>| {
+        let has_large = capture.save(&|key| keyspace.hash(key), table, hash);
+        has_large.then(|| capture.saved.date_offset())
+    };
+    let offset_for_large = side.inner().capture.as_mut().and_then(save);
+    if let Some(offset) = offset_for_large {
+        let copies = copy_large(keyspace, table, hash, offset);
         if let Some(capture) = &mut side.inner().capture {
             capture.large.extend(copies);
         }
@@ -46,12 +50,12 @@ pub(super) fn save_before_change(keyspace: &Keyspace, held: &HeldShard<'_>, hash
 
 /// Copies the large records with this hash. The shard's `Side` must not be locked meanwhile, because
 /// nobody expects to wait for that.
-fn copy_large(keyspace: &Keyspace, table: &Table, hash: u64) -> Vec<Copied> {
+fn copy_large(keyspace: &Keyspace, table: &Table, hash: u64, offset: DateOffset) -> Vec<Copied> {
     /// A value of fewer allocations is copied within a millisecond or so.
     const LONG_EFFORT: usize = 1024;
     let mut copies = Vec::new();
     each_of_hash(&|key| keyspace.hash(key), table, hash, |record| {
-        let copy = || Copied::of(record);
+        let copy = || Copied::of(record, offset);
         if record.free_effort() >= LONG_EFFORT {
             copies.push(keyspace.stalls().run(copy));
         } else if is_large(record) {
@@ -172,6 +176,7 @@ impl Keyspace {
             self.snapshotting.store(false, Ordering::Release);
             SnapshotError::Busy(error)
         })?;
+        let offset = self.date_offset();
         let (mut sizes, mut marks, mut left): (Vec<SizeAtCut>, Vec<Marks>, usize) =
             (Vec::new(), Vec::new(), 0);
         for shard in held.shards.iter() {
@@ -194,18 +199,18 @@ impl Keyspace {
                 }
                 _ => sizes.push(SizeAtCut { db, keys, expires }),
             }
-            side.inner().capture = Some(Capture::new(db, detail));
+            side.inner().capture = Some(Capture::new(db, detail, offset));
             left += 1;
         }
-        let locks = self.locks.save();
-        let job_deadlines = self.unconfirmed().save_deadlines();
+        let locks = self.locks.save(offset);
+        let job_deadlines = self.unconfirmed().save_deadlines(offset);
         let unconfirmed = self.unconfirmed().save();
         let libraries = self.libraries();
         at_cut();
         self.hooks.fetch_or(hooks::CAPTURE, Ordering::Release);
         drop(held);
         let db = DbIndex(0);
-        let chunk = Chunk::new(db, detail, sink);
+        let chunk = Chunk::new(db, detail, sink.with_dates(offset));
         let next = ShardId { db, shard: 0 };
         let large = Vec::new();
         Ok(Snapshot {
@@ -242,6 +247,12 @@ impl Snapshot<'_> {
     #[must_use]
     pub fn has_field_expiries(&self) -> bool {
         self.chunk.has_field_expiries()
+    }
+
+    /// The offset at the cut, by which all its times are written as dates.
+    #[must_use]
+    pub fn date_offset(&self) -> DateOffset {
+        self.chunk.date_offset()
     }
 
     /// The databases with keys, ascending.
@@ -347,9 +358,8 @@ impl Snapshot<'_> {
             if large {
                 let origin = capture.origin;
                 drop(inner);
-                return self.large.extend(
-                    copy_large(keyspace, table, hash).into_iter().map(|copy| (origin, copy)),
-                );
+                let copies = copy_large(keyspace, table, hash, self.date_offset());
+                return self.large.extend(copies.into_iter().map(|copy| (origin, copy)));
             }
             if self.chunk.len() >= KEYS_PER_LOCK || self.chunk.len_bytes() >= BYTES_PER_LOCK {
                 return;
@@ -379,7 +389,7 @@ impl Snapshot<'_> {
                 continue;
             }
             if is_large(record) {
-                self.large.push((capture.origin, Copied::of(record)));
+                self.large.push((capture.origin, Copied::of(record, self.date_offset())));
             } else {
                 self.chunk.push(record);
             }

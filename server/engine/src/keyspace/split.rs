@@ -114,8 +114,7 @@ impl Keyspace {
         upper.set_feeds(self.feeds().filtered(|feed| upper.owns(&feed.key)));
         self.set_feeds(self.feeds().filtered(|feed| self.owns(&feed.key)));
         self.locks.cover(upper.slots(), &colocation);
-        // Cannot fail: these bytes were made by the same code.
-        let _ = upper.locks.restore(&self.locks.save());
+        upper.locks.copy_from(&self.locks);
         upper.locks.narrow(upper.slots(), &colocation);
         self.locks.narrow(self.slots(), &colocation);
         if let Some(replicas) = self.replicas.get() {

@@ -7,8 +7,9 @@
 use super::newer::Newer;
 use crate::command::Args;
 use crate::dump::payload::dump_value;
+use crate::effects::Audience;
 use crate::record::{Record, Value, is_lock};
-use crate::time::DbIndex;
+use crate::time::{DateOffset, DbIndex};
 use crate::value::Object;
 
 /// Receives the changes.
@@ -46,13 +47,27 @@ impl Told {
         self.commands.push((db, self.bytes.len()));
     }
 
+    /// Appends the command that publishes a message.
+    pub(super) fn message(&mut self, audience: Audience, channel: &[u8], payload: &[u8]) {
+        let command: &[u8] = match audience {
+            Audience::Channel => b"PUBLISH",
+            Audience::Shard => b"SPUBLISH",
+        };
+        self.push(DbIndex(0), &[command, channel, payload]);
+    }
+
+    /// Appends the command that removes a key.
+    pub fn removal(&mut self, db: DbIndex, key: &[u8]) {
+        self.push(db, &[b"UNLINK", key]);
+    }
+
     /// Appends the command that sets a key to the value of `record`. Without one, or if it is a
     /// lock, which Redis does not have, the key is removed.
-    pub fn value(&mut self, db: DbIndex, key: &[u8], record: Option<&Record>) {
+    pub fn value(&mut self, db: DbIndex, key: &[u8], record: Option<&Record>, offset: DateOffset) {
         let Some(record) = record.filter(|record| !is_lock(record)) else {
-            return self.push(db, &[b"UNLINK", key]);
+            return self.removal(db, key);
         };
-        let expires_at = record.own_expiry().map(|at| at.0.to_string());
+        let expires_at = record.own_expiry().map(|at| offset.date(at).0.to_string());
         let room = &mut itoa::Buffer::new();
         let text = match record.value() {
             Value::Integer(number) => Some(room.format(number).as_bytes()),
@@ -67,9 +82,9 @@ impl Told {
             }
             (None, at) => {
                 let at = at.as_deref().unwrap_or("0").as_bytes();
-                let payload = dump_value(record);
+                let payload = dump_value(record, offset);
                 self.push(db, &[b"RESTORE", key, at, &payload, b"REPLACE", b"ABSTTL"]);
-                self.newer(db, &Newer::of(record));
+                self.newer(db, &Newer::of(record, offset));
             }
         }
     }

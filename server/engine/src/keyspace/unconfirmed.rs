@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::context::Touch;
 use crate::dump::journal::{Call, Changes, Reader};
 use crate::popped::Popped;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{Date, DateOffset, DbIndex, UnixMillis};
 
 /// The first byte of what [`Unconfirmed::save`] writes.
 const VERSION: u8 = 1;
@@ -228,11 +228,11 @@ impl Unconfirmed {
     /// The bytes of the deadlines in a snapshot, which are frozen: `version u8 | (id u64, Unix ms i64)*`. There are none
     /// if no job has a deadline.
     #[must_use]
-    pub fn save_deadlines(&self) -> Vec<u8> {
+    pub fn save_deadlines(&self, offset: DateOffset) -> Vec<u8> {
         let mut bytes = Vec::new();
         for (id, jobs) in &self.state().by_id {
             if let Some(at) = jobs.deadline {
-                bytes.extend([id.to_le_bytes(), at.0.to_le_bytes()].as_flattened());
+                bytes.extend([id.to_le_bytes(), offset.date(at).0.to_le_bytes()].as_flattened());
             }
         }
         if !bytes.is_empty() {
@@ -243,7 +243,7 @@ impl Unconfirmed {
 
     /// Gives the restored jobs what [`Self::save_deadlines`] has written. `None` if that is damaged.
     #[must_use]
-    pub fn restore_deadlines(&self, bytes: &[u8]) -> Option<()> {
+    pub fn restore_deadlines(&self, bytes: &[u8], offset: DateOffset) -> Option<()> {
         let mut rest = bytes.strip_prefix(&[DEADLINES_VERSION])?;
         let mut state = self.state();
         while !rest.is_empty() {
@@ -251,7 +251,7 @@ impl Unconfirmed {
             let (at, after) = after.split_first_chunk()?;
             // A confirmation locks no shard, so it may have come between the two saves.
             if let Some(jobs) = state.by_id.get_mut(&u64::from_le_bytes(*id)) {
-                jobs.deadline = Some(UnixMillis(i64::from_le_bytes(*at)));
+                jobs.deadline = Some(offset.time(Date(i64::from_le_bytes(*at))));
             }
             rest = after;
         }
@@ -274,14 +274,19 @@ mod tests {
             (unconfirmed.ids(), unconfirmed.count(), unconfirmed.returned()),
             (vec![7], 1, 2)
         );
-        assert_eq!((unconfirmed.save(), unconfirmed.save_deadlines()), (bytes.to_vec(), vec![]));
+        assert_eq!(
+            (unconfirmed.save(), unconfirmed.save_deadlines(DateOffset::NONE)),
+            (bytes.to_vec(), vec![])
+        );
 
         let deadlines = b"\x01\x07\0\0\0\0\0\0\0\x02\x01\0\0\0\0\0\0";
-        let is_refused = |len: usize| unconfirmed.restore_deadlines(&deadlines[..len]).is_none();
+        let is_refused = |len: usize| {
+            unconfirmed.restore_deadlines(&deadlines[..len], DateOffset::NONE).is_none()
+        };
         assert!((2..deadlines.len()).all(is_refused));
-        assert_eq!(unconfirmed.restore_deadlines(deadlines), Some(()));
+        assert_eq!(unconfirmed.restore_deadlines(deadlines, DateOffset::NONE), Some(()));
         assert_eq!(unconfirmed.get(7).and_then(|jobs| jobs.deadline), Some(UnixMillis(0x0102)));
-        assert_eq!(unconfirmed.save_deadlines(), deadlines);
+        assert_eq!(unconfirmed.save_deadlines(DateOffset::NONE), deadlines);
         assert_eq!(unconfirmed.save(), bytes);
     }
 }

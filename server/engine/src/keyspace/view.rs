@@ -40,7 +40,7 @@ use crate::dump::journal::Changes;
 use crate::error::CommandError;
 use crate::host::Host;
 use crate::limits::Limits;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{Date, DateOffset, DbIndex, UnixMillis};
 use crate::value::Object;
 
 pub(super) use garbage::drop_expired;
@@ -123,8 +123,8 @@ pub struct View<'k> {
     context: Context,
     mode: LockMode,
     random: Cell<u64>,
-    /// See [`View::time_us`]; 0 until it is first asked.
-    time_us: Cell<i64>,
+    /// See [`View::date_us`]; 0 until it is first asked.
+    date_us: Cell<i64>,
     hits: Cell<u32>,
     misses: Cell<u32>,
     overdue: Cell<bool>,
@@ -207,7 +207,7 @@ impl<'k> View<'k> {
             context,
             mode,
             random: Cell::new(context.seed),
-            time_us: Cell::new(0),
+            date_us: Cell::new(0),
             hits: Cell::new(0),
             misses: Cell::new(0),
             overdue: Cell::new(false),
@@ -233,7 +233,6 @@ impl<'k> View<'k> {
     #[inline(always)]
     pub(crate) fn hold(&mut self, plan: &Plan) -> Result<(), CommandError> {
         self.keyspace.lock_into(&mut self.held, plan, self.mode, self.host)?;
-        self.keyspace.keep_in_time(&mut self.context, self.host);
         self.hooks = self.keyspace.hooks_for(self.mode);
         if self.hooks & hooks::LOG != 0 {
             self.join_log();
@@ -313,15 +312,30 @@ impl<'k> View<'k> {
         self.context.now
     }
 
-    /// The time in microseconds when this view first asks. Its shards are locked by then, so the scripts
+    /// What converts between dates and the times that are stored.
+    #[inline]
+    #[must_use]
+    pub fn date_offset(&self) -> DateOffset {
+        self.keyspace.date_offset()
+    }
+
+    /// The date of a stored time.
+    #[inline]
+    #[must_use]
+    pub fn date_of(&self, time: UnixMillis) -> Date {
+        self.date_offset().date(time)
+    }
+
+    /// The date in microseconds when this view first asks. Its shards are locked by then, so the scripts
     /// on one key see their times in the order in which they run.
     #[must_use]
-    pub fn time_us(&self) -> i64 {
-        if self.time_us.get() == 0 {
+    pub fn date_us(&self) -> i64 {
+        if self.date_us.get() == 0 {
             let least_us = self.context.now.0.saturating_mul(1000);
-            self.time_us.set(self.host.time_us().map_or(least_us, |now_us| now_us.max(least_us)));
+            let now_us = self.host.time_us().map_or(least_us, |now_us| now_us.max(least_us));
+            self.date_us.set(now_us.saturating_add(self.date_offset().0.saturating_mul(1000)));
         }
-        self.time_us.get()
+        self.date_us.get()
     }
 
     /// The selected database.

@@ -25,7 +25,7 @@ impl Keyspace {
         let table = db.read(shard);
         for record in iterate(&table).filter(|record| !record.is_expired(now)) {
             let mut told = Told::default();
-            told.newer(DbIndex(index as u16), &Newer::of(record));
+            told.newer(DbIndex(index as u16), &Newer::of(record, self.date_offset()));
             if !told.is_empty() {
                 self.tell(&told);
             }

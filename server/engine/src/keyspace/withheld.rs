@@ -4,7 +4,7 @@
 
 use super::told::Told;
 use crate::command::Args;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{Date, DbIndex};
 use crate::value::integer_text;
 
 const LOCK: &str = "holdfast-lock-until:";
@@ -14,9 +14,9 @@ const MESSAGE: &str = "holdfast-message-due:";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Withheld {
     /// A lock or a lease, which may last until then.
-    Lock(UnixMillis),
+    Lock(Date),
     /// A delayed message, which is sent when it is due.
-    Message(UnixMillis),
+    Message(Date),
 }
 
 impl Withheld {
@@ -36,8 +36,7 @@ impl Withheld {
     #[must_use]
     pub fn read(args: Args<'_>) -> Option<Self> {
         let [b"PING", text] = args else { return None };
-        let time =
-            |prefix: &str| integer_text(text.strip_prefix(prefix.as_bytes())?).map(UnixMillis);
+        let time = |prefix: &str| integer_text(text.strip_prefix(prefix.as_bytes())?).map(Date);
         time(LOCK).map(Self::Lock).or_else(|| time(MESSAGE).map(Self::Message))
     }
 }
@@ -49,8 +48,8 @@ mod tests {
     #[test]
     fn notices_are_frozen() {
         for (withheld, text) in [
-            (Withheld::Lock(UnixMillis(5)), "holdfast-lock-until:5"),
-            (Withheld::Message(UnixMillis(7)), "holdfast-message-due:7"),
+            (Withheld::Lock(Date(5)), "holdfast-lock-until:5"),
+            (Withheld::Message(Date(7)), "holdfast-message-due:7"),
         ] {
             let (args, mut told) = ([b"PING", text.as_bytes()], Told::default());
             told.push(DbIndex(0), &args);

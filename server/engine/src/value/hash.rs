@@ -23,12 +23,12 @@ pub use table::Table;
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 use crate::limits::Limits;
-use crate::time::UnixMillis;
+use crate::time::{Date, UnixMillis};
 use crate::value::listpack::{Entry, LISTPACK_ENTRIES_MAX, Listpack, Packed};
 use crate::value::search::SearchStep;
 
 /// The latest expiry that commands give a field: 46 bits, as in Redis.
-pub const FIELD_EXPIRY_MAX: UnixMillis = UnixMillis((1 << 46) - 1);
+pub const FIELD_EXPIRY_MAX: Date = Date((1 << 46) - 1);
 
 /// Fields with values.
 #[derive(Debug, Clone)]

@@ -34,7 +34,7 @@ pub(super) fn collect(node: &Node, out: &mut Families) {
     );
     out.gauge(
         "holdfast_clock_offset_seconds",
-        "How far the server's clock is behind wall time",
+        "How far the server's date is behind wall time",
         node.clock.wall_offset_ms() as f64 / 1000.0,
     );
     out.counter(

@@ -33,7 +33,7 @@ pub(super) fn collect(node: &Node, raft: &LocalGroup, out: &mut Families) {
     out.gauge("holdfast_raft_is_held", "Whether it applies no entries", yes(status.held.is_some()));
     out.gauge(
         "holdfast_raft_clock_offset_seconds",
-        "The cluster's clock less this node's wall clock",
+        "The cluster's date less this node's wall clock",
         status.clock_offset_ms as f64 / 1000.0,
     );
     out.gauge("holdfast_raft_term", "The term", status.term as f64);

@@ -287,7 +287,7 @@ impl ReplicatedExecutor {
             session.client.take_pushes(|bytes| output.push(&bytes));
         }
         if kind != Kind::Exec && node.monitors.any() {
-            node.monitors.show_client(node.now(), session, entry.row, args);
+            node.monitors.show_client(node.date(), session, entry.row, args);
         }
         let queue = &mut self.in_flight.queue;
         for id in &command.last_ids {

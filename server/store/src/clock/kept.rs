@@ -3,17 +3,21 @@
 //! The journal records when locks expire in server-clock time. If the next process started at wall
 //! time, and wall time had meanwhile been set an hour ahead, it would expire all locks while their
 //! holders rely on them; set back, it would keep them an hour too long. `holdfast-clock` is text: a
-//! version, the boot id, a reading of the boot clock and one of the server clock, and a checksum.
-//! After a reboot it is ignored, so it need not be synced: it only has to survive the process.
+//! version, the boot id, a reading of the boot clock and one of the server clock, the offset of dates,
+//! and a checksum. After a reboot it is ignored, so it need not be synced: it only has to survive the process.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use holdfast_engine::time::DateOffset;
+
 /// Name of the file in the data directory.
 const NAME: &str = "holdfast-clock";
-const VERSION: &str = "holdfast-clock 1";
+const VERSION: &str = "holdfast-clock 2";
+/// This version is only read. It has no offset.
+const WITHOUT_OFFSET: &str = "holdfast-clock 1";
 /// The file is written again only if the server clock has moved by this much against the boot
 /// clock.
 const MOVED_NS_MIN: i64 = 1_000_000;
@@ -23,8 +27,10 @@ const MOVED_NS_MIN: i64 = 1_000_000;
 pub struct Moment {
     /// Time since boot.
     pub boot_ns: i64,
-    /// Server time since 1970.
+    /// Server time.
     pub clock_ns: i64,
+    /// The offset of dates at that time.
+    pub date_offset: DateOffset,
 }
 
 impl Moment {
@@ -33,8 +39,10 @@ impl Moment {
     }
 
     fn text(self, boot: &str) -> String {
-        let Self { boot_ns, clock_ns } = self;
-        let body = format!("{VERSION}\nboot {boot}\nboot-ns {boot_ns}\nclock-ns {clock_ns}\n");
+        let Self { boot_ns, clock_ns, date_offset: DateOffset(offset_ms) } = self;
+        let body = format!(
+            "{VERSION}\nboot {boot}\nboot-ns {boot_ns}\nclock-ns {clock_ns}\ndate-offset-ms {offset_ms}\n"
+        );
         let sum = crc32fast::hash(body.as_bytes());
         format!("{body}checksum {sum:08x}\n")
     }
@@ -44,13 +52,17 @@ impl Moment {
         if u32::from_str_radix(sum.trim_end(), 16).ok()? != crc32fast::hash(body.as_bytes()) {
             return None;
         }
-        let mut lines = body.strip_prefix(VERSION)?.strip_prefix('\n')?.lines();
+        let mut lines = body.lines();
+        let version = lines.next().filter(|line| [VERSION, WITHOUT_OFFSET].contains(line))?;
         let mut value = |name: &str| lines.next()?.strip_prefix(name)?.strip_prefix(' ');
         if value("boot")? != boot {
             return None;
         }
         let boot_ns = value("boot-ns")?.parse().ok()?;
-        Some(Self { boot_ns, clock_ns: value("clock-ns")?.parse().ok()? })
+        let clock_ns = value("clock-ns")?.parse().ok()?;
+        let offset_ms =
+            if version == VERSION { value("date-offset-ms")?.parse().ok()? } else { 0 };
+        Some(Self { boot_ns, clock_ns, date_offset: DateOffset(offset_ms) })
     }
 }
 
@@ -69,7 +81,10 @@ pub fn read(dir: &Path) -> Option<Moment> {
 /// # Errors
 /// I/O errors of the system.
 pub fn keep(dir: &Path, moment: Moment) -> io::Result<()> {
-    let moved = |kept: Moment| (kept.ahead_ns() - moment.ahead_ns()).abs() >= MOVED_NS_MIN;
+    let moved = |kept: Moment| {
+        kept.date_offset != moment.date_offset
+            || (kept.ahead_ns() - moment.ahead_ns()).abs() >= MOVED_NS_MIN
+    };
     match holdfast_os::boot_id() {
         Some(boot) if read(dir).is_none_or(moved) => {
             let beside = dir.join(format!("{NAME}.tmp"));
@@ -90,16 +105,24 @@ pub fn keep(dir: &Path, moment: Moment) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    const MOMENT: Moment = Moment { boot_ns: 5_000_000_000, clock_ns: 1_800_000_000_000_000_000 };
+    const MOMENT: Moment = Moment {
+        boot_ns: 5_000_000_000,
+        clock_ns: 1_800_000_000_000_000_000,
+        date_offset: DateOffset(-7),
+    };
 
     #[test]
     fn the_text_is_frozen_and_a_flipped_byte_or_another_boot_says_nothing() {
         let text = MOMENT.text("b-1");
         assert_eq!(
             text,
-            "holdfast-clock 1\nboot b-1\nboot-ns 5000000000\nclock-ns 1800000000000000000\n\
-             checksum a0bcc0a3\n"
+            "holdfast-clock 2\nboot b-1\nboot-ns 5000000000\nclock-ns 1800000000000000000\n\
+             date-offset-ms -7\nchecksum e5f52dfb\n"
         );
+        let first = "holdfast-clock 1\nboot b-1\nboot-ns 5000000000\nclock-ns 1800000000000000000\n\
+                     checksum a0bcc0a3\n";
+        let without_offset = Moment { date_offset: DateOffset::NONE, ..MOMENT };
+        assert_eq!(Moment::parse(first, "b-1"), Some(without_offset));
         assert_eq!(Moment::parse(&text, "b-1"), Some(MOMENT));
         assert_eq!(Moment::parse(&text, "b-2"), None);
         for at in 0..text.len() {
@@ -117,7 +140,8 @@ mod tests {
         keep(dir.path(), MOMENT).unwrap();
         if holdfast_os::boot_id().is_some() {
             assert_eq!(read(dir.path()), Some(MOMENT));
-            let later = Moment { boot_ns: MOMENT.boot_ns + 9, clock_ns: MOMENT.clock_ns + 9 };
+            let later =
+                Moment { boot_ns: MOMENT.boot_ns + 9, clock_ns: MOMENT.clock_ns + 9, ..MOMENT };
             keep(dir.path(), later).unwrap();
             assert_eq!(read(dir.path()), Some(MOMENT));
             let moved = Moment { clock_ns: later.clock_ns + MOVED_NS_MIN, ..later };

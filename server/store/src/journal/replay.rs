@@ -12,7 +12,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::host::Alone;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{DateOffset, UnixMillis};
 
 use super::frame::{Fault, FrameReader, records};
 use super::log_file::LogFile;
@@ -20,18 +20,21 @@ use super::manifest::{Location, Manifest};
 use super::origin::Origin;
 use super::repair::cut_off;
 use crate::files;
-use crate::rdb::{self, Expired, Loaded, ReadOptions};
+use crate::rdb::{self, Loaded, ReadOptions};
 
 /// A record with this time contains settings, each as `name value`, instead of changes. They are
 /// the size limits of compact encodings from here on, because the order of a set's members depends
 /// on them.
 pub const SETTINGS_RECORD: UnixMillis = UnixMillis(i64::MIN);
 
-/// In such a record, this name means that the server's clock was set to the time in the value. That
-/// happens only while no live key has an expiry, so a key that has one in the replay had expired by
+/// In such a record, this name has the offset of dates from here on.
+pub const DATE_OFFSET: &str = "date-offset";
+
+/// Releases before 0.9.0 wrote this name when they had set their clock to the time in the value. That
+/// happened only while no live key had an expiry, so a key that has one in the replay had expired by
 /// then. The replay removes such keys: their expiry left no record, and a clock that was set back
 /// would revive them.
-pub const CLOCK_WAS_SET: &str = "clock-was-set";
+const CLOCK_WAS_SET: &str = "clock-was-set";
 
 /// Progress of a replay.
 #[derive(Debug, Clone, Copy, Default)]
@@ -184,11 +187,12 @@ pub fn replay(
 ) -> io::Result<Replayed> {
     let mut told = Replaying::default();
     let mut base_len = 0;
+    engine.keyspace().set_date_offset(DateOffset::NONE);
     if let Some(number) = manifest.base {
         let path = location.dir.join(location.names.base(number));
         let file = open(&path)?;
         base_len = file.metadata()?.len();
-        let options = ReadOptions::new(UnixMillis(i64::MIN), Expired::Kept);
+        let options = ReadOptions::before_records(UnixMillis(i64::MIN));
         let loaded = rdb::read(engine.keyspace(), file, options, |done, loaded| {
             progress(Replaying::of_file(done, loaded));
         });
@@ -343,7 +347,7 @@ impl<'e> Player<'e> {
                 return Err(BAD.to_owned());
             };
             if now == SETTINGS_RECORD {
-                self.set_limit(&args);
+                self.set(&args);
                 continue;
             }
             if db.0 >= self.engine.keyspace().databases() {
@@ -371,7 +375,7 @@ impl<'e> Player<'e> {
             let seed = seed.unwrap_or(0);
             // Version 1 of SET stores a key whose expiry has passed. Clients cannot see that key, but
             // in a replica's journal a renewal may follow, with an earlier time.
-            const { assert!(PROTOCOL == 4, "do commands on strings still store the same otherwise?") };
+            const { assert!(PROTOCOL == 5, "do commands on strings still store the same otherwise?") };
             let protocol = if row.group == Group::String { rules::FIRST } else { PROTOCOL };
             let context = Context { db, seed, touch, protocol, ..Context::at(now, self.sequence) };
             self.engine.keyspace().locks().replay_token(token);
@@ -397,17 +401,19 @@ impl<'e> Player<'e> {
         Ok(())
     }
 
-    fn set_limit(&mut self, args: &[&[u8]]) {
+    fn set(&mut self, args: &[&[u8]]) {
         if let [name, value] = args
             && let Ok(name) = std::str::from_utf8(name)
             && let Some(value) = holdfast_engine::value::integer_text(value)
         {
-            if name == CLOCK_WAS_SET {
-                self.expire_everything();
-                self.last = UnixMillis(value);
-                return;
+            match name {
+                DATE_OFFSET => self.engine.keyspace().set_date_offset(DateOffset(value)),
+                CLOCK_WAS_SET => {
+                    self.expire_everything();
+                    self.last = UnixMillis(value);
+                }
+                _ => _ = self.engine.keyspace().limits().set(name, value),
             }
-            self.engine.keyspace().limits().set(name, value);
         }
     }
 

@@ -7,6 +7,9 @@ pub(super) const MAGIC: &[u8] = b"REDIS";
 /// `Keyspace::placement`.
 pub(super) const AUX_PLACEMENT: &[u8] = b"holdfast-placement";
 
+/// AUX field: the offset by which the writer has made dates of its times, as text. It is missing if that is 0.
+pub(super) const AUX_DATE_OFFSET: &[u8] = b"holdfast-date-offset";
+
 /// AUX field: the token counter and the lock leases. See `Locks::save`.
 pub(super) const AUX_LOCKS: &[u8] = b"holdfast-locks";
 

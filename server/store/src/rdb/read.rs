@@ -12,14 +12,15 @@ use holdfast_engine::dump::{
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
-use holdfast_engine::keyspace::{Keyspace, Marks};
+use holdfast_engine::keyspace::{Keyspace, Locks, Marks};
 use holdfast_engine::record::Record;
 use holdfast_engine::script::{Collision, add_library};
-use holdfast_engine::time::{DbIndex, UnixMillis};
-use holdfast_engine::value::Object;
+use holdfast_engine::time::{Date, DateOffset, DbIndex, UnixMillis};
+use holdfast_engine::value::{Object, integer_text};
 
 use super::fields::{
-    AUX_GROUP_LOCKS, AUX_JOB_DEADLINES, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, AUX_UNCONFIRMED, MAGIC,
+    AUX_DATE_OFFSET, AUX_GROUP_LOCKS, AUX_JOB_DEADLINES, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT,
+    AUX_UNCONFIRMED, MAGIC,
 };
 use super::input::Input;
 
@@ -45,13 +46,29 @@ pub struct ReadOptions {
     pub skips_modules: bool,
     /// Whether the writer is the source of this replica. Its locks and delayed messages stay there.
     pub is_of_source: bool,
+    /// Whether the keyspace takes the writer's offset of dates, and so gets the very times that the writer had.
+    /// Otherwise it converts the file's dates by its own offset.
+    pub continues_clock: bool,
 }
 
 impl ReadOptions {
     /// Reads everything into an empty keyspace.
     #[must_use]
     pub fn new(now: UnixMillis, expired: Expired) -> Self {
-        Self { now, expired, merge: false, skips_modules: false, is_of_source: false }
+        Self {
+            now,
+            expired,
+            merge: false,
+            skips_modules: false,
+            is_of_source: false,
+            continues_clock: false,
+        }
+    }
+
+    /// Reads the snapshot with which a journal or a Raft log begins, whose records have the writer's times.
+    #[must_use]
+    pub fn before_records(now: UnixMillis) -> Self {
+        Self { continues_clock: true, ..Self::new(now, Expired::Kept) }
     }
 }
 
@@ -82,9 +99,9 @@ pub struct Loaded {
     /// Number of locks and delayed messages omitted, see [`ReadOptions::is_of_source`].
     pub left_at_source: u64,
     /// When the last of those locks ends.
-    pub left_locks_end: Option<UnixMillis>,
+    pub left_locks_end: Option<Date>,
     /// When the last of those messages is due.
-    pub left_messages_due: Option<UnixMillis>,
+    pub left_messages_due: Option<Date>,
     /// Names and values of the AUX fields about the file itself.
     pub aux: Vec<(Vec<u8>, Vec<u8>)>,
     /// Descriptions of what could not be loaded.
@@ -112,12 +129,19 @@ impl Loaded {
         let (locks, damaged) = (engine.keyspace().locks(), || {
             std::io::Error::other("the field holdfast-group-locks is not valid")
         });
+        let offset = engine.keyspace().date_offset();
         let token = locks.token();
-        groups.next().map_or(Some(()), |originals| locks.restore(originals)).ok_or_else(damaged)?;
+        groups
+            .next()
+            .map_or(Some(()), |originals| locks.restore(originals, offset))
+            .ok_or_else(damaged)?;
         locks.raise_token(token);
-        groups.try_for_each(|copies| {
+        groups.try_for_each(|dated| {
+            // Between groups, leases have times instead of dates.
+            let copies = Locks::default();
+            copies.restore(dated, offset).ok_or_else(damaged)?;
             let ended = engine
-                .unpack_keys(&[], copies, 0, Context::at(now, 0), &Alone)
+                .unpack_keys(&[], &copies.save(DateOffset::NONE), 0, Context::at(now, 0), &Alone)
                 .map_err(|_| damaged())?;
             // A copy must not bring back an original that has ended.
             ended.into_iter().for_each(|id| engine.keyspace().locks().remove_lease(id));
@@ -199,6 +223,7 @@ fn read_any<'a>(
         loaded: Loaded::default(),
         beside: Beside::default(),
         extras: Extras::default(),
+        offset: keyspace.date_offset(),
         db: DbIndex(0),
         key: None,
         marks: Vec::new(),
@@ -243,6 +268,8 @@ struct Reader<'a, R> {
     loaded: Loaded,
     beside: Beside,
     extras: Extras,
+    /// By which the dates of the file become times.
+    offset: DateOffset,
     db: DbIndex,
     /// The key being read.
     key: Option<Vec<u8>>,
@@ -254,6 +281,7 @@ impl<R: Read> Reader<'_, R> {
         /// Report progress once per this many keys.
         const KEYS_PER_TELL: u64 = 1024;
         let version = self.header()?;
+        self.note_writers_offset(DateOffset::NONE);
         let mut expires_at = None;
         loop {
             match self.source.byte()? {
@@ -266,12 +294,10 @@ impl<R: Read> Reader<'_, R> {
                     }
                     self.source.length()?;
                 }
-                opcode::EXPIRE_MS => {
-                    expires_at = Some(UnixMillis(i64::from_le_bytes(self.source.array()?)));
-                }
+                opcode::EXPIRE_MS => expires_at = Some(self.source.time()?),
                 opcode::EXPIRE_S => {
                     let seconds = i32::from_le_bytes(self.source.array()?);
-                    expires_at = Some(UnixMillis(i64::from(seconds) * 1000));
+                    expires_at = Some(self.offset.time(Date(i64::from(seconds) * 1000)));
                 }
                 opcode::IDLE => drop(self.source.length()?),
                 opcode::FREQ => drop(self.source.byte()?),
@@ -329,6 +355,14 @@ impl<R: Read> Reader<'_, R> {
         }
         progress(self.source.inner().offset(), &self.loaded);
         Ok(())
+    }
+
+    fn note_writers_offset(&mut self, offset: DateOffset) {
+        if self.options.continues_clock {
+            self.keyspace.set_date_offset(offset);
+            self.offset = offset;
+        }
+        self.source.set_dates(self.offset);
     }
 
     fn skip_key_of_module(&mut self) -> Result<(), Failure> {
@@ -431,6 +465,11 @@ impl<R: Read> Reader<'_, R> {
         let value = self.source.string()?;
         match &name[..] {
             AUX_KEYS => self.beside = Beside::read(&value)?,
+            AUX_DATE_OFFSET => {
+                let offset = integer_text(&value)
+                    .ok_or(DumpError::Damaged("the field holdfast-date-offset is not valid"))?;
+                self.note_writers_offset(DateOffset(offset));
+            }
             AUX_LOCK => self.read_lock(&value)?,
             AUX_PLACEMENT => {
                 self.loaded.same_placement = value == self.keyspace.placement().to_le_bytes();
@@ -456,14 +495,14 @@ impl<R: Read> Reader<'_, R> {
                 ))?;
             }
             AUX_JOB_DEADLINES => {
-                let restored = self.keyspace.unconfirmed().restore_deadlines(&value);
+                let restored = self.keyspace.unconfirmed().restore_deadlines(&value, self.offset);
                 restored
                     .ok_or(DumpError::Damaged("the field holdfast-job-deadlines is not valid"))?;
             }
             AUX_LOCKS => {
                 self.keyspace
                     .locks()
-                    .restore(&value)
+                    .restore(&value, self.offset)
                     .ok_or(DumpError::Damaged("the field holdfast-locks is not valid"))?;
             }
             _ => {
@@ -505,7 +544,8 @@ impl<R: Read> Reader<'_, R> {
         {
             // The source sends the entries of its change feeds, which are ordinary streams here.
             stream.feed = None;
-            self.loaded.left_messages_due = self.loaded.left_messages_due.max(stream.last_due());
+            let due = stream.last_due().map(|due| self.offset.date(due));
+            self.loaded.left_messages_due = self.loaded.left_messages_due.max(due);
             self.loaded.left_at_source += stream.delayed.take().map_or(0, |all| all.len() as u64);
         }
         let record = value.into_record(key, expires_at);
@@ -513,10 +553,11 @@ impl<R: Read> Reader<'_, R> {
     }
 
     fn read_lock(&mut self, told: &[u8]) -> Result<(), Failure> {
-        let (record, version) = read_lock(told)?;
+        let (record, version) = read_lock(told, self.offset)?;
         if self.options.is_of_source {
             self.loaded.left_at_source += 1;
-            self.loaded.left_locks_end = self.loaded.left_locks_end.max(record.expires_at());
+            let end = record.expires_at().map(|end| self.offset.date(end));
+            self.loaded.left_locks_end = self.loaded.left_locks_end.max(end);
             return Ok(());
         }
         self.key = Some(record.key().to_vec());

@@ -292,7 +292,12 @@ fn a_stream_that_miscounts_is_loaded_and_corrected() {
         let body = [&bytes[..1], &bytes[3..]].concat();
         let limits = engine.keyspace().limits();
         assert!(
-            holdfast_engine::dump::payload::restore((&body, Default::default()), limits).is_ok()
+            holdfast_engine::dump::payload::restore(
+                (&body, Default::default()),
+                limits,
+                Default::default()
+            )
+            .is_ok()
         );
         // The corrected stream is written correctly.
         run(&engine, 5, &[b"XADD", b"s", b"1-2", b"f", b"x"]);

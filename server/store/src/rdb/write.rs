@@ -10,9 +10,11 @@ use holdfast_engine::dump::record::{Detail, opcode};
 use holdfast_engine::dump::{RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_WRITTEN, Sink, crc64};
 use holdfast_engine::keyspace::{Keyspace, Locks, Snapshot};
 use holdfast_engine::slots::SlotRange;
+use holdfast_engine::time::DateOffset;
 
 use super::fields::{
-    AUX_GROUP_LOCKS, AUX_JOB_DEADLINES, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, AUX_UNCONFIRMED, MAGIC,
+    AUX_DATE_OFFSET, AUX_GROUP_LOCKS, AUX_JOB_DEADLINES, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT,
+    AUX_UNCONFIRMED, MAGIC,
 };
 
 /// Size of a written snapshot.
@@ -65,12 +67,22 @@ fn version_digits(version: u16) -> String {
     format!("{version:04}")
 }
 
-fn head(aux: &[(&[u8], &[u8])], locks: &[u8]) -> Sink {
+/// The field [`AUX_LOCKS`] without leases.
+fn only_token(token: u64) -> Vec<u8> {
+    let locks = Locks::default();
+    locks.raise_token(token);
+    locks.save(DateOffset::NONE)
+}
+
+fn head(aux: &[(&[u8], &[u8])], offset: DateOffset, locks: &[u8]) -> Sink {
     let mut sink = Sink::plain();
     sink.raw(MAGIC);
     sink.raw(version_digits(RDB_VERSION_WRITTEN).as_bytes());
     for (name, value) in aux {
         push_aux(&mut sink, name, value);
+    }
+    if offset != DateOffset::NONE {
+        push_aux(&mut sink, AUX_DATE_OFFSET, offset.0.to_string().as_bytes());
     }
     push_aux(&mut sink, AUX_LOCKS, locks);
     sink
@@ -90,7 +102,7 @@ pub fn write<W: Write>(
     mut progress: impl FnMut(u64) -> io::Result<()>,
 ) -> io::Result<Written> {
     let mut out = Output { inner: out, len: 0, crc: checksum.then_some(0) };
-    let mut sink = head(aux, snapshot.locks());
+    let mut sink = head(aux, snapshot.date_offset(), snapshot.locks());
     if !snapshot.unconfirmed().is_empty() {
         push_aux(&mut sink, AUX_UNCONFIRMED, snapshot.unconfirmed());
     }
@@ -164,7 +176,7 @@ pub fn write_functions<'a>(
     out: impl Write,
 ) -> io::Result<()> {
     let mut out = Output { inner: out, len: 0, crc: Some(0) };
-    let mut sink = head(&[], &Locks::default().save());
+    let mut sink = head(&[], DateOffset::NONE, &only_token(0));
     write_libraries(codes, &mut sink);
     out.flush_sink(&mut sink)?;
     out.end().map(drop)
@@ -211,13 +223,13 @@ pub fn write_part<E>(
 pub struct Joined<W>(Output<W>);
 
 impl<W: Write> Joined<W> {
-    /// Writes the beginning of the file. `locks` is the result of `Locks::save`.
+    /// Writes the beginning of the file. `token` is the counter of fencing tokens.
     ///
     /// # Errors
     /// Errors of `out`.
-    pub fn begin(out: W, aux: &[(&[u8], &[u8])], locks: &[u8]) -> io::Result<Self> {
+    pub fn begin(out: W, aux: &[(&[u8], &[u8])], token: u64) -> io::Result<Self> {
         let mut out = Output { inner: out, len: 0, crc: Some(0) };
-        out.flush_sink(&mut head(aux, locks))?;
+        out.flush_sink(&mut head(aux, DateOffset::NONE, &only_token(token)))?;
         Ok(Self(out))
     }
 
@@ -240,10 +252,8 @@ impl<W: Write> Joined<W> {
     /// # Errors
     /// Errors of the output.
     pub fn raise_token(&mut self, token: u64) -> io::Result<()> {
-        let locks = Locks::default();
-        locks.raise_token(token);
         let mut sink = Sink::plain();
-        push_aux(&mut sink, AUX_LOCKS, &locks.save());
+        push_aux(&mut sink, AUX_LOCKS, &only_token(token));
         self.0.flush_sink(&mut sink)
     }
 

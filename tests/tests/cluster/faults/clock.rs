@@ -12,7 +12,7 @@ use holdfast_tests::groups::Group;
 use holdfast_tests::process::Process;
 use holdfast_tests::progress::key_in;
 use holdfast_tests::rig::Rig;
-use holdfast_tests::server::{Kind, Server, free_port};
+use holdfast_tests::server::free_port;
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::{skip, slow_disk, wall_clock};
 
@@ -318,19 +318,11 @@ fn the_console_shows_a_wrong_clock_while_it_lasts() {
     let Ok(environment) = wall_clock::environment(control.dir()) else {
         return skip::missing_tool("a wrong clock: there is no C compiler");
     };
-    let ports = [free_port(), free_port()];
-    let member = Node::within(&environment, &["--admin-port", &ports[0].to_string()]);
+    let port = free_port();
+    let member = Node::within(&environment, &["--admin-port", &port.to_string()]);
     assert!(!member.client().line("RAFT.CLUSTER INIT").is_any_error());
-    let single =
-        Server::start_in(Kind::Ours, &["--admin-port", &ports[1].to_string()], &environment);
-    // A single server sets its clock if nothing expires by it.
-    for mut client in [member.client(), single.client()] {
-        assert!(client.line("SET key value EX 3600").is_ok());
-    }
     for (shift_s, shown) in [(-7200, "s ahead of the system clock"), (0, r#""wrong_clock":null"#)] {
         wall_clock::set(control.dir(), shift_s);
-        for port in ports {
-            wait_until(shown, || page(port, "/status").contains(shown));
-        }
+        wait_until(shown, || page(port, "/status").contains(shown));
     }
 }

@@ -4,7 +4,7 @@ use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
 use holdfast_engine::handler::CommandTable;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{Date, DbIndex, UnixMillis};
 use holdfast_engine::transaction::{Step, Watch};
 use holdfast_raft::wire::Malformed;
 use smallvec::SmallVec;
@@ -282,7 +282,7 @@ impl<'a> Decoder<'a> {
             0 => None,
             _ => Some(match self.u64()? as i64 {
                 RELATIVE => SourceTime::Relative,
-                ms => SourceTime::After(UnixMillis(ms)),
+                ms => SourceTime::After(Date(ms)),
             }),
         };
         let item = match kind {

@@ -15,12 +15,23 @@ use crate::machine::StateMachine;
 
 /// The index of the entry that this one has the cluster skip.
 pub(crate) fn skips(entry: &Entry) -> Option<u64> {
+    find_proposal(entry, |proposal| match proposal {
+        Proposal::Skip(index) => Some(index),
+        _ => None,
+    })
+}
+
+/// The first result of `pick` for the proposals of an entry.
+pub(crate) fn find_proposal<T>(
+    entry: &Entry,
+    pick: impl Fn(Proposal<'_>) -> Option<T>,
+) -> Option<T> {
     let EntryPayload::Normal(batch) = &entry.payload else { return None };
     let mut decoder = Decoder::new(&batch.0).ok()?.1;
     let _ = decoder.records();
     loop {
-        if let Proposal::Skip(index) = decoder.next().ok()?? {
-            return Some(index);
+        if let Some(picked) = pick(decoder.next().ok()??) {
+            return Some(picked);
         }
     }
 }

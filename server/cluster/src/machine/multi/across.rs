@@ -228,6 +228,7 @@ impl Run<'_> {
             }
             Ok(
                 Action::StepClock
+                | Action::SetDates { .. }
                 | Action::Recover
                 | Action::Versions
                 | Action::Copy { .. }

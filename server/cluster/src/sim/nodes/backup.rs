@@ -10,7 +10,7 @@ use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{LockMode, Plan, View};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{Date, UnixMillis};
 use holdfast_raft::sim::executor::{self, OUTSIDE, below, on, sleep_below};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
@@ -24,7 +24,7 @@ use crate::cluster::Cluster;
 use crate::host::Environment;
 
 struct Chain {
-    time: UnixMillis,
+    time: Date,
     position: Vec<u8>,
     fingerprint: Vec<u8>,
     files: Vec<Vec<u8>>,
@@ -88,7 +88,7 @@ async fn back_up(cluster: Arc<Nodes>, mut end: oneshot::Receiver<()>) -> Vec<Cha
     }
 }
 
-fn restore(chain: &Chain, segments: usize, until: UnixMillis) -> Vec<Arc<Environment>> {
+fn restore(chain: &Chain, segments: usize, until: Date) -> Vec<Arc<Environment>> {
     let process = Arc::new(Process {
         began: (Instant::now(), Arc::default()),
         drift_ppm: 0,
@@ -172,10 +172,9 @@ fn run(seed: u64) -> Counts {
             let mut before = chain.time;
             for (nth, segment) in chain.segments.iter().enumerate() {
                 let time = segment.time.expect("a whole round");
-                let inside =
-                    UnixMillis(before.0 + below(time.ms_since(before).max(1) as u64) as i64);
+                let inside = Date(before.0 + below((time.0 - before.0).max(1) as u64) as i64);
                 if segment.records.windows(4).any(|word| word == b"pile" || word == b"mset") {
-                    [inside, UnixMillis(i64::MAX)]
+                    [inside, Date(i64::MAX)]
                         .into_iter()
                         .for_each(|until| assert_whole(&restore(chain, nth + 1, until)));
                     cluster.count("restores");
@@ -194,7 +193,7 @@ fn run(seed: u64) -> Counts {
             .collect();
         let now = UnixMillis(cluster.node(1).home().clock().0 + 60_000);
         assert_eq!(
-            digest(&restore(last, last.segments.len(), UnixMillis(i64::MAX)), now),
+            digest(&restore(last, last.segments.len(), Date(i64::MAX)), now),
             digest(&live, now)
         );
         cluster.counts().clone()

@@ -11,6 +11,7 @@ mod backup;
 mod clients;
 mod cluster;
 mod copies;
+mod dates;
 mod deposals;
 mod distance;
 mod faults;

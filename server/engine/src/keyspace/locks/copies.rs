@@ -192,6 +192,7 @@ impl Locks {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::time::DateOffset;
     use crate::time::DbIndex;
 
     #[test]
@@ -201,7 +202,7 @@ mod tests {
         let lease = b"\0\0\0\0\0\0\0\0\x01\0\0\0\x07\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\0\0\0\0";
         let assert_read = |parts: &[&[u8]]| {
             let read = Locks::default();
-            assert_eq!(read.restore(&parts.concat()), Some(()));
+            assert_eq!(read.restore(&parts.concat(), DateOffset::NONE), Some(()));
             assert_eq!(read.lease(7, UnixMillis(1)), locks.lease(7, UnixMillis(1)));
         };
         assert_read(&[b"\x01", lease]);
@@ -211,7 +212,7 @@ mod tests {
         assert_read(&[b"\x02", lease, ranges]);
         let current: [&[u8]; 4] = [b"\x03", lease, ranges, b"\0\0\0\0"];
         assert_read(&current);
-        assert_eq!(locks.save(), current.concat());
+        assert_eq!(locks.save(DateOffset::NONE), current.concat());
     }
 
     fn copy(locks: &Locks, id: u64, now_ms: i64) -> bool {
@@ -240,10 +241,12 @@ mod tests {
     #[test]
     fn the_bytes_of_a_lost_lease_are_frozen() {
         let bytes = b"\x03\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\x07\0\0\0\0\0\0\0\x70\xea\0\0\0\0\0\0";
-        assert_eq!(with_one_lost().save(), bytes);
+        assert_eq!(with_one_lost().save(DateOffset::NONE), bytes);
         let read = Locks::default();
-        assert!((0..bytes.len()).all(|len| read.restore(&bytes[..len]).is_none()));
-        assert_eq!(read.restore(bytes), Some(()));
+        assert!(
+            (0..bytes.len()).all(|len| read.restore(&bytes[..len], DateOffset::NONE).is_none())
+        );
+        assert_eq!(read.restore(bytes, DateOffset::NONE), Some(()));
         assert!(!copy(&read, 7, 12));
     }
 }

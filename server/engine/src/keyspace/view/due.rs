@@ -58,7 +58,7 @@ impl View<'_> {
         if self.log().is_none() {
             self.keyspace.tell_expired(self.context.db, record);
         } else if self.tells() && !is_lock(record) {
-            self.told.get_or_insert_default().value(self.context.db, record.key(), None);
+            self.told.get_or_insert_default().removal(self.context.db, record.key());
         }
     }
 

@@ -182,8 +182,8 @@ impl View<'_> {
     ) {
         let PendingEntry { feed, change, text } = entry;
         let Some((entries, _)) = self.peek(&feed.key).and_then(feed_of) else { return };
-        let id =
-            feed::next_id(entries, self.context.now.0.max(0).unsigned_abs(), history).to_bytes();
+        let id = feed::next_id(entries, self.date_of(self.now()).0.max(0).unsigned_abs(), history)
+            .to_bytes();
         let [mut seq, mut len, mut token] = [itoa::Buffer::new(); 3];
         let seq = seq.format(entries.added.wrapping_add(1)).as_bytes();
         let mut args: SmallVec<[&[u8]; 16]> = SmallVec::from_slice(&[
@@ -289,7 +289,7 @@ impl View<'_> {
 
     /// The position at which a new feed begins: after all ids of dropped feeds, whose readers must get `FEEDGAP`.
     fn first_position(&mut self, key: &[u8]) -> StreamId {
-        let by_time = StreamId::new(self.context.now.0.max(0).unsigned_abs(), 0);
+        let by_time = StreamId::new(self.date_of(self.now()).0.max(0).unsigned_abs(), 0);
         let dropped = *self.keyspace.last_dropped_id();
         // No snapshot has that id, so a replay and the other members must learn it from the record.
         if dropped < by_time || !self.host.is_origin() {

@@ -201,7 +201,8 @@ impl<'k> View<'k> {
     /// Those of [`Host::may_grant`](crate::host::Host::may_grant).
     pub fn ask_to_grant(&mut self, grant: Grant<'_>) -> Result<(), CommandError> {
         self.host.may_grant(grant)?;
-        self.withhold(Withheld::Lock(UnixMillis(self.now().0.saturating_add(grant.lifetime_ms))));
+        let end = UnixMillis(self.now().0.saturating_add(grant.lifetime_ms));
+        self.withhold(Withheld::Lock(self.date_of(end)));
         Ok(())
     }
 

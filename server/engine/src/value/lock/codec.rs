@@ -10,7 +10,7 @@
 
 use super::holder::{UNCONFIRMED, marked};
 use super::{Full, Hold, Holder, Lock, Mode, with_hold};
-use crate::time::UnixMillis;
+use crate::time::{Date, DateOffset, UnixMillis};
 use crate::value::Object;
 
 const VERSION: u8 = 2;
@@ -21,7 +21,7 @@ const SHARED: u8 = 1;
 const PERMITS: u8 = 2;
 
 /// Appends a lock whose record expires at `expires_at`.
-pub fn encode(lock: Lock<'_>, expires_at: UnixMillis, out: &mut Vec<u8>) {
+pub fn encode(lock: Lock<'_>, expires_at: UnixMillis, offset: DateOffset, out: &mut Vec<u8>) {
     let (mode, limit) = match lock.mode() {
         Mode::Exclusive => (EXCLUSIVE, 0),
         Mode::Shared => (SHARED, 0),
@@ -35,11 +35,11 @@ pub fn encode(lock: Lock<'_>, expires_at: UnixMillis, out: &mut Vec<u8>) {
     let holders: Vec<Holder<'_>> = lock.holders(expires_at, UnixMillis(i64::MIN)).collect();
     out.extend_from_slice(&[VERSION, mode]);
     out.extend_from_slice(&limit.to_le_bytes());
-    out.extend_from_slice(&delay_until.0.to_le_bytes());
+    out.extend_from_slice(&offset.date(delay_until).0.to_le_bytes());
     out.extend_from_slice(&(holders.len() as u32).to_le_bytes());
     for holder in holders {
         out.extend_from_slice(&marked(holder.token, holder.is_unconfirmed).to_le_bytes());
-        out.extend_from_slice(&holder.expires_at.0.to_le_bytes());
+        out.extend_from_slice(&offset.date(holder.expires_at).0.to_le_bytes());
         out.extend_from_slice(&holder.permits.to_le_bytes());
         out.extend_from_slice(&holder.lease.unwrap_or(0).to_le_bytes());
         out.extend_from_slice(&holder.delay_ms.to_le_bytes());
@@ -53,7 +53,7 @@ pub fn encode(lock: Lock<'_>, expires_at: UnixMillis, out: &mut Vec<u8>) {
 
 /// Decodes a lock and the expiry that its record must have; `None` if the bytes are invalid.
 #[must_use]
-pub fn decode(bytes: &[u8]) -> Option<(Object, UnixMillis)> {
+pub fn decode(bytes: &[u8], offset: DateOffset) -> Option<(Object, UnixMillis)> {
     let mut rest = bytes;
     if !matches!(byte(&mut rest)?, VERSION | ALL_CONFIRMED) {
         return None;
@@ -66,14 +66,14 @@ pub fn decode(bytes: &[u8]) -> Option<(Object, UnixMillis)> {
         PERMITS => Mode::Permits(limit),
         _ => return None,
     };
-    let delay_until = UnixMillis(i64::from_le_bytes(take(&mut rest)?));
+    let delay_until = offset.time(Date(i64::from_le_bytes(take(&mut rest)?)));
     let count = u32::from_le_bytes(take(&mut rest)?);
     let mut holds = Vec::new();
     for _ in 0..count {
-        holds.push(hold(&mut rest)?);
+        holds.push(hold(&mut rest, offset)?);
     }
     let ordered = holds.is_sorted_by(|a: &Hold, b| a.owner < b.owner);
-    let possible = count == 1 || mode != Mode::Exclusive || count == 0 && delay_until.0 > 0;
+    let possible = count == 1 || mode != Mode::Exclusive || count == 0 && delay_until.0 != 0;
     if !rest.is_empty() || !ordered || !possible {
         return None;
     }
@@ -86,12 +86,12 @@ pub fn decode(bytes: &[u8]) -> Option<(Object, UnixMillis)> {
     Some((lock, ends_at))
 }
 
-fn hold(rest: &mut &[u8]) -> Option<Hold> {
+fn hold(rest: &mut &[u8], offset: DateOffset) -> Option<Hold> {
     let token = u64::from_le_bytes(take(rest)?);
     Some(Hold {
         token: token & !UNCONFIRMED,
         is_unconfirmed: token & UNCONFIRMED != 0,
-        expires_at: UnixMillis(i64::from_le_bytes(take(rest)?)),
+        expires_at: offset.time(Date(i64::from_le_bytes(take(rest)?))),
         permits: u32::from_le_bytes(take(rest)?),
         lease: u64::from_le_bytes(take(rest)?),
         delay_ms: i64::from_le_bytes(take(rest)?),

@@ -2,6 +2,7 @@
 
 use super::codec::{decode, encode};
 use super::*;
+use crate::time::DateOffset;
 use crate::value::Object;
 
 const NOW: UnixMillis = UnixMillis(1_000);
@@ -66,12 +67,16 @@ fn bytes_read_back_as_the_same_lock() {
     full.add(Mode::Permits(9), Hold::plain(b"you", 10, until(99)));
     for object in [plain, several] {
         let mut bytes = Vec::new();
-        encode(lock(&object), until(10), &mut bytes);
-        let (read, ends_at) = decode(&bytes).unwrap();
+        encode(lock(&object), until(10), DateOffset::NONE, &mut bytes);
+        let (read, ends_at) = decode(&bytes, DateOffset::NONE).unwrap();
         assert_eq!(read, object);
         assert_eq!(ends_at, if object.encoding() == "holder" { until(10) } else { until(99) });
         for len in 0..bytes.len() {
-            assert!(decode(&bytes[..len]).is_none(), "{len} bytes of {}", bytes.len());
+            assert!(
+                decode(&bytes[..len], DateOffset::NONE).is_none(),
+                "{len} bytes of {}",
+                bytes.len()
+            );
         }
     }
 }
@@ -80,7 +85,7 @@ fn bytes_read_back_as_the_same_lock() {
 fn the_bytes_of_a_lock_are_frozen() {
     let mut bytes = Vec::new();
     let object = exclusive(b"me", 9, UnixMillis(3));
-    encode(lock(&object), UnixMillis(3), &mut bytes);
+    encode(lock(&object), UnixMillis(3), DateOffset::NONE, &mut bytes);
     let expected: Vec<u8> = [
         &[2, 0][..],
         &[0; 4],
@@ -97,9 +102,9 @@ fn the_bytes_of_a_lock_are_frozen() {
     .concat();
     assert_eq!(bytes, expected);
 
-    let (of_version_1, _) = decode(&[&[1], &expected[1..]].concat()).unwrap();
+    let (of_version_1, _) = decode(&[&[1], &expected[1..]].concat(), DateOffset::NONE).unwrap();
     bytes.clear();
-    encode(lock(&of_version_1), UnixMillis(3), &mut bytes);
+    encode(lock(&of_version_1), UnixMillis(3), DateOffset::NONE, &mut bytes);
     assert_eq!(bytes, expected);
 }
 
@@ -107,7 +112,7 @@ fn the_bytes_of_a_lock_are_frozen() {
 fn a_hold_stays_unconfirmed_in_a_snapshot_and_in_the_full_form() {
     let hold = Hold { is_unconfirmed: true, ..Hold::plain(b"me", 9, until(10)) };
     let (object, mut bytes) = (with_hold(Mode::Exclusive, hold.clone()), Vec::new());
-    codec::encode(Lock::of(&object).unwrap(), until(10), &mut bytes);
-    let (mut loaded, _) = codec::decode(&bytes).unwrap();
+    codec::encode(Lock::of(&object).unwrap(), until(10), DateOffset::NONE, &mut bytes);
+    let (mut loaded, _) = codec::decode(&bytes, DateOffset::NONE).unwrap();
     assert_eq!(full_mut(&mut loaded, until(10)).unwrap().holds(), [hold]);
 }

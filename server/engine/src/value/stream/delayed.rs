@@ -15,7 +15,7 @@ use crate::value::estimate::estimated_sum;
 pub struct Delayed {
     /// Fields and values, packed, by the time in ms at which they are due, then by id.
     pub(super) messages: BTreeMap<(u64, StreamId), CowBytes>,
-    /// When a message with an id of the client's choice is due. For others that is the id's `ms`.
+    /// When a message is due whose id has another `ms`: one of the client's choice, or a date with an offset.
     pub(super) chosen: BTreeMap<StreamId, u64>,
     /// The ids of entries that could not keep the id that was answered, by that id.
     pub(super) renamed: BTreeMap<StreamId, StreamId>,

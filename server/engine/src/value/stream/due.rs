@@ -5,7 +5,7 @@ use super::Stream;
 use super::delayed::{Delayed, pack, unpack};
 use super::entries::{BlockLimits, Entries};
 use super::id::StreamId;
-use crate::time::UnixMillis;
+use crate::time::{DateOffset, UnixMillis};
 
 /// The id that a message gets when it is due: the one that was answered, or the next one if the
 /// stream has passed that. `None` if there is none left.
@@ -41,11 +41,12 @@ impl Stream {
         self.first_due().into_iter().chain(forgets_at).min()
     }
 
-    /// Stores a message until it is due. Returns its id: `chosen`, or one whose `ms` is the time at
+    /// Stores a message until it is due. Returns its id: `chosen`, or one whose `ms` is the date at
     /// which it is due. `None` if the id is taken, or if there is none left.
     pub fn delay(
         &mut self,
-        due_ms: u64,
+        due: UnixMillis,
+        offset: DateOffset,
         chosen: Option<StreamId>,
         texts: &[&[u8]],
     ) -> Option<StreamId> {
@@ -54,10 +55,10 @@ impl Stream {
                 let is_taken = self.delayed.as_ref().is_some_and(|delayed| delayed.is_promised(id));
                 Some(id).filter(|id| *id > self.entries.last_id && !is_taken)?
             }
-            None => self.free_id(due_ms)?,
+            None => self.free_id(u64::try_from(offset.date(due).0).unwrap_or(0))?,
         };
         let delayed = self.delayed.get_or_insert_default();
-        delayed.restore(due_ms, id, &pack(texts));
+        delayed.restore(u64::try_from(due.0).unwrap_or(0), id, &pack(texts));
         Some(id)
     }
 

@@ -46,7 +46,7 @@ impl Connection {
         };
         self.scratch.tally.record(&node, entry.id, 0, reply.is_error());
         if node.monitors.any() {
-            node.monitors.show_client(node.now(), &self.session, entry.row, &args);
+            node.monitors.show_client(node.date(), &self.session, entry.row, &args);
         }
         self.reply_in_order(&reply);
         Ok(())

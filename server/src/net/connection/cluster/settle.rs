@@ -235,7 +235,7 @@ impl Connection {
         let Self { node, session, scratch, .. } = self;
         scratch.tally.note(node, &session.client, (entry, &args), took_ns, reply.is_error());
         if node.monitors.any() {
-            node.monitors.show_client(node.now(), session, entry.row, &args);
+            node.monitors.show_client(node.date(), session, entry.row, &args);
         }
         self.answer_in_order(entry, &args, &reply);
         Ok(())

@@ -23,7 +23,7 @@ const VARIABLE: &str = "HOLDFAST_HIDDEN_ARGUMENTS";
 ///
 /// # Errors
 /// If they were copied from the process list. The placeholder would be a password that everybody knows.
-pub(super) fn hide_secrets() -> Result<Vec<OsString>, ConfigError> {
+pub(crate) fn hide_secrets() -> Result<Vec<OsString>, ConfigError> {
     let name = env::args_os().next().unwrap_or_default();
     let listed = listed();
     if recover(&listed).is_none() {
@@ -45,7 +45,7 @@ pub(super) fn hide_secrets() -> Result<Vec<OsString>, ConfigError> {
 }
 
 /// The arguments that the program was given, with their secrets.
-pub(crate) fn arguments() -> impl Iterator<Item = OsString> {
+pub(super) fn arguments() -> impl Iterator<Item = OsString> {
     let listed = listed();
     recover(&listed).unwrap_or(listed).into_iter().map(OsString::from_vec)
 }
