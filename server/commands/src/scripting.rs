@@ -13,9 +13,7 @@ mod request;
 
 use std::sync::Arc;
 
-use holdfast_engine::command::{
-    Access, Args, Begin, Find, Flags, KeySpec, Reach, Scope, ScriptFlags,
-};
+use holdfast_engine::command::{Access, Args, Begin, Find, Flags, KeySpec, Scope, ScriptFlags};
 use holdfast_engine::effects::{Effects, Straying};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::{Command, Runner, ScriptError, ScriptName};
