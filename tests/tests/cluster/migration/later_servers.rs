@@ -8,14 +8,14 @@ use std::process::Command;
 
 use holdfast_engine::dump::crc64;
 use holdfast_tests::client::{Client, encode};
-use holdfast_tests::cluster::{Cluster, Place};
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::feeds::run;
 use holdfast_tests::mock_source::send_as_source;
 use holdfast_tests::server::{Kind, Server, is_available};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
-use crate::operations::upgrade::{make_leader, previous_release};
+use crate::operations::upgrade::mixed_cluster;
 
 /// The fields `a` and `b` in both formats.
 const FIELDS: [&[u8]; 2] =
@@ -94,9 +94,7 @@ fn the_journal_and_a_replica_get_what_any_release_reads() {
 
 #[test]
 fn members_of_both_releases_stay_alike() {
-    let old = Place { program: previous_release(), ..Place::default() };
-    let mut cluster = Cluster::at(&[Place::default(), Place::default(), old], &[]);
-    make_leader(&mut cluster, 0);
+    let mut cluster = mixed_cluster(&[]);
     write(&mut cluster.nodes[1].client());
     cluster.nodes.iter().for_each(|node| assert_written(&mut node.client()));
     cluster.assert_alike();

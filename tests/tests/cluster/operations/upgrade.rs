@@ -114,6 +114,16 @@ pub(crate) fn make_leader(cluster: &mut Cluster, wanted: usize) {
     });
 }
 
+/// Three members, of which the first leads. The last one runs the last release, if that is there. It is the founder,
+/// because a cluster without it would move on to a version that it does not speak.
+pub(crate) fn mixed_cluster(args: &[&str]) -> Cluster {
+    let released = Place { program: previous_release(), ..Place::default() };
+    let mut cluster = Cluster::at(&[released, Place::default(), Place::default()], args);
+    cluster.nodes.rotate_left(1);
+    make_leader(&mut cluster, 0);
+    cluster
+}
+
 #[test]
 fn members_are_upgraded_one_by_one_under_writes() {
     let Some(previous) = previous_release() else { return };
@@ -264,19 +274,22 @@ fn an_upgraded_leader_covers_the_queues_of_libraries_beside_members_of_the_last_
     cluster.assert_alike();
 }
 
-/// Members of one release get the snapshots of a founder of the other, follow it, and then lead it.
-fn join_follow_and_lead(founder: &Place, joiner: &Place, groups: usize) {
+/// Members of one release get the snapshots of a leader of the other, follow it, and then lead it. That leader is the last
+/// of the `founders`.
+fn join_follow_and_lead(founders: &[Place], joiner: &Place, groups: usize) {
     /// More entries than a leader keeps behind a snapshot.
     const ENTRIES: u64 = 4_000;
     let args = ["--raft-snapshot-log-size", "65536"];
-    let mut cluster = Cluster::with_groups(std::slice::from_ref(founder), groups, &args);
+    let mut cluster = Cluster::with_groups(founders, groups, &args);
+    cluster.nodes.reverse();
+    make_leader(&mut cluster, 0);
     let first = &cluster.nodes[0];
     let lease = first.operate("LEASE.GRANT 1000000").int();
     let token =
         first.operate(&format!("LOCK.ACQUIRE lock owner LEASE {lease}")).elements()[0].int();
     let mut client = first.client();
     (0..ENTRIES).for_each(|_| assert!(client.cmd(&["SET", "padding", &"x".repeat(500)]).is_ok()));
-    for _ in 0..2 {
+    while cluster.nodes.len() < 3 {
         let node = Node::at(joiner, &args);
         assert!(!cluster.join(&node).is_any_error());
         node.wait_logged("receiving a snapshot");
@@ -313,8 +326,9 @@ fn join_follow_and_lead(founder: &Place, joiner: &Place, groups: usize) {
 fn mix_in_both_roles(groups: usize) {
     let Some(previous) = previous_release() else { return };
     let previous = Place { program: Some(previous), ..Place::default() };
-    join_follow_and_lead(&previous, &Place::default(), groups);
-    join_follow_and_lead(&Place::default(), &previous, groups);
+    join_follow_and_lead(std::slice::from_ref(&previous), &Place::default(), groups);
+    // Without a member of the last release, the cluster would move on to a version that no such node speaks.
+    join_follow_and_lead(&[previous.clone(), Place::default()], &previous, groups);
 }
 
 #[test]

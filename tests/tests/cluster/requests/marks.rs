@@ -8,7 +8,7 @@ use holdfast_tests::cluster::{Cluster, OUTAGE_ERRORS, Place};
 use holdfast_tests::followers::{SOON, followers, in_one_packet, receive, until_blocked};
 use holdfast_tests::wait::wait_until;
 
-use crate::operations::upgrade::previous_release;
+use crate::operations::upgrade::{make_leader, previous_release};
 
 /// A leader whose followers have just died still runs commands, and their clients wait for its successor.
 const PATIENT: [&str; 4] = ["--raft-election-timeout", "1000", "--raft-wait-timeout", "60000"];
@@ -74,8 +74,10 @@ fn replies_count_towards_the_output_limit_before_their_commit() {
 fn a_blocking_command_works_between_members_of_two_releases() {
     let Some(program) = previous_release() else { return };
     let old = Place { program: Some(program), ..Place::default() };
-    for places in [[old.clone(), Place::default()], [Place::default(), old]] {
-        let cluster = Cluster::at(&places, &PATIENT);
+    for leader in 0..2 {
+        let mut cluster = Cluster::at(&[old.clone(), Place::default()], &PATIENT);
+        cluster.nodes.swap(0, leader);
+        make_leader(&mut cluster, 0);
         let [mut producer, mut worker] = [0, 1].map(|nth| cluster.nodes[nth].client());
         assert!(worker.line("SET text 1").is_ok());
         for job in ["first", "second"] {

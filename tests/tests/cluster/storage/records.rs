@@ -6,25 +6,17 @@
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, encode};
-use holdfast_tests::cluster::{Cluster, Place};
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::feeds::{events, run};
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
 use crate::capacity::memory::{limit, refused};
-use crate::operations::upgrade::{make_leader, previous_release};
+use crate::operations::upgrade::{make_leader, mixed_cluster};
 
 const MIB: usize = 1 << 20;
 const JOURNAL: &[&str] =
     &["--appendonly", "yes", "--appendfsync", "always", "--enable-debug-command", "yes"];
-
-/// Three members, of which the first leads. The last one runs the last release, if that is there.
-fn mixed_cluster(args: &[&str]) -> Cluster {
-    let released = Place { program: previous_release(), ..Place::default() };
-    let mut cluster = Cluster::at(&[Place::default(), Place::default(), released], args);
-    make_leader(&mut cluster, 0);
-    cluster
-}
 
 /// Runs `check` on one server, which then replays its journal, and at the leader of a cluster, which is returned.
 pub(crate) fn in_every_mode(check: impl Fn(&mut Client)) -> Cluster {
