@@ -141,7 +141,9 @@ impl Draft {
     ) -> Result<(), ConfigError> {
         let [name, rest @ ..] = words else { return Ok(()) };
         let mut line = Line { place, text };
-        if secrets::hide(rest) != rest {
+        // The lines of a Sentinel's file can have the passwords of other servers.
+        let is_of_sentinel = name.eq_ignore_ascii_case(b"sentinel") && rest.len() > 1;
+        if is_of_sentinel || secrets::hide(rest) != rest {
             line = line.without_values();
         }
         let rest: Vec<&[u8]> = rest.iter().map(Vec::as_slice).collect();
@@ -233,9 +235,6 @@ impl Draft {
                 let text = format!("loadmodule {}", String::from_utf8_lossy(path));
                 let line = Line { place: line.place.clone(), text };
                 Err(line.error("modules cannot be loaded here: remove the line"))
-            }
-            (b"sentinel", _) => {
-                Err(line.without_values().error("sentinel directive while not in sentinel mode"))
             }
             // Obsolete directives that Redis accepts and ignores.
             (

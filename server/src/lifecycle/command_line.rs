@@ -5,12 +5,13 @@
 //! arguments stay, so that scripts still find a server by its port or its file.
 
 use std::convert::Infallible;
-use std::env;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
+use std::{env, fs};
 
 use holdfast_config::secrets::{self, HIDDEN};
 use holdfast_config::{ConfigError, words};
@@ -26,7 +27,11 @@ const VARIABLE: &str = "HOLDFAST_HIDDEN_ARGUMENTS";
 pub(crate) fn hide_secrets() -> Result<Vec<OsString>, ConfigError> {
     let name = env::args_os().next().unwrap_or_default();
     let listed = listed();
-    if recover(&listed).is_none() {
+    if recover(&listed).is_some() {
+        // The second start was not through a link, whose name `pgrep` and `killall` may look for.
+        let link = Path::new(&name).file_name().unwrap_or_default();
+        let _ = fs::write("/proc/self/comm", link.as_bytes());
+    } else {
         if listed.iter().any(|arg| is_placeholder(arg)) {
             return Err(ConfigError::Usage(format!(
                 "{HIDDEN} stands for a secret in the process list: give the real value"

@@ -33,6 +33,7 @@ fn errors_in_the_configuration_do_not_print_passwords() {
         ("user ann on >sesame +nosuch", "'+nosuch': Unknown command"),
         ("user \"ann on >sesame\"", "can't contain spaces"),
         ("rename-command NOSUCH sesame", "No such command"),
+        ("sentinel auth-pass primary sesame", "sentinel (hidden)"),
         ("loadmodule a.so password sesame", "loadmodule a.so"),
         ("port 6379 requirepass sesame", "wrong number of arguments"),
     ] {
