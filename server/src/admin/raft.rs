@@ -430,7 +430,8 @@ pub(super) fn replication(node: &Node, status: &Status, out: &mut String) {
     super::replication::backlog(node, fed.as_ref(), out);
 }
 
-pub(super) const OPERATOR: Flags = Flags::ADMIN.with(Flags::NOSCRIPT).with(Flags::NO_MULTI);
+pub(super) const OPERATOR: Flags =
+    Flags::ADMIN.with(Flags::NOSCRIPT).with(Flags::NO_MULTI).with(Flags::STALE);
 
 /// The row of the subcommand HELP of a container.
 const fn help_of(container: &'static str) -> Command {

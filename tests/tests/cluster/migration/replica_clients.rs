@@ -90,6 +90,7 @@ fn lose_the_source(nodes: &[SocketAddr]) {
             assert!(client.line(line).is_error(MASTER_DOWN), "{line}");
         }
         assert!(client.line("SET k w").is_error("READONLY"));
+        assert!(!client.line("RAFT.AUTOPILOT RESUME").is_error(MASTER_DOWN));
         assert_eq!(client.info("replication", "master_link_status"), "down");
         let mut run = |call: &str| {
             let script = format!("#!lua flags=no-writes,allow-stale\nreturn redis.call({call})");
