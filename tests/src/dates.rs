@@ -102,9 +102,14 @@ pub fn assert_right(client: &mut Client, prefix: &str) {
 /// Sends FLUSHALL to a server that writes a backup to `url`. Returns the moment before it, once the backup has that.
 ///
 /// # Panics
-/// If the server's log does not give it, or it is not today's.
+/// If the server's log does not give it, or it is not `ahead_s` ahead of the real date.
 #[must_use]
-pub fn flush_and_wait_for_backup(server: &Process, client: &mut Client, url: &str) -> String {
+pub fn flush_and_wait_for_backup(
+    server: &Process,
+    client: &mut Client,
+    url: &str,
+    ahead_s: i64,
+) -> String {
     const ADVICE: &str = "restore with --until ";
     assert!(client.line("FLUSHALL").is_ok());
     server.wait_logged(ADVICE);
@@ -114,7 +119,7 @@ pub fn flush_and_wait_for_backup(server: &Process, client: &mut Client, url: &st
     let mut date = std::process::Command::new("date");
     let seconds = date.args(["-d", &until, "+%s"]).output().expect("the program date").stdout;
     let seconds: i64 = String::from_utf8_lossy(&seconds).trim().parse().expect("seconds");
-    assert!((seconds * 1000 - real_ms()).abs() < TEST_MS, "{until}");
+    assert!(((seconds - ahead_s) * 1000 - real_ms()).abs() < TEST_MS, "{until}");
     wait_until("the backup has the flush", || {
         let listed = program::run(&["--list-backups", url]).stdout;
         String::from_utf8_lossy(&listed).contains(&format!("--until {until}"))

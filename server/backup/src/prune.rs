@@ -12,7 +12,10 @@ use crate::time::Time;
 pub(crate) fn prune(archive: &Archive, oldest: Time, current: SnapshotId) -> Result<(), Error> {
     let (store, all) = (&archive.store, archive.snapshots()?);
     let is_before = |id: &&SnapshotId| id.time <= oldest && **id <= current;
-    let (old, kept) = all.split_at(all.iter().take_while(is_before).count().saturating_sub(1));
+    // A snapshot from a clock that was far ahead goes once a later one is too old.
+    let candidates = all.iter().take_while(|id| is_before(id) || id.time > current.time);
+    let last_before = candidates.enumerate().filter(|(_, id)| is_before(id)).last();
+    let (old, kept) = all.split_at(last_before.map_or(0, |(nth, _)| nth));
     store.delete(old.iter().map(|id| id.name()).collect())?;
     for folder in store.folders(PARTS)?.iter().map(|name| format!("{PARTS}/{name}")) {
         if SnapshotId::of(&folder).is_some_and(|id| id < current && !kept.contains(&id)) {

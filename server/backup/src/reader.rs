@@ -91,6 +91,27 @@ impl Archive {
         )
     }
 
+    /// The newest snapshot whose records reach `time`, and its last segment. After a clock was set back, a later chain
+    /// can begin before an earlier one.
+    fn covering(
+        &self,
+        time: Time,
+        snapshots: &[SnapshotId],
+        latest: SegmentId,
+    ) -> Result<(SnapshotId, SegmentId), Error> {
+        for (nth, &snapshot) in snapshots.iter().rev().filter(|of| of.time <= time).enumerate() {
+            let last = match self.end_after(snapshot, latest) {
+                // The damage of an older chain is not why the moment is missing.
+                Err(error) if nth > 0 && error.is_loss() => continue,
+                last => last?,
+            };
+            if !self.segment(last).is_ok_and(|end| time > end.time.max(snapshot.time)) {
+                return Ok((snapshot, last));
+            }
+        }
+        Err(self.outside(time))
+    }
+
     /// Prepares the restore of a moment, or of the latest state.
     ///
     /// # Errors
@@ -120,17 +141,11 @@ impl Archive {
             }
             latest => latest?,
         };
-        let chosen = |time| {
-            snapshots.iter().rfind(|of| of.time <= time).copied().ok_or_else(|| self.outside(time))
+        let (snapshot, last) = match until {
+            Some(time) => self.covering(time, &snapshots, latest)?,
+            None => (newest, self.end_after(newest, latest)?),
         };
-        let snapshot = until.map_or(Ok(newest), chosen)?;
         let (owner, manifest) = self.read(&snapshot.name())?;
-        let last = self.end_after(snapshot, latest)?;
-        if let Some(time) = until
-            && self.segment(last).is_ok_and(|end| time > end.time.max(snapshot.time))
-        {
-            return Err(self.outside(time));
-        }
         let end = self
             .segment(self.end_after(newest, latest)?)
             .or_else(|_| self.segment(newest.after))?;

@@ -36,6 +36,13 @@ impl DateOffset {
     /// This is over a hundred million years ahead, and leaves room for any offset.
     pub const NEVER_MS: i64 = 1 << 62;
 
+    /// Whether a change between the two corrects a clock that was wrong, rather than one that has drifted or paused.
+    #[must_use]
+    pub fn is_far_from(self, other: Self) -> bool {
+        const NEAR_MS_MAX: u64 = 60_000;
+        self.0.abs_diff(other.0) > NEAR_MS_MAX
+    }
+
     /// The date of a time of the clock.
     #[inline]
     #[must_use]

@@ -107,7 +107,14 @@ fn lines_of(archive: &Archive) -> Done<Vec<String>> {
         return Err(warning.map_or("no snapshot is whole: see --verify-backup".into(), Into::into));
     }
     let flushes = archive.flushes()?.into_iter().filter_map(|flush| {
-        let until = ranges.iter().rfind(|range| range.from < flush.time)?.until.min(flush.before());
+        let earlier = ranges.iter().filter(|range| range.from < flush.time);
+        let covering = earlier.clone().filter(|range| flush.before() <= range.until);
+        if covering.clone().count() > 1 {
+            return Some(format!(
+                "{flush}: two ranges have that time, and --until takes the later one"
+            ));
+        }
+        let until = covering.chain(earlier.rev()).next()?.until.min(flush.before());
         Some(format!("{flush}: the last moment before it is --until {until}"))
     });
     let lines = ranges

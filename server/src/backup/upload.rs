@@ -15,6 +15,8 @@ use holdfast_cluster::Cluster;
 use holdfast_cluster::archive::{Collected, Halt, Snapshots, is_own};
 use holdfast_config::Settings;
 use holdfast_config::settings::path;
+use holdfast_engine::time::DateOffset;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::audit::Audit;
@@ -30,6 +32,8 @@ use crate::task;
 const PRESSING_LEN: usize = 6 << 20;
 /// How long the end of a server waits for its last records.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
+/// After dates were set, nothing is pruned for this long. A clock that is briefly far ahead would make everything old.
+const PRUNING_PAUSE: Duration = Duration::from_secs(3600);
 const START_RETRY: Duration = Duration::from_secs(10);
 
 fn text(bytes: &[u8]) -> String {
@@ -97,7 +101,8 @@ fn write(node: &Arc<Node>, url: &str, runtime: &Handle) -> Result<std::convert::
         Some(cluster) => Feed::Cluster(cluster, runtime),
         None => Feed::Journal(Journaled::new(node), journal::owner(node)?),
     };
-    let (archive, server) = (archive(&node.settings, url)?, Server { node, feed });
+    let archive = archive(&node.settings, url)?;
+    let server = Server { node, feed, dates: Mutex::new((node.date_offset(), None)) };
     let mut audit = Audit::default();
     loop {
         back_up(&archive, &server, &node.backup.status);
@@ -134,6 +139,18 @@ enum Feed<'a> {
 struct Server<'a> {
     node: &'a Node,
     feed: Feed<'a>,
+    /// The last offset of dates that was seen, and when it has changed.
+    dates: Mutex<(DateOffset, Option<Instant>)>,
+}
+
+impl Server<'_> {
+    fn has_settled_dates(&self) -> bool {
+        let (offset, set_at) = &mut *self.dates.lock();
+        if std::mem::replace(offset, self.node.date_offset()).is_far_from(*offset) {
+            *set_at = Some(Instant::now());
+        }
+        set_at.is_none_or(|at| at.elapsed() > PRUNING_PAUSE)
+    }
 }
 
 /// The snapshot of one group.
@@ -207,6 +224,8 @@ impl Source for Server<'_> {
         let [lag, interval, retention] =
             [settings.backup_lag_s(), settings.backup_interval_s(), settings.backup_retention_s()]
                 .map(Duration::from_secs);
+        // No retention keeps everything.
+        let retention = if self.has_settled_dates() { retention } else { Duration::ZERO };
         Schedule { lag, interval, retention }
     }
 

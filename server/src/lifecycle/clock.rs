@@ -2,12 +2,18 @@
 
 use std::sync::Arc;
 
-use holdfast_engine::time::DateOffset;
+use holdfast_engine::CommandError;
+use holdfast_engine::context::Context;
+use holdfast_engine::effects::{Effects, EventClass};
+use holdfast_engine::host::Alone;
+use holdfast_engine::time::{DateOffset, UnixMillis};
+use holdfast_engine::value::lock;
 use holdfast_raft::runtime::threads::run_long;
 use holdfast_store::clock::kept;
 
 use super::lost_locks;
 use crate::node::Node;
+use crate::observe::Counter;
 use crate::route::live::Live;
 
 /// Dates that are this far from wall time are corrected at once. A smaller gap is closed by slewing.
@@ -48,6 +54,39 @@ pub fn correct_dates(node: &Arc<Node>) {
         false => "The cluster's dates follow the system clocks of most members",
     };
     tracing::warn!("The system clock was set {direction} by {} ms. {effect}", behind_ms.abs());
+}
+
+/// Gives the journal the time whenever something has expired, because a reboot at an earlier date could otherwise bring
+/// that back. `expired` is the count at the last call. Must be called periodically.
+pub fn record_expiries(node: &Node, expired: &mut u64) {
+    let stats = &node.observe.stats;
+    let count = stats.get(Counter::ExpiredKeys) + stats.get(Counter::ExpiredFields);
+    if std::mem::replace(expired, count) != count && node.replica.log_time().is_none() {
+        node.persist.record_clock(node.now());
+    }
+}
+
+/// Continues the clock of the journal that was just replayed, whose latest record is of `last`. Returns whether the
+/// journal still gives this data, and can go on.
+///
+/// A machine that has once booted far ahead may do so each time, as with a hardware clock in local time. Its reboots then
+/// do not count against native locks, as the outages of a cluster do not.
+///
+/// # Errors
+/// If the shards cannot be locked.
+pub(super) fn continue_journal(node: &Arc<Node>, last: UnixMillis) -> Result<bool, CommandError> {
+    let (keyspace, offset) = (node.replica.engine.keyspace(), node.date_offset());
+    node.clock.continue_journal(offset, last);
+    let was_ahead = offset.0 < 0 && offset.is_far_from(DateOffset::NONE);
+    let has_locks = lock::count() > 0 || keyspace.locks().lease_count() > 0;
+    // A journal without records does not tell when its locks were last held.
+    let is_lengthened = was_ahead && has_locks && last.0 > 0 && !node.clock.is_resumed();
+    if is_lengthened && node.replica.log_time().is_none() {
+        let (context, effects) = (Context::at(last, 0), &mut Effects::new(EventClass::NONE));
+        keyspace.lengthen_locks(node.now().ms_since(last), context, &Alone, effects)?;
+        return Ok(false);
+    }
+    Ok(true)
 }
 
 /// Saves the clock if there is a journal, because its records use this clock. Must be called

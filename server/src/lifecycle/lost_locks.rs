@@ -113,17 +113,17 @@ fn set_here(node: &Node, end_ms: u64) -> Result<(), CommandError> {
     shared_settings::set(node, &[SETTING.as_bytes(), end.as_bytes()], Origin::Local).map(drop)
 }
 
-/// Keeps what is left of a single server's wait, if dates that are about to be set ahead by `ahead_ms` would end it.
-pub(super) fn outlast_correction(node: &Node, ahead_ms: i64) {
-    let Ok(ahead_ms) = u64::try_from(ahead_ms) else { return };
+/// Keeps what is left of a single server's wait, whose dates are about to be set by `by_ms`.
+pub(super) fn outlast_correction(node: &Node, by_ms: i64) {
     let end_ms = node.settings.lost_locks_end_ms();
-    let left_ms = end_ms.saturating_sub(node.clock.date_ms());
+    // A wait that has ended moves only if the new date would make it begin again.
+    let is_moved = end_ms > node.clock.date_ms().saturating_add_signed(by_ms.min(0));
     // A replica has the dates of its source, which were right all along.
-    if (1..=ahead_ms).contains(&left_ms)
+    if is_moved
         && !node.source.is_set()
-        && let Err(error) = set_here(node, end_ms + ahead_ms)
+        && let Err(error) = set_here(node, end_ms.saturating_add_signed(by_ms).max(1))
     {
-        tracing::warn!("the quarantine of locks ends early: {error}");
+        tracing::warn!("the end of the quarantine of locks moves with the system clock: {error}");
     }
 }
 

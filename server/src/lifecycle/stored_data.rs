@@ -12,7 +12,7 @@ use holdfast_store::load::Survey;
 use holdfast_store::sharing::keeps_data;
 
 use super::saves::on_failure;
-use super::{ignored_files, import, limits, redis_aof};
+use super::{clock, ignored_files, import, limits, redis_aof};
 use crate::node::Node;
 use crate::route::live::Live;
 
@@ -61,10 +61,7 @@ pub(crate) fn load(node: &Arc<Node>) -> io::Result<()> {
     let dump_digest = choice.is_err().then(|| dump_digest(node, now)).transpose()?;
     let mut replayed = None;
     match (source, &redis) {
-        (Source::Journal, _) => {
-            let journal = replayed.insert(persist.load_journal(engine)?);
-            node.clock.continue_journal(node.date_offset(), journal.last);
-        }
+        (Source::Journal, _) => replayed = Some(persist.load_journal(engine)?),
         (Source::Dump, _) if import::is_needed(node) => import::load_core(node)?,
         (Source::Dump, _) => persist.load_dump(engine, now)?,
         (Source::RedisAof, Some(files)) => redis_aof::load(node, files)?,
@@ -72,6 +69,11 @@ pub(crate) fn load(node: &Arc<Node>) -> io::Result<()> {
     }
     if dump_digest.is_some_and(|digest| digest != engine.keyspace().content_digest(now)) {
         return Err(refusal(node, source, redis.as_ref()));
+    }
+    if let Some(journal) = &replayed
+        && !clock::continue_journal(node, journal.last).map_err(io::Error::other)?
+    {
+        replayed = None;
     }
     // Replaying a journal sets the limits of the time when it was written.
     limits::hand_over(node, &node.settings);

@@ -61,6 +61,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
     let mut next_round = Instant::now();
     let (mut next_tidy, mut next_shrink) = (next_round + TIDY_EVERY, next_round + SHRINK_EVERY);
     let mut clock_watch = ClockWatch::default();
+    let mut expired = 0;
     let deletions = Arc::default();
     let mut excess = Excess::default();
     let (mut next_ping, mut pressure) = (next_round, 1);
@@ -106,6 +107,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
             tidy(&node);
             node.clients.measure_buffers();
             clock::correct_dates(&node);
+            clock::record_expiries(&node, &mut expired);
             clock_watch.look(&node);
         }
         if is_shrinking {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use holdfast_cluster::entry::batch::Items;
 use holdfast_engine::command::Args;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{Date, DbIndex};
+use holdfast_engine::time::{Date, DateOffset, DbIndex};
 use holdfast_resp::CommandReader;
 
 use super::apply::Applier;
@@ -44,6 +44,8 @@ pub(super) struct Stream {
     position: Option<Position>,
     /// Whether the position in the log of a cluster is not valid.
     differs: bool,
+    /// The offset by which the source's dates have become the expiries here.
+    date_offset: DateOffset,
     /// When the changes in the input were made.
     time: SourceTime,
     /// When the last read found everything that the source had sent; `None` if it did not.
@@ -63,6 +65,7 @@ impl Stream {
             applier: Applier::new(node, address, DbIndex(0)),
             position: None,
             differs: false,
+            date_offset: node.date_offset(),
             time: SourceTime::Relative,
             all_arrived_at: None,
             queued_len: 0,
@@ -101,6 +104,7 @@ impl Stream {
         node.source.update(self.turn, |link| link.may_take_over = false);
         self.position = None;
         self.differs = true;
+        self.date_offset = node.date_offset();
     }
 
     /// Begins after a snapshot.
@@ -136,6 +140,9 @@ impl Stream {
         });
         let mut told = Instant::now();
         loop {
+            if node.date_offset().is_far_from(self.date_offset) {
+                return Failure::Differs("this server's dates were corrected".to_owned());
+            }
             let applied = node.source.apply(self.turn, || self.apply_some(node, wire));
             let all = match applied {
                 None => return Failure::Replaced,

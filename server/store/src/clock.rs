@@ -101,7 +101,6 @@ pub struct Clock {
     /// The counter's value when the clock was created.
     origin: u64,
     slew: Mutex<SlewClock>,
-    /// Whether it continues the clock of an earlier process.
     is_resumed: bool,
     date_offset_ms: AtomicI64,
     /// Server time minus counter time, in nanoseconds, wrapping.
@@ -237,6 +236,12 @@ impl Clock {
         let (_, boot, wall) = readings(|| self.counted_ns());
         slew.update(boot, self.aim_ns(wall));
         slew.offset_ns() / MILLI_NS
+    }
+
+    /// Whether it continues the clock of an earlier process, and so owes nothing to wall time.
+    #[must_use]
+    pub fn is_resumed(&self) -> bool {
+        self.is_resumed
     }
 
     /// Becomes the clock of a journal that has this offset of dates, and whose latest record is of `last`.

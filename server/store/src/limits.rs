@@ -3,9 +3,9 @@
 use holdfast_engine::context::Touch;
 use holdfast_engine::dump::journal::{Call, Changes};
 use holdfast_engine::engine::Engine;
-use holdfast_engine::time::{DateOffset, DbIndex};
+use holdfast_engine::time::DbIndex;
 
-use super::journal::{DATE_OFFSET, Journal, SETTINGS_RECORD};
+use super::journal::{Journal, SETTINGS_RECORD};
 
 /// Records the size limits of compact encodings, so that replay chooses the same encodings.
 pub(super) fn append_limits(journal: &Journal, engine: &Engine) {
@@ -14,10 +14,10 @@ pub(super) fn append_limits(journal: &Journal, engine: &Engine) {
     journal.append(&mut |out| changes.write(SETTINGS_RECORD, out));
 }
 
-/// Records the offset of dates. Call it while no command runs.
-pub(super) fn append_date_offset(journal: &Journal, offset: DateOffset) {
+/// Records one value of the server's clock.
+pub(super) fn append_setting(journal: &Journal, name: &str, value: i64) {
     let mut changes = Changes::default();
-    push_setting(&mut changes, DATE_OFFSET, offset.0);
+    push_setting(&mut changes, name, value);
     journal.append(&mut |out| changes.write(SETTINGS_RECORD, out));
 }
 

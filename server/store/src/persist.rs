@@ -10,15 +10,16 @@ use holdfast_config::Settings;
 use holdfast_config::settings::{FsyncPolicy, path};
 use holdfast_engine::CommandError;
 use holdfast_engine::engine::Engine;
-use holdfast_engine::time::DateOffset;
+use holdfast_engine::time::{DateOffset, UnixMillis};
 use parking_lot::Mutex;
 
 use super::FollowedDir;
 use super::claim::Claims;
 use super::dumps::KnownFiles;
 use super::durations::Durations;
+use super::journal::{CLOCK, DATE_OFFSET};
 use super::journal::{Journal, Location, Names, Policy};
-use super::limits::{append_date_offset, append_limits};
+use super::limits::{append_limits, append_setting};
 use super::sharing;
 
 /// A job that writes a snapshot. At most one runs at a time.
@@ -460,7 +461,14 @@ impl Persist {
     /// Records the offset of dates. Call it while no command runs.
     pub fn record_date_offset(&self, offset: DateOffset) {
         if self.journal.is_on() {
-            append_date_offset(&self.journal, offset);
+            append_setting(&self.journal, DATE_OFFSET, offset.0);
+        }
+    }
+
+    /// Records that the clock has reached `now`, so that it does not begin earlier after a reboot.
+    pub fn record_clock(&self, now: UnixMillis) {
+        if self.journal.is_on() {
+            append_setting(&self.journal, CLOCK, now.0);
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::dates::{self, TWO_HOURS_S};
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{self, Kind, Server};
@@ -11,16 +12,26 @@ use holdfast_tests::{program, wall_clock};
 
 const JOURNAL: [&str; 2] = ["--appendonly", "yes"];
 
+/// Starts a server on a wall clock that is this far ahead. Also returns what sets that clock.
+fn start_wrong(wrong_s: i64, args: &[&str]) -> (Process, Server) {
+    let clock = Process::new("the wall clock");
+    let environment = wall_clock::environment(clock.dir()).unwrap();
+    wall_clock::set(clock.dir(), wrong_s);
+    let server = Server::start_in(Kind::Ours, args, &environment);
+    (clock, server)
+}
+
+fn correct(clock: &Process, server: &Server) {
+    wall_clock::set(clock.dir(), 0);
+    dates::wait_until_right(&mut server.client());
+}
+
 /// Calls `check` with a server whose clock was two hours ahead, and then with one whose clock was behind.
 fn after_a_correction(args: &[&str], check: impl Fn(Server)) {
     for wrong_s in [TWO_HOURS_S, -TWO_HOURS_S] {
-        let clock = Process::new("the wall clock");
-        let environment = wall_clock::environment(clock.dir()).unwrap();
-        wall_clock::set(clock.dir(), wrong_s);
-        let server = Server::start_in(Kind::Ours, args, &environment);
+        let (clock, server) = start_wrong(wrong_s, args);
         dates::write_deadlines(&mut server.client());
-        wall_clock::set(clock.dir(), 0);
-        dates::wait_until_right(&mut server.client());
+        correct(&clock, &server);
         assert_all_is_right(&server);
         check(server);
     }
@@ -105,38 +116,138 @@ fn replicas_get_dates_and_a_source_is_read_by_them() {
     });
 }
 
+/// A server with a backup at the returned URL, which has a snapshot.
+fn start_with_backup(wrong_s: i64, store: &Process) -> (Process, Server, String) {
+    let url = format!("file://{}/backup", store.dir().display());
+    let backup = ["--backup-url", &url, "--backup-lag", "1", "--backup-retention", "600"];
+    let (clock, server) = start_wrong(wrong_s, &[&JOURNAL[..], &backup].concat());
+    wait_for_snapshots(&server, 1);
+    (clock, server, url)
+}
+
+fn wait_for_snapshots(server: &Server, count: usize) {
+    wait_until("a chain has begun", || {
+        server.log().matches("the backup has a snapshot").count() == count
+    });
+}
+
 #[test]
 fn a_backup_is_restored_by_real_dates() {
     for wrong_s in [TWO_HOURS_S, -TWO_HOURS_S] {
-        let store = Process::new("the store and the wall clock");
-        let environment = wall_clock::environment(store.dir()).unwrap();
-        wall_clock::set(store.dir(), wrong_s);
-        let url = format!("file://{}/backup", store.dir().display());
-        let args = [&JOURNAL[..], &["--backup-url", &url, "--backup-lag", "1"]].concat();
-        let server = Server::start_in(Kind::Ours, &args, &environment);
+        let store = Process::new("the store");
+        let (clock, server, url) = start_with_backup(wrong_s, &store);
         dates::write_deadlines(&mut server.client());
-        server.wait_logged("the backup has a snapshot");
-        wall_clock::set(store.dir(), 0);
-        dates::wait_until_right(&mut server.client());
-        wait_until("a new chain has begun", || {
-            server.log().matches("the backup has a snapshot").count() == 2
-        });
-        let until = dates::flush_and_wait_for_backup(&server, &mut server.client(), &url);
+        correct(&clock, &server);
+        wait_for_snapshots(&server, 2);
+        let until = dates::flush_and_wait_for_backup(&server, &mut server.client(), &url, 0);
         dates::assert_deadlines_stay(&mut program::restored(&[&url, "--until", &until]).client());
     }
 }
 
 #[test]
-fn no_key_comes_back_after_a_reboot_at_an_earlier_date() {
-    let clock = Process::new("the wall clock");
-    let environment = wall_clock::environment(clock.dir()).unwrap();
-    wall_clock::set(clock.dir(), TWO_HOURS_S);
-    let mut server = Server::start_in(Kind::Ours, &JOURNAL, &environment);
-    dates::write_deadlines(&mut server.client());
-    assert!(server.client().line("SET last v").is_ok());
-    server.crash();
-    forget_clock(&server);
-    wall_clock::set(clock.dir(), 0);
-    server.start_again(&JOURNAL).unwrap();
-    assert_all_is_right(&server);
+fn a_moment_before_the_clock_was_set_ahead_and_back_is_still_restored() {
+    let store = Process::new("the store");
+    let (clock, server, url) = start_with_backup(TWO_HOURS_S, &store);
+    assert!(server.client().line("SET precious v").is_ok());
+    let until = dates::flush_and_wait_for_backup(&server, &mut server.client(), &url, TWO_HOURS_S);
+    for (nth, ahead_s) in [2 * TWO_HOURS_S, 3 * TWO_HOURS_S, 0].into_iter().enumerate() {
+        wall_clock::set(clock.dir(), ahead_s);
+        wait_for_snapshots(&server, nth + 2);
+    }
+    let listed = program::run(&["--list-backups", &url]).stdout;
+    assert!(String::from_utf8_lossy(&listed).contains(&format!("--until {until}")));
+    let restored = program::restored(&[&url, "--until", &until]);
+    assert_eq!(restored.client().line("GET precious").text(), "v");
+}
+
+/// A hardware clock in local time makes a machine boot with the same error each time.
+#[test]
+fn a_reboot_with_the_old_error_frees_no_lock_and_brings_no_key_back() {
+    for wrong_s in [TWO_HOURS_S, -TWO_HOURS_S] {
+        let (clock, mut server) = start_wrong(wrong_s, &JOURNAL);
+        correct(&clock, &server);
+        let mut client = server.client();
+        assert!(!client.line("LOCK.ACQUIRE lock first 600000").is_any_error());
+        assert!(client.line("SET gone v PX 500").is_ok());
+        let written = client.info("persistence", "aof_current_size");
+        wait_until("the journal has the time of the expiry", || {
+            client.info("persistence", "aof_current_size") != written
+        });
+        // The last start replays what the reboot has made of the locks.
+        for is_reboot in [true, false] {
+            server.crash();
+            if is_reboot {
+                forget_clock(&server);
+                wall_clock::set(clock.dir(), wrong_s);
+            }
+            server.start_again(&JOURNAL).unwrap();
+            assert_eq!(server.client().line("EXISTS gone").int(), 0, "{wrong_s}");
+            assert!(server.client().line("LOCK.ACQUIRE lock second 1").is_nil(), "{wrong_s}");
+        }
+    }
+}
+
+#[test]
+fn a_replica_gets_its_keys_again_once_either_side_was_corrected() {
+    for wrong_s in [TWO_HOURS_S, -TWO_HOURS_S] {
+        for is_source_wrong in [true, false] {
+            let (clock, wrong) = start_wrong(wrong_s, &["--repl-ping-replica-period", "1"]);
+            let right = Server::start(Kind::Ours, &["--repl-ping-replica-period", "1"]);
+            let (source, replica) =
+                if is_source_wrong { (&wrong, &right) } else { (&right, &wrong) };
+            assert!(source.client().line("SET key v EX 1800").is_ok());
+            let mut reader = replica.client();
+            assert!(reader.line(&format!("REPLICAOF 127.0.0.1 {}", source.addr().port())).is_ok());
+            wait_until("the link is up", || {
+                reader.info("replication", "master_link_status") == "up"
+            });
+            correct(&clock, &wrong);
+            wait_until("the TTL is right", || {
+                reader
+                    .line("TTL key")
+                    .text()
+                    .parse()
+                    .is_ok_and(|ttl: i64| (1200..=1803).contains(&ttl))
+            });
+        }
+    }
+}
+
+#[test]
+fn the_wait_for_lost_locks_keeps_its_length() {
+    for wrong_s in [TWO_HOURS_S, -TWO_HOURS_S] {
+        let (clock, mut server) = start_wrong(wrong_s, &JOURNAL);
+        server.crash();
+        let end_ms = dates::real_ms() + (wrong_s + 1800) * 1000;
+        fs::write(
+            server.dir().join("holdfast-lost-locks"),
+            format!("holdfast-lost-locks 1\n{end_ms} 0"),
+        )
+        .unwrap();
+        server.start_again(&JOURNAL).unwrap();
+        correct(&clock, &server);
+        wait_until("about as much is left", || {
+            let refusal = server.client().line("LOCK.ACQUIRE lock owner 1").text();
+            let left_ms: i64 = refusal.split(' ').nth(1).expect(&refusal).parse().unwrap();
+            (1_200_000..=1_803_000).contains(&left_ms)
+        });
+    }
+}
+
+#[test]
+fn an_empty_server_whose_clock_was_corrected_can_found_a_cluster_or_join_one() {
+    let mut cluster = Cluster::form((0..2).map(|_| {
+        let (clock, mut server) = start_wrong(TWO_HOURS_S, &JOURNAL);
+        correct(&clock, &server);
+        assert_eq!(server.stop(), Some(0));
+        let mut node = Node::new(&[]);
+        node.kill();
+        let journal = "appendonlydir";
+        let _ = fs::remove_dir_all(node.dir().join(journal));
+        fs::rename(server.dir().join(journal), node.dir().join(journal)).unwrap();
+        node.start();
+        node
+    }));
+    cluster.nodes.iter().for_each(|node| dates::assert_right(&mut node.client(), ""));
+    cluster.assert_alike();
 }

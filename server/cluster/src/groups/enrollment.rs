@@ -10,6 +10,8 @@ use std::sync::atomic::Ordering::Release;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use holdfast_engine::context::Context;
+use holdfast_engine::time::DateOffset;
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::runtime::notices::warn;
@@ -184,6 +186,8 @@ impl Enrollment {
                 self.home
                     .applied()
                     .move_on(now_us, |place| place.sequence = SEQUENCE_START_WITH_DATA);
+            } else {
+                self.forget_date_offset()?;
             }
             identity.save(dir).map_err(|error| refused(format!("{}: {error}", dir.display())))?;
             self.run(&identity).await.map_err(refused)?;
@@ -203,6 +207,18 @@ impl Enrollment {
             tracing::info!("founded the cluster {:016x} as node 1", identity.cluster);
             Ok(identity.cluster)
         })
+    }
+
+    /// Drops the offset of dates that an empty journal has left, because a log begins without one. Keys that have
+    /// expired go with it, or they could come back.
+    fn forget_date_offset(&self) -> Result<(), OperationError> {
+        let keyspace = self.home.engine().keyspace();
+        if keyspace.date_offset() != DateOffset::NONE {
+            let empty = keyspace.stage();
+            empty.set_date_offset(DateOffset::NONE);
+            keyspace.take_over(&empty, Context::at(self.home.clock(), 0)).map_err(refused)?;
+        }
+        Ok(())
     }
 
     /// The addresses at which this node is now.
@@ -357,6 +373,7 @@ impl Enrollment {
             };
             identity.save(dir).map_err(failed)?;
             if self.home.running().is_none() {
+                self.forget_date_offset()?;
                 self.run(&identity).await.map_err(refused)?;
             }
             connection.writer.send(msg::READY, |_| {}).await.map_err(failed)?;

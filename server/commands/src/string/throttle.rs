@@ -9,9 +9,9 @@ use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::integer;
 use holdfast_engine::keyspace::View;
-use holdfast_engine::record::StringValue;
+use holdfast_engine::record::{Record, StringValue};
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{DateOffset, UnixMillis};
 
 use super::basic::string_bytes;
 
@@ -59,6 +59,20 @@ fn seconds(ns: i128) -> Reply {
     Reply::Integer(i64::try_from(seconds).unwrap_or(i64::MAX))
 }
 
+/// The time of arrival that a key has, on the clock by which it expires.
+///
+/// The value is a date, so that it also holds on other servers. It may be from before a correction of dates, whereas the
+/// key's expiry, which is that time rounded up, has not moved.
+fn stored_arrival_ns(record: &Record, offset: DateOffset) -> Result<i128, CommandError> {
+    let date_ns = i128::from(integer(string_bytes(record, &mut itoa::Buffer::new())?)?);
+    Ok(match record.own_expiry() {
+        Some(at) if offset != DateOffset::NONE => {
+            i128::from(at.0) * NS_PER_MS - (-date_ns).rem_euclid(NS_PER_MS)
+        }
+        _ => date_ns - i128::from(offset.0) * NS_PER_MS,
+    })
+}
+
 /// `CL.THROTTLE key max_burst count period [quantity]`: five integers. Whether the action is
 /// limited (1) or allowed (0); the limit, `max_burst` + 1; what remains of it; seconds until a
 /// retry may succeed, -1 if the action was allowed or can never be; seconds until all of the limit
@@ -73,7 +87,7 @@ fn throttle(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comma
     let limit = Limit::parse(&args[2..])?;
     let now_ns = i128::from(view.now().0) * NS_PER_MS;
     let arrival_ns = match view.uncounted(|view| view.get(key)) {
-        Some(record) => i128::from(integer(string_bytes(record, &mut itoa::Buffer::new())?)?),
+        Some(record) => stored_arrival_ns(record, view.date_offset())?,
         None => now_ns,
     };
     let arrival_ns = now_ns.max(arrival_ns);
@@ -85,7 +99,8 @@ fn throttle(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comma
     let is_limited = early_ns > 0;
     let reset_ns = if is_limited { arrival_ns - now_ns } else { next_ns - now_ns };
     if !is_limited && limit.quantity > 0 {
-        let next = i64::try_from(next_ns).map_err(|_| TOO_LARGE)?;
+        let next = i64::try_from(next_ns + i128::from(view.date_offset().0) * NS_PER_MS)
+            .map_err(|_| TOO_LARGE)?;
         let expires_at = UnixMillis(((next_ns + NS_PER_MS - 1) / NS_PER_MS) as i64);
         view.set_string(key, StringValue::Integer(next), Some(expires_at), effects);
         effects.changed(1);

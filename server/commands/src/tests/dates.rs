@@ -51,6 +51,9 @@ const LINES: &[&str] = &[
     "XPENDING x g - + 10",
     "XINFO STREAM x FULL",
     "LOCK.ACQUIRE lock owner 60000",
+    "CL.THROTTLE rate 9 7 600 5",
+    "CL.THROTTLE rate 9 7 600 4",
+    "GET rate",
 ];
 
 #[derive(Default)]
@@ -125,7 +128,9 @@ fn replies_payloads_and_replicas_have_dates_whatever_the_clock_shows() {
 fn a_correction_changes_dates_and_no_time_to_live() {
     let mut bench = Bench::new();
     bench.check(&[("SET k v PX 1000", "OK"), ("XADD x DELAY 1000 * f v", "\"1700000001000-0\"")]);
+    bench.check(&[("CL.THROTTLE rate 9 10 600 5", "[0 10 5 -1 300]")]);
     bench.engine.keyspace().set_date_offset(DateOffset(HOURS_MS));
+    bench.check(&[("CL.THROTTLE rate 9 10 600", "[0 10 4 -1 360]")]);
     bench.check(&[("PTTL k", "1000"), ("PEXPIRETIME k", "1700007201000"), ("XRANGE x - +", "[]")]);
     bench.pass_ms(1000);
     bench.engine.keyspace().set_date_offset(DateOffset(-HOURS_MS));

@@ -24,7 +24,11 @@ impl Keyspace {
 
     /// Sets that offset. No command may be writing: call it while loading, or within [`Keyspace::at_rest`].
     pub fn set_date_offset(&self, offset: DateOffset) {
-        self.date_offset_ms.store(offset.0, Relaxed);
+        let before = DateOffset(self.date_offset_ms.swap(offset.0, Relaxed));
+        if self.has_replicas() && offset.is_far_from(before) {
+            // They have the wrong dates of all expiries.
+            self.restart_replicas();
+        }
     }
 
     /// Lets every lock and lease that is held at `context.now` end later, because the clock of a cluster

@@ -16,7 +16,7 @@ use crate::effects::{Audience, Effects, EventClass, Notice};
 use crate::error::CommandError;
 use crate::host::{Alone, Host};
 use crate::record::{Record, feed_of, is_lock};
-use crate::time::{DateOffset, DbIndex, UnixMillis};
+use crate::time::{DbIndex, UnixMillis};
 use crate::value::stream::feed::History;
 
 impl Keyspace {
@@ -66,6 +66,14 @@ impl Keyspace {
     /// replicas get.
     pub fn tell_changes(&self, on: bool) {
         self.set_hook(hooks::TELL, on);
+    }
+
+    /// Makes replicas begin again with a snapshot.
+    pub(super) fn restart_replicas(&self) {
+        if let Some(replicas) = self.replicas.get() {
+            self.tell_changes(false);
+            replicas.replaced();
+        }
     }
 
     /// Whether changes and messages are told to replicas.
@@ -195,10 +203,7 @@ impl Keyspace {
         self.set_date_offset(staged.date_offset());
         self.unconfirmed().take_over(staged.unconfirmed());
         self.locks.copy_from(&staged.locks);
-        if let Some(replicas) = self.replicas.get() {
-            self.tell_changes(false);
-            replicas.replaced();
-        }
+        self.restart_replicas();
         Ok(effects)
     }
 
@@ -249,12 +254,11 @@ impl Keyspace {
         Ok(displaced)
     }
 
-    /// Whether there are no keys, leases or libraries, no token was ever issued, and dates have no offset.
+    /// Whether there are no keys, leases or libraries, and no token was ever issued.
     #[must_use]
     pub fn is_pristine(&self, now: UnixMillis) -> bool {
         let locks = self.locks();
         self.sizes(now).iter().all(|(_, size)| size.keys == 0)
-            && self.date_offset() == DateOffset::NONE
             && locks.token() == 0
             && locks.lease_count() == 0
             && self.libraries().counts().0 == 0

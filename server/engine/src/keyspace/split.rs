@@ -117,10 +117,7 @@ impl Keyspace {
         upper.locks.copy_from(&self.locks);
         upper.locks.narrow(upper.slots(), &colocation);
         self.locks.narrow(self.slots(), &colocation);
-        if let Some(replicas) = self.replicas.get() {
-            self.tell_changes(false);
-            replicas.replaced();
-        }
+        self.restart_replicas();
         Ok(())
     }
 

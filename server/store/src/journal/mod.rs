@@ -23,6 +23,6 @@ pub use manifest::{Location, Manifest, Names};
 pub(crate) use origin::Origin;
 pub use queue::{Journal, OnFailure, Policy, Relay, Stage, Target};
 pub use repair::repair;
-pub use replay::{DATE_OFFSET, Player, Replayed, Replaying, SETTINGS_RECORD, Tail, replay};
+pub use replay::{CLOCK, DATE_OFFSET, Player, Replayed, Replaying, SETTINGS_RECORD, Tail, replay};
 pub(super) use replay::{is_blank, total_len};
 pub use tap::Tap;

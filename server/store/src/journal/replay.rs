@@ -30,6 +30,9 @@ pub const SETTINGS_RECORD: UnixMillis = UnixMillis(i64::MIN);
 /// In such a record, this name has the offset of dates from here on.
 pub const DATE_OFFSET: &str = "date-offset";
 
+/// In such a record, this name has a time that the clock has reached. Expiries leave no other trace.
+pub const CLOCK: &str = "clock";
+
 /// Releases before 0.9.0 wrote this name when they had set their clock to the time in the value. That
 /// happened only while no live key had an expiry, so a key that has one in the replay had expired by
 /// then. The replay removes such keys: their expiry left no record, and a clock that was set back
@@ -408,6 +411,7 @@ impl<'e> Player<'e> {
         {
             match name {
                 DATE_OFFSET => self.engine.keyspace().set_date_offset(DateOffset(value)),
+                CLOCK => self.last = self.last.max(UnixMillis(value)),
                 CLOCK_WAS_SET => {
                     self.expire_everything();
                     self.last = UnixMillis(value);

@@ -321,7 +321,10 @@ fn the_console_shows_a_wrong_clock_while_it_lasts() {
     let port = free_port();
     let member = Node::within(&environment, &["--admin-port", &port.to_string()]);
     assert!(!member.client().line("RAFT.CLUSTER INIT").is_any_error());
-    for (shift_s, shown) in [(-7200, "s ahead of the system clock"), (0, r#""wrong_clock":null"#)] {
+    // The cluster has taken its time once it has committed a write.
+    assert!(member.client().line("SET key value").is_ok());
+    for (shift_s, shown) in [(-7200, "s ahead of the system clocks"), (0, r#""wrong_clock":null"#)]
+    {
         wall_clock::set(control.dir(), shift_s);
         wait_until(shown, || page(port, "/status").contains(shown));
     }

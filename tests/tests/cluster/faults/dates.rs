@@ -50,7 +50,7 @@ fn correct(wrong_s: i64) {
     });
     let leader = cluster.leader();
     let node = &cluster.nodes[leader];
-    let until = dates::flush_and_wait_for_backup(node, &mut node.client(), &url);
+    let until = dates::flush_and_wait_for_backup(node, &mut node.client(), &url, 0);
     let restored = program::restored(&[&url, "--until", &until]);
     dates::assert_deadlines_stay(&mut restored.client());
 }
