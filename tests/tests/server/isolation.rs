@@ -245,7 +245,8 @@ fn increments_are_never_lost() {
 
 #[test]
 fn keys_lists_a_key_once_while_it_is_renamed() {
-    const FILL: &str = "for i = 1, 5000 do redis.call('set', 'other:' .. i, 1) end";
+    // With fewer keys, KEYS does not let the other client of its thread run.
+    const FILL: &str = "for i = 1, 50000 do redis.call('set', 'other:' .. i, 1) end";
     // The swaps change nothing, but replace the tables that KEYS is walking.
     const SWAPS: &str = "MULTI\r\nSWAPDB 0 1\r\nSWAPDB 0 1\r\nEXEC\r\n";
     each_mode(&[], |connect| {
@@ -254,7 +255,7 @@ fn keys_lists_a_key_once_while_it_is_renamed() {
         assert!(writer.line("SET moving:0 1").is_ok());
         std::thread::scope(|scope| {
             let reads = scope.spawn(|| {
-                for _ in 0..200 {
+                for _ in 0..50 {
                     let listed = reader.line("KEYS moving:*").texts();
                     assert_eq!(listed.len(), 1, "{listed:?}");
                 }
