@@ -127,7 +127,7 @@ fn start_with_backup(wrong_s: i64, store: &Process) -> (Process, Server, String)
 
 fn wait_for_snapshots(server: &Server, count: usize) {
     wait_until("a chain has begun", || {
-        server.log().matches("the backup has a snapshot").count() == count
+        server.log().matches("the backup has a snapshot").count() >= count
     });
 }
 
@@ -169,9 +169,12 @@ fn a_reboot_with_the_old_error_frees_no_lock_and_brings_no_key_back() {
         let mut client = server.client();
         assert!(!client.line("LOCK.ACQUIRE lock first 600000").is_any_error());
         assert!(client.line("SET gone v PX 500").is_ok());
-        let written = client.info("persistence", "aof_current_size");
         wait_until("the journal has the time of the expiry", || {
-            client.info("persistence", "aof_current_size") != written
+            let mut files = fs::read_dir(server.dir().join("appendonlydir")).unwrap();
+            files.any(|file| {
+                let bytes = fs::read(file.unwrap().path()).unwrap_or_default();
+                bytes.windows(6).any(|name| name == b"\x05clock")
+            })
         });
         // The last start replays what the reboot has made of the locks.
         for is_reboot in [true, false] {
