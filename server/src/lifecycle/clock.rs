@@ -41,12 +41,13 @@ pub fn correct_dates(node: &Arc<Node>) {
         if run_long(|| keyspace.at_rest(&Live::new(node), set)).is_err() {
             return;
         }
-        lost_locks::outlast_correction(node, behind_ms);
-    }
-    node.clock.set_date_offset(offset);
-    // The next run would read the dates of a dump by the offset in that file.
-    if is_single && kept::read(&node.persist.dir()).is_some() {
-        keep_for_the_next(node);
+        lost_locks::outlast_correction(node, behind_ms, || node.clock.set_date_offset(offset));
+        // The next run would read the dates of a dump by the offset in that file.
+        if kept::read(&node.persist.dir()).is_some() {
+            keep_for_the_next(node);
+        }
+    } else {
+        node.clock.set_date_offset(offset);
     }
     let direction = if behind_ms > 0 { "ahead" } else { "back" };
     let effect = match is_single {

@@ -113,17 +113,27 @@ fn set_here(node: &Node, end_ms: u64) -> Result<(), CommandError> {
     shared_settings::set(node, &[SETTING.as_bytes(), end.as_bytes()], Origin::Local).map(drop)
 }
 
-/// Keeps what is left of a single server's wait, whose dates are about to be set by `by_ms`.
-pub(super) fn outlast_correction(node: &Node, by_ms: i64) {
+/// Calls `correct`, which sets a single server's dates by `by_ms`, and keeps what is left of its wait.
+pub(super) fn outlast_correction(node: &Node, by_ms: i64, correct: impl FnOnce()) {
     let end_ms = node.settings.lost_locks_end_ms();
-    // A wait that has ended moves only if the new date would make it begin again.
-    let is_moved = end_ms > node.clock.date_ms().saturating_add_signed(by_ms.min(0));
-    // A replica has the dates of its source, which were right all along.
-    if is_moved
-        && !node.source.is_set()
-        && let Err(error) = set_here(node, end_ms.saturating_add_signed(by_ms).max(1))
-    {
-        tracing::warn!("the end of the quarantine of locks moves with the system clock: {error}");
+    // A wait that has ended moves only if the new date would make it begin again. A replica has the dates of its
+    // source, which were right all along.
+    let is_moved =
+        end_ms > node.clock.date_ms().saturating_add_signed(by_ms.min(0)) && !node.source.is_set();
+    let move_end = || {
+        if is_moved && let Err(error) = set_here(node, end_ms.saturating_add_signed(by_ms).max(1)) {
+            tracing::warn!(
+                "the end of the quarantine of locks moves with the system clock: {error}"
+            );
+        }
+    };
+    // Between the two steps, the wait must be too long rather than too short.
+    if by_ms > 0 {
+        move_end();
+        correct();
+    } else {
+        correct();
+        move_end();
     }
 }
 

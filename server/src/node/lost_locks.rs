@@ -16,7 +16,11 @@ pub const MESSAGES_DUE: &str = "source-messages-due";
 fn left_ms(node: &Node) -> u64 {
     let left_ms = match node.settings.lost_locks_end_ms() {
         0 => 0,
-        end_ms => end_ms.saturating_sub(node.clock.date_ms()),
+        end_ms => {
+            let date_ms = node.clock.date_ms();
+            // A correction of dates may move the end meanwhile, in either direction.
+            end_ms.max(node.settings.lost_locks_end_ms()).saturating_sub(date_ms)
+        }
     };
     if left_ms > 0 && is_waived(node) { 0 } else { left_ms }
 }
