@@ -95,15 +95,9 @@ fn observed(mut bench: Bench) -> Vec<String> {
             panic!("{key}")
         };
         let soon = (START + 90_000).to_string();
-        let restored = bench.run(&[
-            b"RESTORE",
-            &b"copy"[..],
-            soon.as_bytes(),
-            &payload,
-            b"REPLACE",
-            b"ABSTTL",
-        ]);
-        assert_eq!(restored, holdfast_engine::Reply::Ok);
+        let restore: [&[u8]; 6] =
+            [b"RESTORE", b"copy", soon.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
+        assert_eq!(bench.run(&restore), holdfast_engine::Reply::Ok);
         seen.extend(["DUMP copy", "PTTL copy"].map(|line| bench.show(line)));
     }
     bench.pass_ms(60_000);
