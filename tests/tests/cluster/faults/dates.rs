@@ -18,6 +18,20 @@ fn assert_all_is_right(cluster: &mut Cluster) {
     cluster.assert_alike();
 }
 
+/// Starts a member again once the leader's log lacks the entry that has set the offset.
+fn bring_back_by_snapshot(cluster: &mut Cluster, absent: usize) {
+    let leader = cluster.leader();
+    let leader = &cluster.nodes[leader];
+    let corrected = leader.number("raft_applied_index");
+    let mut client = leader.client();
+    wait_until("the leader has purged its log", || {
+        (0..500).for_each(|_| assert!(client.line("SET padding x").is_ok()));
+        client.line("BGREWRITEAOF");
+        leader.number("raft_last_index") > corrected + leader.number("raft_log_entries")
+    });
+    cluster.nodes[absent].start();
+}
+
 fn correct(wrong_s: i64) {
     let store = Process::new("the store and the wall clock");
     let environment = wall_clock::environment(store.dir()).unwrap();
@@ -26,8 +40,16 @@ fn correct(wrong_s: i64) {
     let args = ["--backup-url", &url, "--backup-lag", "1"];
     let mut cluster = Cluster::form((0..3).map(|_| Node::within(&environment, &args)));
     dates::write_deadlines(&mut cluster.client());
-    wall_clock::set(store.dir(), 0);
-    cluster.nodes.iter().for_each(|node| dates::wait_until_right(&mut node.client()));
+    if wrong_s > 0 {
+        let absent = (cluster.leader() + 1) % 3;
+        cluster.nodes[absent].kill();
+        wall_clock::set(store.dir(), 0);
+        dates::wait_until_right(&mut cluster.client());
+        bring_back_by_snapshot(&mut cluster, absent);
+    } else {
+        wall_clock::set(store.dir(), 0);
+        cluster.nodes.iter().for_each(|node| dates::wait_until_right(&mut node.client()));
+    }
     assert_all_is_right(&mut cluster);
 
     // The first restart replays the entry that has set the offset, and the second one loads it from a snapshot.
