@@ -149,7 +149,10 @@ impl ReplicatedExecutor {
             Err(error) => return self.reject(parts, &state, args, error),
         };
         // The leader is told that this node is full, and would refuse the script's first write.
-        if matches!(entry.row.handler, Handler::Script(_)) && node.is_exhausted() && self.may_lag()
+        if matches!(entry.row.handler, Handler::Script(_))
+            && entry.row.is_write()
+            && node.is_exhausted()
+            && self.may_lag()
         {
             return wait_for_room(&state);
         }
@@ -441,10 +444,16 @@ impl Lane for ReplicatedExecutor {
                 Ok(())
             }
             Wait::Cluster(Prerequisite::Removals) => {
-                // It is the same barrier as for scripts. If it fails, the node judges by what it has.
-                connection.learn_scripts(raft).await?;
-                connection.aside.push_front(command);
-                self.caught_up = true;
+                if let Err(refusal) = connection.finishing(raft.reader.barrier()).await? {
+                    // It is an outage as for any other write, so the client moves on instead of waiting for each one.
+                    let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+                    let Connection { node, session, .. } = connection;
+                    let reply = admit::refusal_reply(node, session, &args, refusal.into());
+                    connection.reply_in_order(&reply);
+                } else {
+                    connection.aside.push_front(command);
+                    self.caught_up = true;
+                }
                 Ok(())
             }
             Wait::Cluster(Prerequisite::Changes) => {

@@ -52,6 +52,29 @@ fn by_default_a_closed_connection_replaces_the_errors_of_an_outage() {
 }
 
 #[test]
+fn a_full_follower_has_an_outage_like_any_other() {
+    let mut cluster = Cluster::new(3, &["--raft-stale-reads", "yes"]);
+    let follower = (cluster.leader() + 1) % 3;
+    let [mut operator, mut reader] = [(); 2].map(|()| cluster.nodes[follower].client());
+    assert!(operator.line("CONFIG SET raft-wait-timeout 500").is_ok());
+    assert!(operator.line("CONFIG SET maxmemory 1").is_ok());
+    assert!(operator.line("SET a 1").is_error("OOM"));
+    assert!(reader.line("READONLY").is_ok());
+    let node = leave_alone(&mut cluster, follower);
+    for line in ["SET a 1", "EVAL return 0"] {
+        let mut client = node.client();
+        client.send_raw(format!("{line}\r\n").repeat(100).as_bytes()).unwrap();
+        assert_eq!(client.receive(TIME_LIMIT), Received::Closed, "{line}");
+    }
+    assert_eq!(reader.cmd(&["EVAL_RO", "return 1", "0"]).int(), 1);
+
+    assert!(operator.line("CONFIG SET raft-outage error").is_ok());
+    assert!(operator.line("MULTI").is_ok());
+    assert!(operator.line("SET a 1").is_error("CLUSTERDOWN"));
+    assert!(operator.line("EXEC").is_error("EXECABORT Transaction discarded because of previous"));
+}
+
+#[test]
 fn a_node_that_is_cut_off_releases_all_who_wait_for_news() {
     let mut cluster = Cluster::new(3, &[]);
     let follower = (cluster.leader() + 1) % 3;
