@@ -368,8 +368,8 @@ fn a_write_right_after_a_flush_finds_room() {
             // One script exceeds the limit by far, so that most of its keys must be freed first.
             let overfill = "for i = 1, 10000 do redis.call('set', i, ARGV[1]) end";
             assert!(client.cmd(&["EVAL", overfill, "0", &"v".repeat(2 * VALUE_LEN)]).is_nil());
-            assert!(client.line("SET k v").is_error("OOM"));
-            client.send_raw(format!("{flush}\r\nSET k v\r\n").as_bytes()).unwrap();
+            client.send_raw(format!("SET k v\r\n{flush}\r\nSET k v\r\n").as_bytes()).unwrap();
+            assert!(client.read().is_error("OOM"));
             assert!(client.read().is_ok());
             let replies = [other.line("SET other v"), client.read()];
             assert!(replies.iter().all(|reply| reply.is_ok()), "after {flush}: {replies:?}");

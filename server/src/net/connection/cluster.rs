@@ -16,6 +16,7 @@ mod old_messages;
 mod packed;
 mod plan;
 mod queue;
+mod room;
 mod scripts;
 mod sent_exec;
 mod settle;
@@ -34,6 +35,7 @@ use self::in_flight::{InFlight, Until};
 use self::old_messages::OldMessages;
 use self::plan::{Action, ErrorPlan, Plan, Prerequisite, State, Way, plan, plan_error};
 use self::queue::Next;
+use self::room::RoomCheck;
 use super::lane::{Lane, Parts, Submitted};
 use super::state::{Connection, End, OwnedCommand};
 use crate::lifecycle::logins;
@@ -64,6 +66,7 @@ pub(super) struct ReplicatedExecutor {
     may_overlap: bool,
     /// Whether this node has caught up as far as the next command requires.
     caught_up: bool,
+    room_check: RoomCheck,
     old_messages: OldMessages,
     /// Whether some node lacks the client's last message, which one in the log would then overtake.
     has_late_message: bool,
@@ -101,6 +104,7 @@ impl ReplicatedExecutor {
             until: Until::default(),
             may_overlap: false,
             caught_up: false,
+            room_check: RoomCheck::default(),
             old_messages: OldMessages::default(),
             has_late_message: false,
             needs_last_ids: false,
@@ -146,7 +150,12 @@ impl ReplicatedExecutor {
             Err(error) if error == CommandError::OUT_OF_MEMORY && self.may_lag() => {
                 return wait_for_room(&state);
             }
-            Err(error) => return self.reject(parts, &state, args, error),
+            Err(error) => {
+                if error != CommandError::OUT_OF_MEMORY || !self.caught_up {
+                    self.room_check.forget();
+                }
+                return self.reject(parts, &state, args, error);
+            }
         };
         // The leader is told that this node is full, and would refuse the script's first write.
         if matches!(entry.row.handler, Handler::Script(_))
@@ -156,6 +165,7 @@ impl ReplicatedExecutor {
         {
             return wait_for_room(&state);
         }
+        self.room_check.forget();
         if is_pop(entry.row.name) && parts.session.queue.is_none() {
             self.asks_for_job |= !state.is_busy();
             // A node that stops hands out no further job, but serves other commands for a moment: see `lifecycle::drain`.
@@ -444,7 +454,7 @@ impl Lane for ReplicatedExecutor {
                 Ok(())
             }
             Wait::Cluster(Prerequisite::Removals) => {
-                if let Err(refusal) = connection.finishing(raft.reader.barrier()).await? {
+                if let Some(refusal) = self.room_check.catch_up(connection, raft).await? {
                     // It is an outage as for any other write, so the client moves on instead of waiting for each one.
                     let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                     let Connection { node, session, .. } = connection;

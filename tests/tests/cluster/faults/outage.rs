@@ -1,6 +1,8 @@
 //! What the clients of a node get while it reaches no majority.
 #![allow(clippy::unwrap_used)]
 
+use std::time::Instant;
+
 use holdfast_tests::client::Received;
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::wait::{TIME_LIMIT, wait_until_blocked};
@@ -69,6 +71,12 @@ fn a_full_follower_has_an_outage_like_any_other() {
     assert_eq!(reader.cmd(&["EVAL_RO", "return 1", "0"]).int(), 1);
 
     assert!(operator.line("CONFIG SET raft-outage error").is_ok());
+    let began = Instant::now();
+    operator.send_raw("SET a 1\r\nEVAL return 0\r\n".repeat(50).as_bytes()).unwrap();
+    for _ in 0..100 {
+        assert!(operator.read().is_error("CLUSTERDOWN"));
+        assert!(began.elapsed() < TIME_LIMIT, "each command waits for a leader by itself");
+    }
     assert!(operator.line("MULTI").is_ok());
     assert!(operator.line("SET a 1").is_error("CLUSTERDOWN"));
     assert!(operator.line("EXEC").is_error("EXECABORT Transaction discarded because of previous"));
