@@ -150,12 +150,7 @@ impl ReplicatedExecutor {
             Err(error) if error == CommandError::OUT_OF_MEMORY && self.may_lag() => {
                 return wait_for_room(&state);
             }
-            Err(error) => {
-                if error != CommandError::OUT_OF_MEMORY || !self.caught_up {
-                    self.room_check.forget();
-                }
-                return self.reject(parts, &state, args, error);
-            }
+            Err(error) => return self.reject(parts, &state, args, error),
         };
         // The leader is told that this node is full, and would refuse the script's first write.
         if matches!(entry.row.handler, Handler::Script(_))
@@ -165,7 +160,7 @@ impl ReplicatedExecutor {
         {
             return wait_for_room(&state);
         }
-        self.room_check.forget();
+        self.room_check.note_admitted();
         if is_pop(entry.row.name) && parts.session.queue.is_none() {
             self.asks_for_job |= !state.is_busy();
             // A node that stops hands out no further job, but serves other commands for a moment: see `lifecycle::drain`.
@@ -368,6 +363,12 @@ impl Lane for ReplicatedExecutor {
             Submitted::Done | Submitted::Last => self.old_messages.note_taken(session),
             Submitted::Later | Submitted::Wait(Wait::Cluster(Prerequisite::OldMessages)) => {}
             Submitted::Wait(_) => self.old_messages.note_other_wait(session),
+        }
+        if !matches!(
+            submitted,
+            Submitted::Later | Submitted::Wait(Wait::Cluster(Prerequisite::Removals))
+        ) {
+            self.room_check.note_taken();
         }
         self.is_waiting = matches!(submitted, Submitted::Wait(_));
         self.until = self.until.max(match submitted {

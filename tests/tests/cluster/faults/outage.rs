@@ -72,9 +72,11 @@ fn a_full_follower_has_an_outage_like_any_other() {
 
     assert!(operator.line("CONFIG SET raft-outage error").is_ok());
     let began = Instant::now();
-    operator.send_raw("SET a 1\r\nEVAL return 0\r\n".repeat(50).as_bytes()).unwrap();
-    for _ in 0..100 {
+    operator.send_raw("SET a 1\r\nEVAL return 0\r\nSELECT 0\r\n".repeat(1000).as_bytes()).unwrap();
+    for _ in 0..1000 {
         assert!(operator.read().is_error("CLUSTERDOWN"));
+        assert!(operator.read().is_error("CLUSTERDOWN"));
+        assert!(operator.read().is_ok());
         assert!(began.elapsed() < TIME_LIMIT, "each command waits for a leader by itself");
     }
     assert!(operator.line("MULTI").is_ok());
