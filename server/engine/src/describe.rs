@@ -6,7 +6,7 @@ use crate::engine::Engine;
 use crate::host::Alone;
 use crate::keyspace::{LockMode, Plan, View};
 use crate::record::digest::value_digest;
-use crate::record::{Record, Value};
+use crate::record::{Record, Value, memory_len};
 use crate::time::{DbIndex, UnixMillis};
 
 /// Longest string that Redis stores together with its header, as `embstr`.
@@ -21,18 +21,6 @@ pub fn encoding_of(record: &Record) -> &'static str {
         Value::String(_) => "embstr",
         Value::Object(object) => object.encoding(),
     }
-}
-
-/// Bytes used by a record, its value and its slot in the table.
-#[must_use]
-pub fn memory_len(record: &Record) -> usize {
-    /// Bytes of a slot: a pointer and a tag, at the table's average load.
-    const PLACE_LEN: usize = 14;
-    let behind = match record.value() {
-        Value::Object(object) => object.memory_len(),
-        Value::Integer(_) | Value::String(_) => 0,
-    };
-    PLACE_LEN + record.memory_len() + behind
 }
 
 /// What DEBUG OBJECT shows about a key.

@@ -376,3 +376,21 @@ fn a_write_right_after_a_flush_finds_room() {
         }
     });
 }
+
+#[test]
+fn flushed_keys_that_a_snapshot_needs_leave_room() {
+    let long_strings = "for i = 1, 2000 do redis.call('set', i, ARGV[1]) end";
+    // A sample of the keys would miss the queues.
+    let queues_among_counters = "for i = 1, 50000 do redis.call('incr', i) end \
+        for i = 1, 3000 do redis.call('rpush', 'queue:' .. i % 2, ARGV[1]) end";
+    for overfill in [long_strings, queues_among_counters] {
+        each_mode(&["--maxmemory", LIMIT], |connect| {
+            let mut client = connect();
+            assert!(client.cmd(&["EVAL", overfill, "0", &"v".repeat(10 * VALUE_LEN)]).is_nil());
+            client.send_raw(b"SET k v\r\nBGSAVE\r\nFLUSHALL\r\nSET k v\r\n").unwrap();
+            let [refused, _, flushed, written] = [(); 4].map(|()| client.read());
+            assert!(refused.is_error("OOM") && flushed.is_ok());
+            assert!(written.is_ok(), "after {overfill}: {written:?}");
+        });
+    }
+}

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::context::Context;
-use holdfast_engine::describe::memory_len;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{LockMode, Plan, View};
+use holdfast_engine::record::memory_len;
 use holdfast_engine::slots::{SLOTS, SlotRange};
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::GroupId;

@@ -1,11 +1,11 @@
 //! MEMORY USAGE. The server implements the other subcommands of MEMORY.
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
-use holdfast_engine::describe::memory_len;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{integer, is};
 use holdfast_engine::keyspace::View;
+use holdfast_engine::record::memory_len;
 use holdfast_engine::reply::{CommandResult, Reply};
 
 /// `MEMORY USAGE key [SAMPLES count]`: the bytes that the key uses, or nil. O(1).

@@ -1,12 +1,14 @@
 //! What a shard has yet to contribute to a snapshot.
 
+use std::sync::Arc;
+
 use holdfast_alloc::buffers::{Buffer, Charge};
 
 use crate::collections::FixedMap;
 use crate::dump::Sink;
 use crate::dump::image::Image;
 use crate::dump::record::{Chunk, Detail};
-use crate::record::{Record, Table, Value, iterate};
+use crate::record::{FlushedTable, Record, Table, Value};
 use crate::time::{DateOffset, DbIndex};
 use crate::value::Object;
 
@@ -49,19 +51,7 @@ impl Copied {
 /// The table of a shard that was flushed before the walk had finished it.
 pub(super) struct Orphan {
     pub(super) capture: Box<Capture>,
-    pub(super) table: Table,
-    _charge: Charge,
-}
-
-impl Orphan {
-    /// Keeps a table, for whose memory no key is evicted and no write refused.
-    pub(super) fn new(capture: Box<Capture>, table: Table) -> Self {
-        /// The size is estimated from this many records, because a flush must not visit all.
-        const SAMPLES: usize = 32;
-        let sampled_len: usize = iterate(&table).take(SAMPLES).map(Record::memory_len).sum();
-        let len = sampled_len / table.len().clamp(1, SAMPLES) * table.len();
-        Self { capture, table, _charge: Buffer::Snapshot.charge(len) }
-    }
+    pub(super) flushed: Arc<FlushedTable>,
 }
 
 /// Whether a record is kept as a [`Copied`] under the lock, and written after it is released.

@@ -24,7 +24,7 @@ use crate::dump::Sink;
 use crate::dump::record::{Chunk, Detail};
 use crate::error::CommandError;
 use crate::host::{Alone, Host};
-use crate::record::{Table, iterate};
+use crate::record::{FlushedTable, Table, iterate};
 use crate::time::{DateOffset, DbIndex};
 
 /// Maximum number of keys and of bytes written per lock of a shard: about 10 µs.
@@ -237,8 +237,8 @@ impl Keyspace {
     }
 
     /// Receives the table of a flushed shard that a snapshot still needs.
-    pub(super) fn adopt(&self, capture: Box<Capture>, table: Table) {
-        self.orphans.lock().push(Orphan::new(capture, table));
+    pub(super) fn adopt(&self, capture: Box<Capture>, flushed: Arc<FlushedTable>) {
+        self.orphans.lock().push(Orphan { capture, flushed });
     }
 }
 
@@ -380,11 +380,9 @@ impl Snapshot<'_> {
         self.large.extend(capture.large.into_iter().map(|record| (capture.origin, record)));
     }
 
-    fn emit_orphan(&mut self, orphan: Orphan) {
-        // The charge stays in `orphan` until the table has been freed.
-        let Orphan { capture, table, .. } = orphan;
+    fn emit_orphan(&mut self, Orphan { capture, flushed }: Orphan) {
         self.chunk.clear(capture.origin);
-        for record in iterate(&table) {
+        for record in iterate(&flushed.table) {
             if capture.seen.contains_key(&self.keyspace.hash(record.key())) {
                 continue;
             }

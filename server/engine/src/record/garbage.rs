@@ -1,9 +1,11 @@
 //! Values that are freed after the command, because freeing them takes long.
 
+use std::sync::{Arc, OnceLock};
+
 use holdfast_alloc::buffers::{Buffer, Charge};
 
 use super::layout::{Record, Value};
-use super::table::Table;
+use super::table::{Table, iterate, memory_len};
 use crate::value::Object;
 use crate::value::stream::Entries;
 use crate::value::stream::feed::Rule;
@@ -30,13 +32,36 @@ impl Garbage {
     pub fn objects(&self) -> usize {
         match self {
             Self::Record(..) => 1,
-            Self::Table(table) => table.0.len(),
+            Self::Table(table) => table.0.table.len(),
         }
     }
 }
 
-/// The table of a flushed shard.
-pub struct GarbageTable(pub(crate) Table);
+/// The table of a flushed shard, which a snapshot may still need.
+pub(crate) struct FlushedTable {
+    pub(crate) table: Table,
+    /// Set if the table outlives its [`GarbageTable`], so that it does not count toward `maxmemory`.
+    charge: OnceLock<Charge>,
+}
+
+impl FlushedTable {
+    pub(crate) fn new(table: Table) -> Arc<Self> {
+        Arc::new(Self { table, charge: OnceLock::new() })
+    }
+}
+
+/// Dropping it makes room: the table is freed, or becomes a buffer of the snapshot that needs it.
+pub struct GarbageTable(pub(crate) Arc<FlushedTable>);
+
+impl Drop for GarbageTable {
+    fn drop(&mut self) {
+        // The table is measured here, because the flush itself must not visit every record.
+        if Arc::strong_count(&self.0) > 1 {
+            let FlushedTable { table, charge } = &*self.0;
+            charge.get_or_init(|| Buffer::Snapshot.charge(iterate(table).map(memory_len).sum()));
+        }
+    }
+}
 
 impl std::fmt::Debug for GarbageTable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -11,8 +11,9 @@ mod layout;
 mod prefetch;
 mod table;
 
+pub(crate) use garbage::FlushedTable;
 pub use garbage::{Garbage, GarbageTable};
 pub use garbage::{feed_of, is_lock, is_pinned, is_stream};
 pub use layout::{INLINE_VALUE_LEN_MAX, Record, StringValue, Value};
 pub use prefetch::{Lines, extract, grow_if_full};
-pub use table::{Table, iterate, iterate_from, record_at};
+pub use table::{Table, iterate, iterate_from, memory_len, record_at};

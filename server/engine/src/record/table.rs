@@ -1,12 +1,24 @@
-//! Iteration over the table of a shard.
+//! The table of a shard, and iteration over it.
 #![allow(unsafe_code)]
 
 use dashmap::SharedValue;
 
-use super::Record;
+use super::{Record, Value};
 
 /// The content of a shard's lock: records in an open-addressing table.
 pub type Table = hashbrown::raw::RawTable<(Record, SharedValue<()>)>;
+
+/// Bytes used by a record, its value and its slot in the table.
+#[must_use]
+pub fn memory_len(record: &Record) -> usize {
+    /// Bytes of a slot: a pointer and a tag, at the table's average load.
+    const PLACE_LEN: usize = 14;
+    let behind = match record.value() {
+        Value::Object(object) => object.memory_len(),
+        Value::Integer(_) | Value::String(_) => 0,
+    };
+    PLACE_LEN + record.memory_len() + behind
+}
 
 /// The records of `table`. Their order must not become visible.
 pub fn iterate(table: &Table) -> impl Iterator<Item = &Record> {

@@ -1,5 +1,7 @@
 //! Changing whole databases: FLUSHDB and SWAPDB.
 
+use std::sync::Arc;
+
 use super::{ANY_RECORD, View};
 use crate::context::Context;
 use crate::effects::{Effects, Notice};
@@ -7,7 +9,7 @@ use crate::keyspace::databases::Keyspace;
 use crate::keyspace::lock::HeldShard;
 use crate::keyspace::place::SHARDS;
 use crate::keyspace::side::{MARKS, Side};
-use crate::record::{Garbage, GarbageTable, Table, iterate};
+use crate::record::{FlushedTable, Garbage, GarbageTable, Table, iterate};
 use crate::time::{DbIndex, UnixMillis};
 
 impl View<'_> {
@@ -29,12 +31,11 @@ impl View<'_> {
             removed += table.len() - side.due_count(now);
             note_gone(keyspace, table, side, (now, sequence));
             let mut inner = side.inner();
-            match inner.capture.take() {
-                Some(capture) => keyspace.adopt(capture, std::mem::take(table)),
-                None => {
-                    effects.garbage.push(Garbage::Table(GarbageTable(std::mem::take(table))));
-                }
+            let flushed = FlushedTable::new(std::mem::take(table));
+            if let Some(capture) = inner.capture.take() {
+                keyspace.adopt(capture, Arc::clone(&flushed));
             }
+            effects.garbage.push(Garbage::Table(GarbageTable(flushed)));
             inner.clear_expiries();
             inner.scan = None;
             side.note_next(&inner);
