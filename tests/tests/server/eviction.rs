@@ -394,3 +394,18 @@ fn flushed_keys_that_a_snapshot_needs_leave_room() {
         });
     }
 }
+
+#[test]
+fn flushed_copies_of_one_value_do_not_lift_the_limit() {
+    let server = Server::start(Kind::Ours, &["--maxmemory", LIMIT]);
+    let mut client = server.client();
+    let value = "v".repeat(1 << 20);
+    assert!(client.cmd(&["SET", "original", &value]).is_ok());
+    for copy in 0..1000 {
+        assert_eq!(client.line(&format!("COPY original {copy}")).int(), 1);
+    }
+    client.send_raw(b"BGSAVE\r\nFLUSHALL\r\n").unwrap();
+    assert!(!client.read().is_any_error() && client.read().is_ok());
+    let written = (0..40).filter(|key| client.cmd(&["SET", &key.to_string(), &value]).is_ok());
+    assert!((5..20).contains(&written.count()));
+}

@@ -58,7 +58,10 @@ impl Drop for GarbageTable {
         // The table is measured here, because the flush itself must not visit every record.
         if Arc::strong_count(&self.0) > 1 {
             let FlushedTable { table, charge } = &*self.0;
-            charge.get_or_init(|| Buffer::Snapshot.charge(iterate(table).map(memory_len).sum()));
+            let len: usize = iterate(table).map(memory_len).sum();
+            // Keys may share a value. Too large a charge would also cover the writes that follow.
+            let len_max = holdfast_alloc::counted_memory() as usize;
+            charge.get_or_init(|| Buffer::Snapshot.charge(len.min(len_max)));
         }
     }
 }
