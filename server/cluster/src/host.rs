@@ -65,7 +65,10 @@ pub enum Memory {
 #[derive(Debug, Clone, Copy)]
 pub enum EvictionGoal {
     /// Until memory suffices, for a limited time.
-    Room,
+    Room {
+        /// The bytes of the proposal that is about to run, or 0.
+        request_len: usize,
+    },
     /// Up to this many keys, for another node that is full.
     Keys(u32),
 }

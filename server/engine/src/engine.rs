@@ -22,7 +22,7 @@ use crate::error::CommandError;
 use crate::handler::{Command, CommandTable, Handler, Runner, ScriptError, ScriptHandler};
 use crate::host::{Alone, Host};
 use crate::keyspace::{Candidate, Keyspace, LONG_STEPS, LockMode, Lookups, Plan, View, hooks};
-use crate::record::{Garbage, is_pinned};
+use crate::record::{Garbage, Record, is_pinned, memory_len};
 use crate::reply::{CommandResult, Reply};
 use crate::retell;
 use crate::script::{self, Sha, Shebang};
@@ -286,13 +286,14 @@ impl Engine {
             Ok(false) => view.ignore_feeds(),
             Err(_) => return false,
         }
-        let unused = view
-            .look(key)
-            .is_some_and(|record| record.access() == candidate.access && !is_pinned(record));
+        let is_unused =
+            |record: &&Record| record.access() == candidate.access && !is_pinned(record);
+        let Some(len) = view.look(key).filter(is_unused).map(memory_len) else { return false };
         let refused = view.refusal().is_some();
-        if refused || !unused || !view.feeding(effects, |view, effects| evict(view, key, effects)) {
+        if refused || !view.feeding(effects, |view, effects| evict(view, key, effects)) {
             return false;
         }
+        self.keyspace.note_evicted(len);
         if view.hooks() & (hooks::LOG | hooks::FEEDS) != 0 {
             view.note_removal(Act::Eviction, key);
             view.finish(effects);

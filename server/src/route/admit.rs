@@ -51,7 +51,8 @@ fn check(
     if !flags.has(Flags::ALLOW_BUSY) {
         node.scripts.admit()?;
     }
-    if !memory::has_room(node, || memory::Effort::of(entry.row)) && flags.has(Flags::DENYOOM) {
+    if !memory::has_room(node, || memory::Effort::of(entry.row, args)) && flags.has(Flags::DENYOOM)
+    {
         return Err(CommandError::OUT_OF_MEMORY);
     }
     if session.wants_debugger && matches!(entry.run, RunBy::Script) {

@@ -249,8 +249,10 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
 /// data is being loaded, or the disk fails.
 fn may_run_now(node: &Arc<Node>, commands: &[Queued]) -> Result<(), CommandError> {
     let any = |wanted: fn(Flags) -> bool| commands.iter().any(|one| wanted(one.entry.row.flags));
-    if any(|flags| flags.has(Flags::DENYOOM)) && !memory::has_room(node, || memory::Effort::KeepUp)
-    {
+    let effort = || memory::Effort::KeepUp {
+        request_len: commands.iter().flat_map(|queued| &queued.args).map(Vec::len).sum(),
+    };
+    if any(|flags| flags.has(Flags::DENYOOM)) && !memory::has_room(node, effort) {
         return Err(CommandError::EXEC_OUT_OF_MEMORY);
     }
     let reason = if node.persist.loading.is_active() && any(|flags| !flags.has(Flags::LOADING)) {

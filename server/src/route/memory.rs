@@ -18,13 +18,14 @@ use std::time::Duration;
 use holdfast_cluster::Cluster;
 use holdfast_cluster::host::Memory;
 use holdfast_config::settings::EvictionPolicy;
-use holdfast_engine::command::Flags;
+use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::context::Touch;
-use holdfast_engine::effects::Effects;
+use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::keyspace::{Among, Candidate, First, Pool};
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::runtime::threads::{LongWork, run_long};
+use holdfast_resp::request_len;
 
 use super::live::Live;
 use super::{deliver, lazyfree};
@@ -47,17 +48,34 @@ pub enum Effort {
     /// What `maxmemory-eviction-tenacity` leaves time for.
     Brief,
     /// At least what was added since the last eviction, however long that takes.
-    KeepUp,
+    KeepUp {
+        /// The bytes of the command or transaction that is about to run.
+        request_len: usize,
+    },
 }
 
 impl Effort {
     /// Only commands that may add data wait for the eviction of what others have added.
     #[inline]
     #[must_use]
-    pub fn of(row: &Command) -> Self {
+    pub fn of(row: &Command, args: Args<'_>) -> Self {
         let may_add = row.flags.has(Flags::DENYOOM)
             || matches!(row.handler, Handler::Script(_)) && row.is_write();
-        if may_add { Self::KeepUp } else { Self::Brief }
+        if may_add { Self::KeepUp { request_len: request_len(args) } } else { Self::Brief }
+    }
+
+    /// The bytes to evict beyond the time limit, if `added_bytes` were added since the last eviction.
+    fn due_bytes(self, node: &Node, added_bytes: u64) -> u64 {
+        /// Small keys take up to about this many times the bytes of their request.
+        const GROWTH_MAX: u64 = 4;
+        let Self::KeepUp { request_len } = self else { return 0 };
+        if node.wanted_events().intersects(EventClass::EVICTED) {
+            // The messages about an eviction can be larger than its key. If commands evicted for those too,
+            // each would evict more than the one before.
+            added_bytes.min(GROWTH_MAX * request_len as u64)
+        } else {
+            added_bytes
+        }
     }
 }
 
@@ -156,11 +174,7 @@ fn can_free_memory(node: &Node, limit: MemoryLimit) -> bool {
 }
 
 /// As [`has_room`], with `evict` to remove a key.
-pub fn make_room_by(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
-    make_room_with(node, Effort::KeepUp, evict)
-}
-
-fn make_room_with(
+pub fn make_room_with(
     node: &Arc<Node>,
     effort: Effort,
     evict: &mut dyn FnMut(&Candidate) -> bool,
@@ -208,7 +222,12 @@ fn evict_for_a_while(
     warn_if_data_does_not_fit(node);
     let ceiling = MemoryLimit { bytes: node.eviction.lower_ceiling(limit), ..limit };
     // The excess of a node with several groups may be in groups that other nodes lead.
-    let keeps_up = effort == Effort::KeepUp && !is_shared;
+    let effort = if is_shared { Effort::Brief } else { effort };
+    // The size of the evicted keys decides, as in Redis, because their entries in a feed may take as much again.
+    let keyspace = node.replica.engine.keyspace();
+    let added_bytes = holdfast_alloc::counted_memory().saturating_sub(ceiling.bytes);
+    let goal_bytes = keyspace.evicted_bytes() + effort.due_bytes(node, added_bytes);
+    let is_behind = || keyspace.evicted_bytes() < goal_bytes && ceiling.is_exceeded();
     let mut work = LongWork::new(began_us);
     let goes_on = |Progress { vain_draws, .. }| {
         let now_us = node.clock.monotonic_us();
@@ -216,7 +235,7 @@ fn evict_for_a_while(
         if now_us - began_us <= limit_us {
             limit.is_exceeded()
         } else {
-            keeps_up && vain_draws < VAIN_DRAWS_MAX && ceiling.is_exceeded()
+            vain_draws < VAIN_DRAWS_MAX && is_behind()
         }
     };
     let (_, found) = evict_while(node, by, goes_on, evict);

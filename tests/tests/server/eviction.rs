@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use holdfast_tests::client::Client;
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::modes::each_mode;
 use holdfast_tests::server::{self, Kind, Server};
 use holdfast_tests::wait::wait_until;
@@ -357,6 +358,48 @@ fn eviction_keeps_up_with_large_commands() {
         wait_until("the last command's excess is evicted", || {
             counted_bytes(&mut client) < LIMIT_BYTES + LIMIT_BYTES / 16
         });
+    });
+}
+
+/// Overfills a cache with keys that are smaller than the records and events of their evictions.
+fn fill_with_counters(client: &mut Client) {
+    let counters = "for i = ARGV[1] + 1, ARGV[1] + 1000 do redis.call('incr', i) end";
+    for first in (0..250_000).step_by(1000) {
+        assert!(client.cmd(&["EVAL", counters, "0", &first.to_string()]).is_nil());
+    }
+}
+
+#[test]
+fn events_about_evictions_do_not_empty_a_cache() {
+    each_mode(&["--maxmemory", LIMIT, "--maxmemory-policy", "allkeys-lru"], |connect| {
+        let (mut client, mut subscriber) = (connect(), connect());
+        subscriber.line("PSUBSCRIBE *");
+        fill_with_counters(&mut client);
+        let key_count = client.line("DBSIZE").int();
+        assert!(key_count > 100_000, "{key_count}");
+        assert!(client.line("CONFIG SET notify-keyspace-events KEe").is_ok());
+        client.send(&["SET", "large", &"v".repeat(1 << 19)]).unwrap();
+        client.send_raw(("INCR other\r\n".repeat(10) + "DBSIZE\r\n").as_bytes()).unwrap();
+        assert!((0..=10).all(|_| !client.read().is_any_error()));
+        let left = client.read().int();
+        assert!(left > key_count / 4, "{left} of {key_count} keys are left");
+        assert!(client.cmd(&["CONFIG", "SET", "notify-keyspace-events", ""]).is_ok());
+    });
+}
+
+#[test]
+fn a_leader_evicts_no_keys_for_the_records_of_its_evictions() {
+    let mut cluster = Cluster::new(3, &["--maxmemory", LIMIT, "--maxmemory-policy", "allkeys-lru"]);
+    let leader = cluster.leader();
+    let mut client = cluster.nodes[leader].client();
+    let empty_bytes = counted_bytes(&mut client);
+    fill_with_counters(&mut client);
+    assert!(client.cmd(&["SET", "large", &"v".repeat(3 << 20)]).is_ok());
+    assert!(client.line("SET small v").is_ok());
+    assert!(client.line("DBSIZE").int() > 50_000);
+    assert!(client.line("FLUSHALL").is_ok());
+    wait_until("the queue of records has shrunk", || {
+        counted_bytes(&mut client) < empty_bytes + (1 << 20)
     });
 }
 

@@ -332,7 +332,7 @@ impl<'a> SpeculativeExecution<'a> {
         }
         // Admission could not know whether eviction would make room. Every member runs a phase, whatever its memory.
         if self.node.is_full()
-            && !self.make_room()
+            && !self.make_room(item.bytes.len())
             && !matches!(item.proposal, Proposal::Across { .. })
             && let Some(error) = item.out_of_memory(engine.table())
         {
@@ -343,15 +343,15 @@ impl<'a> SpeculativeExecution<'a> {
     }
 
     /// While memory is full, removes what has expired, trims feeds, and then evicts keys.
-    /// Returns whether a command that needs memory may run.
-    pub(crate) fn make_room(&mut self) -> bool {
+    /// Returns whether a command of `request_len` bytes that needs memory may run.
+    pub(crate) fn make_room(&mut self, request_len: usize) -> bool {
         /// Keys or values that are swept between two looks at the memory.
         const STEP: usize = 16;
         let node = self.node;
         while node.is_full() && self.expire(STEP) + self.sweep(STEP) + self.trim_feeds() > 0 {
             self.effects.garbage.clear();
         }
-        node.evict(EvictionGoal::Room, &mut |candidate| self.evict(candidate))
+        node.evict(EvictionGoal::Room { request_len }, &mut |candidate| self.evict(candidate))
     }
 
     /// Removes about `limit` expired keys at most, by records. Returns their number.

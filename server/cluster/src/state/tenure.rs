@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
+use holdfast_alloc::block_len;
 use holdfast_alloc::buffers::{Buffer, Charge};
 use holdfast_engine::effects::Notice;
 use holdfast_engine::time::UnixMillis;
@@ -30,6 +31,17 @@ pub(crate) struct DeferredEffects {
     pub(crate) notices: Vec<Notice>,
     pub(crate) tracked: Option<Tracked>,
     pub(crate) work: Vec<Box<dyn FnOnce() + Send>>,
+}
+
+impl DeferredEffects {
+    fn memory_len(&self) -> usize {
+        block_len(size_of::<Self>()) + block_len(self.notices.capacity() * size_of::<Notice>())
+    }
+}
+
+/// The bytes that a record has allocated beyond its length.
+fn spare_len(record: &Vec<u8>) -> usize {
+    block_len(record.capacity()) - record.len()
 }
 
 /// The size of some records or proposals.
@@ -91,8 +103,14 @@ struct Outbox {
     held: VecDeque<(u64, Box<DeferredEffects>)>,
     /// The last record and the bytes of each entry that is not committed.
     in_flight: VecDeque<(u64, usize)>,
-    /// For the records that are not committed. Once they are in the log, for the commands that wait for them.
+    /// The spare bytes of the records in `slots`, and the memory of all deferred effects. If they counted toward
+    /// `maxmemory`, the eviction of a small key would take more memory than it frees.
+    overhead_len: usize,
+    /// For `overhead_len`, and the records that are not committed. Once they are in the log, for the commands that
+    /// wait for them.
     charge: Charge,
+    slots_charge: Charge,
+    held_charge: Charge,
 }
 
 /// One leader's run of commands ahead of its log, within one term.
@@ -247,8 +265,9 @@ impl Tenure {
 
     /// Takes the place of the next record, and returns its number.
     pub(crate) fn reserve(&self, batch: Running) -> u64 {
-        let mut outbox = self.outbox();
+        let outbox = &mut *self.outbox();
         outbox.slots.push_back(Slot { began: batch.began, record: None, held: None });
+        outbox.slots_charge.fit(Buffer::RaftInFlight, &mut outbox.slots);
         let number = outbox.cut + outbox.slots.len() as u64;
         self.appended.store(number, Release);
         number
@@ -263,7 +282,9 @@ impl Tenure {
     ) -> bool {
         self.waiting_len.fetch_add(record.len() as u64, Relaxed);
         let outbox = &mut *self.outbox();
-        outbox.charge.set_roughly(Buffer::RaftInFlight, self.waiting_len());
+        outbox.overhead_len +=
+            spare_len(&record) + held.as_deref().map_or(0, DeferredEffects::memory_len);
+        outbox.charge.set_roughly(Buffer::RaftInFlight, self.waiting_len() + outbox.overhead_len);
         let at = (number - outbox.cut - 1) as usize;
         (outbox.slots[at].record, outbox.slots[at].held) = (Some(record), held);
         while let Some(Slot { record: Some(record), .. }) = outbox.slots.get(outbox.ready.count) {
@@ -291,9 +312,12 @@ impl Tenure {
         {
             outbox.cut += 1;
             len += record.len();
+            outbox.overhead_len -= spare_len(&record);
             records.push(record);
             outbox.held.extend(held.map(|held| (outbox.cut, held)));
         }
+        outbox.slots_charge.fit(Buffer::RaftInFlight, &mut outbox.slots);
+        outbox.held_charge.fit(Buffer::RaftInFlight, &mut outbox.held);
         outbox.ready.count -= records.len();
         outbox.ready.len -= len;
         if len > 0 {
@@ -308,16 +332,18 @@ impl Tenure {
 
     /// Takes what has waited for the commit of the records up to `number`.
     pub(crate) fn take_held(&self, number: u64) -> Vec<DeferredEffects> {
-        let mut outbox = self.outbox();
+        let outbox = &mut *self.outbox();
         while let Some((_, len)) = outbox.in_flight.front().copied().filter(|of| of.0 <= number) {
             self.waiting_len.fetch_sub(len as u64, Relaxed);
             outbox.in_flight.pop_front();
         }
-        let in_flight: usize = outbox.in_flight.iter().map(|(_, len)| len).sum();
-        let len = in_flight + outbox.ready.len;
-        outbox.charge.set_roughly(Buffer::RaftInFlight, len);
         let count = outbox.held.partition_point(|(of, _)| *of <= number);
-        outbox.held.drain(..count).map(|(_, held)| *held).collect()
+        let held: Vec<_> = outbox.held.drain(..count).map(|(_, held)| *held).collect();
+        outbox.overhead_len -= held.iter().map(DeferredEffects::memory_len).sum::<usize>();
+        let in_flight: usize = outbox.in_flight.iter().map(|(_, len)| len).sum();
+        let len = in_flight + outbox.ready.len + outbox.overhead_len;
+        outbox.charge.set_roughly(Buffer::RaftInFlight, len);
+        held
     }
 
     /// Releases the replies that wait for the records up to `number`.

@@ -205,7 +205,7 @@ impl Upkeep {
             }
             self.leader.executor().prepare_tenure().await;
             let mut may_evict = false;
-            self.leader.try_run_ahead(|ahead| may_evict = ahead.make_room());
+            self.leader.try_run_ahead(|ahead| may_evict = ahead.make_room(0));
             if !may_evict || node.engine().keyspace().is_partial() {
                 return;
             }

@@ -58,6 +58,8 @@ pub struct Keyspace {
     pub(super) snapshotting: AtomicBool,
     pub(super) orphans: Mutex<Vec<Orphan>>,
     pub(super) listings: Mutex<Listings>,
+    /// See [`Keyspace::evicted_bytes`].
+    pub(super) evicted_bytes: AtomicU64,
     /// See [`Keyspace::last_unmarked_record`].
     pub(super) last_unmarked: AtomicU64,
     pub(super) libraries: RwLock<Arc<Libraries>>,
@@ -198,6 +200,7 @@ impl Keyspace {
             snapshotting: AtomicBool::new(false),
             orphans: Mutex::default(),
             listings: Mutex::default(),
+            evicted_bytes: AtomicU64::new(0),
             last_unmarked: AtomicU64::new(0),
             libraries: RwLock::default(),
             feeds: RwLock::default(),

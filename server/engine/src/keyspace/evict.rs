@@ -5,6 +5,8 @@
 //! any other.
 //! Source: <https://redis.io/docs/latest/develop/reference/eviction/>
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use super::databases::{Db, Keyspace};
 use super::evictable::{Evictable, Index, Rule};
 use super::place::SHARDS;
@@ -106,6 +108,16 @@ impl Pool {
 }
 
 impl Keyspace {
+    /// The estimated size of all keys that this node has evicted.
+    #[must_use]
+    pub fn evicted_bytes(&self) -> u64 {
+        self.evicted_bytes.load(Relaxed)
+    }
+
+    pub(crate) fn note_evicted(&self, len: usize) {
+        self.evicted_bytes.fetch_add(len as u64, Relaxed);
+    }
+
     /// Draws up to `samples` of the `evictable` keys of each database and adds them to `pool`. Returns
     /// `false` if there is no key to evict. `true` with an empty pool means that the search goes on
     /// with the next draw. `random` is the seed.

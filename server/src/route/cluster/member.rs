@@ -246,7 +246,9 @@ impl holdfast_cluster::host::Host for Member {
 
     fn evict(&self, goal: EvictionGoal, evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
         match goal {
-            EvictionGoal::Room => memory::make_room_by(&self.node, evict),
+            EvictionGoal::Room { request_len } => {
+                memory::make_room_with(&self.node, memory::Effort::KeepUp { request_len }, evict)
+            }
             EvictionGoal::Keys(count) => memory::evict_keys(&self.node, count, evict) > 0,
         }
     }
