@@ -11,10 +11,20 @@ use holdfast_tests::wait::wait_until;
 /// The script must not end the waits by BUSY.
 const ARGS: &[&str] = &["--busy-reply-threshold", "60000", "--worker-threads", "2"];
 
+/// Finds a key that a running script does not block. Shards are random, and the clients that wait for one
+/// also hold up the shard of that number in every other database.
+fn key_of_a_free_shard(connect: impl Fn() -> Client) -> String {
+    let is_free = |key: &String| {
+        let mut probe = connect();
+        probe.send(&["GET", key]).unwrap();
+        !matches!(probe.receive(Duration::from_secs(2)), Received::Nothing)
+    };
+    (0..10).map(|nth| format!("cold:{nth}")).find(is_free).expect("the script blocks every key")
+}
+
 /// Lets 450 clients wait for the key of an endless script, which runs in the process `pid`.
 fn crowd_a_key(pid: u32, connect: impl Fn(usize) -> Client) {
     let (mut runner, mut other) = (connect(0), connect(0));
-    // Within one database, any key may happen to be in the shard of the script's.
     let [mut writer, mut reader] = [0, 1].map(&connect);
     assert!(writer.line("SELECT 1").is_ok() && reader.line("SELECT 1").is_ok());
     let kinds: [&[&[&str]]; 6] = [
@@ -29,6 +39,7 @@ fn crowd_a_key(pid: u32, connect: impl Fn(usize) -> Client) {
     assert!(other.line("SET hot 0").is_ok());
     runner.send(&["EVAL", "while true do end", "1", "hot"]).unwrap();
     assert!(matches!(runner.receive(Duration::from_millis(300)), Received::Nothing));
+    let cold = key_of_a_free_shard(|| connect(0));
     for (client, commands) in crowd.iter_mut().zip(kinds.iter().cycle()) {
         client
             .send_raw(&commands.iter().flat_map(|args| encode(args)).collect::<Vec<_>>())
@@ -36,8 +47,8 @@ fn crowd_a_key(pid: u32, connect: impl Fn(usize) -> Client) {
     }
     for count in 1..=30 {
         assert_eq!(other.line("PING").text(), "PONG");
-        assert_eq!(writer.line("INCR cold").int(), count);
-        assert_eq!(reader.line("GET cold").int(), count);
+        assert_eq!(writer.cmd(&["INCR", &cold]).int(), count);
+        assert_eq!(reader.cmd(&["GET", &cold]).int(), count);
         std::thread::sleep(Duration::from_millis(50));
     }
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
