@@ -217,7 +217,7 @@ pub fn run(data: &[u8]) {
 }
 
 fn edited(mut body: Vec<u8>, edits: &[u8]) -> Vec<u8> {
-    for edit in edits.chunks_exact(4) {
+    for edit in edits.as_chunks::<4>().0 {
         let at = usize::from(u16::from_le_bytes([edit[1], edit[2]])) % body.len().max(1);
         match edit[0] % 5 {
             0 if at < body.len() => body[at] = edit[3],

@@ -290,9 +290,9 @@ fn ours() -> Option<PathBuf> {
         let path = PathBuf::from(path);
         return path.is_file().then_some(path);
     }
-    // target/<profile>/deps/<this test> → target/<profile>/holdfast-server
+    // A test is in target/<profile>/build/<package>/<hash>/out, and the server in target/<profile>.
     let exe = std::env::current_exe().ok()?;
-    let mut dirs = exe.ancestors().skip(1).take(3);
+    let mut dirs = exe.ancestors().skip(1).take(5);
     let found =
         dirs.find_map(|dir| Some(dir.join("holdfast-server")).filter(|path| path.is_file()))?;
     static IS_CURRENT: Once = Once::new();

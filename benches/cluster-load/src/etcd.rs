@@ -3,11 +3,11 @@
 use std::str::FromStr as _;
 
 use tonic::client::Grpc;
-use tonic::codec::ProstCodec;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::tokio_stream::{self, StreamExt as _};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Streaming};
+use tonic_prost::ProstCodec;
 
 use crate::watch::{PREFIX, Watcher};
 use crate::{Client, Failure};

@@ -142,7 +142,7 @@ impl Watcher for Reader {
         let mut values = Vec::new();
         for entry in streams.item(0)?.item(1)?.items() {
             self.last_id = entry.item(0)?.text().to_vec();
-            let mut fields = entry.item(1)?.items().chunks_exact(2);
+            let mut fields = entry.item(1)?.items().as_chunks::<2>().0.iter();
             let value = fields.find(|pair| pair[0].text() == b"value");
             values.push(value.ok_or("an entry has no value")?[1].text().to_vec());
         }

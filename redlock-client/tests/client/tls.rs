@@ -31,7 +31,9 @@ fn client(port: u16) -> Builder {
 fn own_config(ca_pem: &str) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(ca_pem.as_bytes()).unwrap()).unwrap();
-    ClientConfig::builder_with_provider(ring::default_provider().into())
+    #[expect(deprecated, reason = "rustls prefers aws-lc, which is much harder to build")]
+    let provider = ring::default_provider();
+    ClientConfig::builder_with_provider(provider.into())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots)

@@ -24,7 +24,8 @@ use std::ffi::c_long;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use libmimalloc_sys::{
-    mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_set, mi_option_t, mi_realloc,
+    mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_arena_max_object_size,
+    mi_option_arena_purge_mult, mi_option_purge_delay, mi_option_set, mi_option_t, mi_realloc,
     mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
 };
 
@@ -174,19 +175,21 @@ pub fn rss() -> u64 {
     holdfast_os::resident_memory().unwrap_or(0)
 }
 
-/// Options of mimalloc, for which its crate has no names: the number, the default, and our value.
-const OPTIONS: [(mi_option_t, c_long, c_long); 2] = [
-    // `purge_delay` in ms. The tables of all shards grow at about the same time, and the old ones are a
-    // seventh of a data set of short strings.
-    (15, 1000, 100),
-    // `arena_max_object_size` in KiB. Arenas are never unmapped, so one buffer that
-    // doubles up to a gigabyte would take several of the address space for good.
-    (45, 2 << 20, 64 << 10),
+/// Options of mimalloc, with our values.
+const OPTIONS: [(mi_option_t, c_long); 3] = [
+    // In ms. The tables of all shards grow at about the same time, and the old ones are a seventh
+    // of a data set of short strings.
+    (mi_option_purge_delay, 100),
+    // Those tables lie in arenas, which would otherwise wait several times as long.
+    (mi_option_arena_purge_mult, 1),
+    // In KiB. Arenas are never unmapped, so one buffer that doubles up to a gigabyte would take
+    // several of the address space for good.
+    (mi_option_arena_max_object_size, 64 << 10),
 ];
 
 /// Lets memory go back to the operating system sooner. To be called before other threads start.
 pub fn purge_sooner() {
-    for (option, _, value) in OPTIONS {
+    for (option, value) in OPTIONS {
         // SAFETY: stores a number in mimalloc's table of options, and checks the index.
         unsafe { mi_option_set(option, value) };
     }
@@ -229,15 +232,6 @@ mod tests {
     /// Bytes that other tests of this process may use meanwhile.
     const NOISE: i64 = 200 << 20;
     const BLOCK: i64 = 512 << 20;
-
-    #[test]
-    fn the_numbers_of_the_options_are_right() {
-        for (option, default, _) in OPTIONS {
-            // SAFETY: reads an option.
-            let found = unsafe { libmimalloc_sys::mi_option_get(option) };
-            assert_eq!(found, default, "look option {option} up in this version of mimalloc.h");
-        }
-    }
 
     #[test]
     fn sizes_are_rounded_as_mimalloc_does() {

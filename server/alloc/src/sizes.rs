@@ -1,7 +1,7 @@
 //! The sizes of mimalloc's blocks.
 
 /// A larger block has pages of its own, whose unused end is not resident.
-pub(crate) const ROUNDED_LEN_MAX: usize = 512 << 10;
+pub(crate) const ROUNDED_LEN_MAX: usize = 80 << 10;
 
 /// The size of the block that a request for `size` bytes gets: there are four from one power of two to the next.
 #[inline]

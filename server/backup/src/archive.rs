@@ -26,7 +26,7 @@ pub struct Archive {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("Invariant: the types of `format` can be encoded")
+    postcard::to_vec(value).expect("Invariant: the types of `format` can be encoded")
 }
 
 /// The value with which an object's content begins, and the rest.

@@ -15,6 +15,7 @@ use object_store::client::{
     ReqwestConnector,
 };
 use tokio::time::timeout;
+use tokio_rustls::rustls::crypto::ring;
 
 /// A request without an answer is sent again after this time, plus a second for each MiB of its body. The delay then
 /// doubles. The first attempt goes on, so a slow link gets through, too. All of our requests may arrive twice.
@@ -39,7 +40,15 @@ impl Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = ReqwestConnector::default().connect(options)?;
+        // reqwest takes its cryptography from the process. An error means that it is already there.
+        #[expect(deprecated, reason = "rustls prefers aws-lc, which is much harder to build")]
+        let _ = ring::default_provider().install_default();
+        let mut options = options.clone();
+        if rustls_native_certs::load_native_certs().certs.is_empty() {
+            // Otherwise reqwest would refuse even plain HTTP.
+            options = options.with_no_system_certificates(true);
+        }
+        let client = ReqwestConnector::default().connect(&options)?;
         Ok(HttpClient::new(Hedged { client, connector: self.clone() }))
     }
 }

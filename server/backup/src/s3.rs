@@ -11,7 +11,8 @@ use object_store::client::{HttpClient, HttpConnector, HttpRequest, HttpRequestBo
 use object_store::path::Path;
 use object_store::signer::Signer;
 use object_store::{
-    BackoffConfig, Certificate, ClientOptions, ObjectStore, PutMode, PutResult, RetryConfig,
+    BackoffConfig, Certificate, ClientConfigKey, ClientOptions, ObjectStore, PutMode, PutResult,
+    RetryConfig,
 };
 use url::Url;
 
@@ -176,6 +177,8 @@ impl Bucket {
         for (setting, name, value) in settings(location) {
             check(setting, &name, &value)?;
             match setting {
+                // Other tools write it without a unit, and `Connector` has its own limit for a pause.
+                Setting::Client(ClientConfigKey::ReadTimeout) => {}
                 Setting::Client(key) => options = options.with_config(key, value),
                 _ => s3 = s3.with_config(setting, value),
             }

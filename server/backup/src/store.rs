@@ -76,26 +76,33 @@ async fn download(objects: &dyn ObjectStore, path: &Path) -> object_store::Resul
     Ok(Bytes::from_owner(object))
 }
 
+fn lacks_bucket(error: &object_store::Error) -> bool {
+    error.to_string().contains("NoSuchBucket")
+}
+
+/// What a failed request for one object means.
 fn failure(name: &str, error: object_store::Error) -> Error {
-    let text = error.to_string().replace(['\r', '\n'], " ");
     match error {
-        _ if text.contains("NoSuchBucket") => {
-            Error::Unavailable("the bucket does not exist: create it".into())
-        }
+        _ if lacks_bucket(&error) => outage(error),
         object_store::Error::NotFound { .. } => Error::Missing(name.to_owned()),
         object_store::Error::AlreadyExists { .. } => Error::Exists(name.to_owned()),
-        _ => {
-            let cause =
-                std::iter::successors(Some(&error as &dyn std::error::Error), |of| of.source())
-                    .last();
-            let cause =
-                cause.map(ToString::to_string).filter(|cause| !error.to_string().contains(cause));
-            Error::Unavailable(format!(
-                "the store fails: {text}{}",
-                cause.map_or(String::new(), |cause| format!(": {cause}"))
-            ))
-        }
+        _ => outage(error),
     }
+}
+
+/// A failure that says nothing about any object. So does "not found" in a listing, as from a wrong endpoint.
+fn outage(error: object_store::Error) -> Error {
+    if lacks_bucket(&error) {
+        return Error::Unavailable("the bucket does not exist: create it".into());
+    }
+    let text = error.to_string().replace(['\r', '\n'], " ");
+    let cause =
+        std::iter::successors(Some(&error as &dyn std::error::Error), |of| of.source()).last();
+    let cause = cause.map(ToString::to_string).filter(|cause| !error.to_string().contains(cause));
+    Error::Unavailable(format!(
+        "the store fails: {text}{}",
+        cause.map_or(String::new(), |cause| format!(": {cause}"))
+    ))
 }
 
 impl Store {
@@ -221,7 +228,7 @@ impl Store {
             picked.sort_unstable();
             Ok(picked)
         };
-        self.runtime.block_on(all).map_err(|error| failure(folder, error))
+        self.runtime.block_on(all).map_err(outage)
     }
 
     /// All names in a folder, at any depth, in order.
@@ -234,7 +241,7 @@ impl Store {
         let found = self
             .runtime
             .block_on(self.backend.objects().list_with_delimiter(Some(&self.path(folder))));
-        let found = found.map_err(|error| failure(folder, error))?.common_prefixes;
+        let found = found.map_err(outage)?.common_prefixes;
         Ok(found.iter().filter_map(|path| path.filename().map(str::to_owned)).collect())
     }
 

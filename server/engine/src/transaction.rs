@@ -93,11 +93,7 @@ fn conditions_hold(steps: &[Step<'_>], view: &mut View<'_>) -> bool {
 }
 
 /// Adds the shards of the change feeds that the steps concern.
-pub(crate) fn add_feed_shards(
-    all: &Feeds,
-    steps: &[Step<'_>],
-    places: &mut SmallVec<[ShardId; 16]>,
-) {
+pub(crate) fn add_feed_shards(all: &Feeds, steps: &[Step<'_>], places: &mut SmallVec<ShardId, 16>) {
     steps.iter().for_each(|step| feeds::add_shards(all, (step.row, step.args), step.db, places));
 }
 
@@ -214,7 +210,7 @@ impl Engine {
     }
 
     pub(crate) fn plan_of_transaction(&self, steps: &[Step<'_>], watches: &[Watch]) -> Plan {
-        let mut places: SmallVec<[ShardId; 16]> =
+        let mut places: SmallVec<ShardId, 16> =
             watches.iter().map(|watch| self.place(watch.db, &watch.key)).collect();
         for step in steps {
             match self.plan(step.row, step.args, step.db) {
@@ -225,7 +221,7 @@ impl Engine {
                 Plan::Nothing if step.row.flags.has(Flags::UNORDERED) => return Plan::All,
                 Plan::Nothing => {}
                 Plan::One(place) => places.push(place),
-                Plan::Some(more) => places.extend_from_slice(&more),
+                Plan::Some(more) => places.extend_from_slice_copy(&more),
                 Plan::Db(_) | Plan::All => return Plan::All,
             }
         }

@@ -131,12 +131,12 @@ pub fn processors() -> usize {
     }
 }
 
-/// Disables transparent huge pages for the process.
+/// Disables transparent huge pages for the process, or allows them again.
 ///
 /// # Errors
 /// If the kernel refuses.
-pub fn disable_huge_pages() -> io::Result<()> {
-    Ok(rustix::thread::disable_transparent_huge_pages(true)?)
+pub fn disable_huge_pages(disable: bool) -> io::Result<()> {
+    Ok(rustix::thread::disable_transparent_huge_pages(disable)?)
 }
 
 /// The address of a Unix socket. A leading `@` is systemd's spelling of an abstract one.

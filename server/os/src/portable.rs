@@ -125,7 +125,7 @@ pub fn processors() -> usize {
 ///
 /// # Errors
 /// None.
-pub fn disable_huge_pages() -> io::Result<()> {
+pub fn disable_huge_pages(_disable: bool) -> io::Result<()> {
     Ok(())
 }
 

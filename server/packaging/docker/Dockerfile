@@ -1,7 +1,7 @@
 # The server, holdfast-lock and redis-cli in a small image. Build it from the project's root:
 #
 #   docker build --file server/packaging/docker/Dockerfile --tag holdfast .
-FROM rust:1.88-alpine AS build
+FROM rust:1.100-alpine AS build
 # The C compiler builds the Lua interpreter, the allocator and the cryptography.
 RUN apk add --no-cache build-base linux-headers
 WORKDIR /src

@@ -323,7 +323,7 @@ impl User {
     }
 }
 
-type Keys = SmallVec<[(usize, Need); 4]>;
+type Keys = SmallVec<(usize, Need), 4>;
 
 /// The keys of a command and the access it needs. Empty if the key count is malformed, because the
 /// command then touches no keys.

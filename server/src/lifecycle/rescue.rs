@@ -55,7 +55,7 @@ impl Part {
         let (first, last) = slots.split_once('-')?;
         let end = last.parse::<u16>().ok()?.checked_add(1)?;
         let slots = SlotRange { first: first.parse().ok()?, end };
-        Some(Self { cluster, slots, entry: entry.parse().ok()? }).filter(|_| !slots.is_empty())
+        (!slots.is_empty()).then_some(Self { cluster, slots, entry: entry.parse().ok()? })
     }
 }
 

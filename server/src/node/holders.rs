@@ -60,7 +60,7 @@ pub struct Holders {
     number: AtomicU64,
     /// Most locks that are remembered.
     max: usize,
-    by_lock: DashMap<Key, SmallVec<[Hold; 1]>, RandomState>,
+    by_lock: DashMap<Key, SmallVec<Hold, 1>, RandomState>,
     /// The number of locks. The map would have to count them.
     len: AtomicUsize,
 }

@@ -26,7 +26,6 @@ use tools::{check, check_migration, repair_journal, told};
 const DRAIN: Duration = Duration::from_millis(200);
 
 /// Runs the program to its end.
-#[must_use]
 pub fn main() -> ExitCode {
     let argv = lifecycle::command_line::hide_secrets();
     crate::commands::install();
@@ -67,9 +66,7 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     holdfast_alloc::purge_sooner();
-    if config.settings().disable_thp() {
-        small_pages();
-    }
+    choose_pages(config.settings().disable_thp());
     let count = config.settings().worker_threads();
     match Runtimes::start(config.settings()) {
         Ok(runtimes) => {
@@ -84,11 +81,11 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Disables transparent huge pages for the process. Otherwise each thread would have a huge page
-/// for each size of allocation, and hardly use it. The allocator requests none either (its feature
-/// `no_thp`), so that pages from before this call are small, too.
-fn small_pages() {
-    if let Err(error) = holdfast_os::disable_huge_pages() {
-        tracing::debug!(%error, "transparent huge pages could not be disabled");
+/// With transparent huge pages, each thread has one for each size of allocation, and hardly uses it.
+/// The allocator disables them when it starts (its feature `no_thp`), so that pages from before this
+/// call are small.
+fn choose_pages(disable_thp: bool) {
+    if let Err(error) = holdfast_os::disable_huge_pages(disable_thp) {
+        tracing::debug!(%error, "disable-thp could not be applied");
     }
 }

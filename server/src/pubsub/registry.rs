@@ -292,7 +292,7 @@ impl Registry {
     }
 
     /// The patterns that match. The map's lock is released on return.
-    fn matching_patterns(&self, channel: &[u8]) -> SmallVec<[Arc<Pattern>; 8]> {
+    fn matching_patterns(&self, channel: &[u8]) -> SmallVec<Arc<Pattern>, 8> {
         let patterns = self.patterns.read();
         let matching = patterns.values().filter(|pattern| pattern.glob.matches(channel));
         matching.map(Arc::clone).collect()

@@ -37,7 +37,7 @@ pub(super) struct Topic {
 #[derive(Default)]
 struct State {
     /// Most channels have one subscriber, which is stored inline.
-    subscribers: SmallVec<[Subscriber; 1]>,
+    subscribers: SmallVec<Subscriber, 1>,
     /// The topic was removed from its map. Threads that still hold it must look it up again.
     closed: bool,
 }

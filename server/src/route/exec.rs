@@ -334,8 +334,8 @@ fn has_lost_track(node: &Arc<Node>, watched: &WatchedKeys, context: Context) -> 
 pub fn propose(node: &Node, session: &Session, transaction: &Transaction, items: &mut Items) {
     let Transaction { commands, watched, .. } = transaction;
     let steps = commands.iter().filter(|queued| queued.is_step());
-    let args: SmallVec<[_; 8]> = steps.map(|queued| (queued.db, queued.step().1)).collect();
-    let proposed: SmallVec<[_; 8]> = args.iter().map(|(db, args)| (*db, &args[..])).collect();
+    let args: SmallVec<_, 8> = steps.map(|queued| (queued.db, queued.step().1)).collect();
+    let proposed: SmallVec<_, 8> = args.iter().map(|(db, args)| (*db, &args[..])).collect();
     items.bind(commands.iter().find_map(|queued| cluster::bounds(session, queued.entry)));
     items.transaction(session.db, session.touch, &proposed, watched.watches());
     items.note(cluster::seen(node));

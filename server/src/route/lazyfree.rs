@@ -8,7 +8,7 @@ use std::sync::mpsc::{Sender, channel};
 
 use holdfast_alloc::buffers::Buffer;
 use holdfast_engine::record::Garbage;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::node::Node;
 
@@ -35,11 +35,13 @@ pub fn has_flushed() -> bool {
 /// Frees flushed tables, one after the other, while `is_needed` says so.
 pub fn free_flushed_while(is_needed: impl Fn() -> bool) {
     while is_needed() {
-        let _freeing = FREEING.lock();
+        let freeing = FREEING.lock();
         let Some(table) = FLUSHED.lock().pop() else { return };
         free([table]);
         holdfast_alloc::settle();
         FLUSHED_LEFT.fetch_sub(1, Release);
+        // Otherwise this loop could take the lock again and again, while a client waits for it.
+        MutexGuard::unlock_fair(freeing);
     }
 }
 

@@ -91,7 +91,7 @@ fn counts_keys(node: &Node) -> bool {
 }
 
 fn count_for_keys(node: &Node, (row, args): (&Command, Args<'_>), tally: &Tally, reply_len: usize) {
-    let mut keys = SmallVec::<[&[u8]; 4]>::new();
+    let mut keys = SmallVec::<&[u8], 4>::new();
     let _ = row.each_key(args, |index, access| {
         if access != Access::NotKey {
             keys.extend(args.get(index).copied());

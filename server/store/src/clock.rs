@@ -202,7 +202,7 @@ impl Clock {
         let now_us = counted_us.max(least_us);
         let after = |last_us: u64| (last_us + 1).clamp(now_us, now_us + AHEAD_US_MAX);
         let (Ok(last_us) | Err(last_us)) =
-            self.last_us.0.fetch_update(Relaxed, Relaxed, |last_us| Some(after(last_us)));
+            self.last_us.0.try_update(Relaxed, Relaxed, |last_us| Some(after(last_us)));
         after(last_us)
     }
 

@@ -276,6 +276,7 @@ fn versions(text: &str) -> Result<Vec<&'static SupportedProtocolVersion>, String
 
 /// The suites of rustls, those of TLS 1.3 limited to the names in `text` and in their order.
 pub(crate) fn provider(text: &str) -> Result<CryptoProvider, String> {
+    #[expect(deprecated, reason = "rustls prefers aws-lc, which is much harder to build")]
     let mut provider = ring::default_provider();
     if text.is_empty() {
         return Ok(provider);

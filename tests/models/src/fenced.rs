@@ -187,8 +187,8 @@ impl<const N: usize> Model for Fenced<N> {
                 let readings = readings(of).into_iter();
                 actions.extend(readings.map(|answers| Action::Choose { client, answers }));
             }
-            for server in 0..N {
-                match state.servers[server].lock {
+            for (server, stored) in state.servers.iter().enumerate() {
+                match stored.lock {
                     None => actions.push(Action::Grant { client, server }),
                     Some((owner, granted)) if usize::from(owner) == client && of.token > 0 => {
                         if of.token >= granted || self.lacks(Omission::GrantCheck) {
@@ -200,11 +200,11 @@ impl<const N: usize> Model for Fenced<N> {
             }
         }
         if state.losses_left > 0 {
-            for server in 0..N {
-                if state.servers[server].lock.is_some() {
+            for (server, stored) in state.servers.iter().enumerate() {
+                if stored.lock.is_some() {
                     actions.push(Action::Expire { server });
                 }
-                if state.servers[server].lock.is_some() || self.lacks(Omission::DurableCounters) {
+                if stored.lock.is_some() || self.lacks(Omission::DurableCounters) {
                     actions.push(Action::Crash { server });
                 }
             }

@@ -262,7 +262,7 @@ impl Reads {
                 let Pulse { leader, ticks_left, promised_by } = pulse.take()?;
                 let own = node.leadership.as_mut().filter(|own| own.vote == leader)?;
                 let left = if self.lacks(Omission::FromSending) { ticks } else { ticks_left };
-                own.lease = Some((promised_by?, left)).filter(|_| left > 0);
+                own.lease = (left > 0).then_some((promised_by?, left));
             }
             _ => return None,
         }

@@ -142,3 +142,12 @@ fn a_stream_needs_little_more_than_is_counted() {
     let resident = server.rss_bytes() - before;
     assert!(resident < counted * 4 / 3, "{resident} bytes are resident for {counted}");
 }
+
+#[test]
+fn disable_thp_decides_about_huge_pages() {
+    for (args, enabled) in [(&[][..], 0), (&["--disable-thp", "no"], 1)] {
+        let server = Server::start(Kind::Ours, args);
+        let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+        assert!(status.contains(&format!("THP_enabled:\t{enabled}")), "{args:?}: {status}");
+    }
+}

@@ -16,7 +16,7 @@ use holdfast_tests::skip;
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::{Reply, decode};
 use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
-use tokio_rustls::rustls::crypto::ring::default_provider;
+use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -27,7 +27,8 @@ impl TlsClient {
     fn connect(port: u16, authority: &Authority, own: Option<&Pair>) -> Self {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).unwrap()).unwrap();
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        #[expect(deprecated, reason = "rustls prefers aws-lc, which is much harder to build")]
+        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots);
@@ -425,4 +426,25 @@ fn a_backup_store_is_trusted_by_aws_ca_bundle() {
             .unwrap();
         assert!(String::from_utf8_lossy(&listed.stderr).contains(told), "{bundle}: {listed:?}");
     }
+}
+
+#[test]
+fn a_backup_store_without_tls_needs_no_authorities_and_ignores_a_read_timeout() {
+    let port = free_port().to_string();
+    let store = Server::start(Kind::Ours, &["--admin-port", &port]);
+    let listed = Command::new(Kind::Ours.binary().unwrap())
+        .args(["--list-backups", "s3://bucket/prefix", "--backup-endpoint"])
+        .arg(format!("http://localhost:{port}"))
+        .env_clear()
+        .envs([
+            ("AWS_ACCESS_KEY_ID", "id"),
+            ("AWS_SECRET_ACCESS_KEY", "secret"),
+            ("SSL_CERT_FILE", "/dev/null"),
+            ("AWS_READ_TIMEOUT", "60"),
+        ])
+        .current_dir(store.dir())
+        .output()
+        .unwrap();
+    let told = String::from_utf8_lossy(&listed.stderr);
+    assert!(told.contains("there is no such page"), "{listed:?}");
 }

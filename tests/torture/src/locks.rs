@@ -115,7 +115,6 @@ enum Role {
 ///
 /// # Panics
 /// When the servers cannot be started.
-#[must_use]
 pub fn run(options: &Options) -> ExitCode {
     match options.role.as_ref().map_or_else(|| judge(options), run_client) {
         Ok(()) => ExitCode::SUCCESS,

@@ -243,7 +243,7 @@ impl Claim {
     pub(crate) fn mark_answered(&self, node: usize) {
         // A release may have cleared the count.
         let open = &self.nodes[node].open_waits;
-        let _ = open.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |open| open.checked_sub(1));
+        let _ = open.try_update(Ordering::SeqCst, Ordering::SeqCst, |open| open.checked_sub(1));
     }
 
     /// Records that a release may have deleted the keys without the caller getting its answer.

@@ -35,7 +35,7 @@ pub(crate) fn granted(reply: &Reply) -> Option<u64> {
 /// The value of a field in a map, which is a flat list here.
 pub(crate) fn field<'a>(fields: &'a [Reply], name: &str) -> Option<&'a Reply> {
     let is_it = |key: &Reply| matches!(key, Reply::Text(text) if text.as_ref() == name.as_bytes());
-    fields.chunks_exact(2).find(|pair| is_it(&pair[0])).map(|pair| &pair[1])
+    fields.as_chunks().0.iter().find_map(|[key, value]| is_it(key).then_some(value))
 }
 
 /// The holders in a reply of LOCK.INFO, which sorts them by token.

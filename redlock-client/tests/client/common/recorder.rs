@@ -28,7 +28,7 @@ impl Recorder {
         let (is_answering, gate) = watch::channel(true);
         let recorded = Arc::clone(&requests);
         let listening = tokio::spawn(async move {
-            for number in 0.. {
+            for number in 0..usize::MAX {
                 let (client, _) = listener.accept().await.unwrap();
                 let Ok(server) = TcpStream::connect(("127.0.0.1", target)).await else { continue };
                 client.set_nodelay(true).unwrap();

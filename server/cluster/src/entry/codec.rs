@@ -130,13 +130,13 @@ impl Wire for Bytes {
     }
 }
 
-impl<const N: usize> Wire for SmallVec<[u8; N]> {
+impl<const N: usize> Wire for SmallVec<u8, N> {
     fn put(&self, out: &mut Vec<u8>) {
         wire::put_bytes(out, self);
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        from.bytes("bytes").map(Self::from_slice)
+        from.bytes("bytes").map(Self::from)
     }
 }
 
@@ -202,7 +202,7 @@ impl<T: Wire> Wire for Vec<T> {
     }
 }
 
-impl<const N: usize> Wire for SmallVec<[u16; N]> {
+impl<const N: usize> Wire for SmallVec<u16, N> {
     fn put(&self, out: &mut Vec<u8>) {
         self.to_vec().put(out);
     }

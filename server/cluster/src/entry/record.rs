@@ -53,7 +53,7 @@ pub(crate) struct Answers {
     /// The number of proposals in the batch. In a sequence: the position after these outcomes.
     pub(crate) total: u32,
     pub(crate) count: u32,
-    pub(crate) encoded: SmallVec<[u8; 32]>,
+    pub(crate) encoded: SmallVec<u8, 32>,
 }
 
 /// A command of RAFT.ONCE with its reply.

@@ -111,7 +111,7 @@ impl Gossip {
     }
 
     /// The other nodes. Cheaper than [`Groups::nodes`].
-    pub(crate) fn others(&self) -> SmallVec<[NodeId; 8]> {
+    pub(crate) fn others(&self) -> SmallVec<NodeId, 8> {
         self.met.lock().keys().copied().collect()
     }
 

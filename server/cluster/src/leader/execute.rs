@@ -52,7 +52,7 @@ pub(crate) struct SpeculativeResult {
     /// The outcomes of its first proposals. The others have not run.
     pub(crate) outcomes: Vec<Outcome>,
     /// The numbers of its records, each with the number of outcomes that are true if it is committed.
-    pub(crate) records: SmallVec<[(u64, usize); 2]>,
+    pub(crate) records: SmallVec<(u64, usize), 2>,
     /// The bytes of its replies, with those of its sequence so far.
     pub(crate) replies_len: usize,
     /// The last record that it may have seen, or that an earlier batch of its sequence waits for.

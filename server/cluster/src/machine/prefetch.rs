@@ -19,7 +19,7 @@ const KEY_LEN_MAX: usize = 128;
 struct Keys<'a> {
     keyspace: &'a Keyspace,
     db: Option<DbIndex>,
-    hashes: SmallVec<[u64; PREFETCHED]>,
+    hashes: SmallVec<u64, PREFETCHED>,
 }
 
 impl<'a> Keys<'a> {

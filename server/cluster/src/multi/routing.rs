@@ -149,7 +149,7 @@ impl GroupRouter {
     ) -> bool {
         // One map for all, so that two jobs on one key cannot take different ways.
         let map = self.groups.map();
-        let mut batches: BTreeMap<usize, SmallVec<[usize; 4]>> = BTreeMap::new();
+        let mut batches: BTreeMap<usize, SmallVec<usize, 4>> = BTreeMap::new();
         let mut changes_group = false;
         while let Some(nth) = left.front()
             && let Target::One(place) = target(&jobs[*nth].needs, &map)

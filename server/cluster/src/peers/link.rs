@@ -35,7 +35,7 @@ pub(crate) const WRITE_LEN_AIM: usize = 256 << 10;
 /// The answers to a request that nobody has taken yet.
 #[derive(Default)]
 struct Inbox {
-    answers: SmallVec<[Response; 1]>,
+    answers: SmallVec<Response, 1>,
     waker: Option<Waker>,
 }
 

@@ -26,7 +26,7 @@ pub enum Access {
 /// What a session has written: for each group, the log index below which all its writes are.
 #[derive(Debug, Clone, Default)]
 pub struct Position {
-    written: SmallVec<[Written; 1]>,
+    written: SmallVec<Written, 1>,
     /// Whether one of its writes has had an unknown outcome.
     has_unknown: bool,
 }

@@ -31,7 +31,7 @@ const RESERVED_MS: i64 = 100;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Needs {
     /// The slots of its keys, in any order and possibly more than once.
-    pub(crate) slots: SmallVec<[u16; 8]>,
+    pub(crate) slots: SmallVec<u16, 8>,
     /// Whether it needs all slots.
     pub(crate) all: bool,
 }

@@ -92,7 +92,7 @@ impl CurrentRole {
             let (current, role) = unpack(word);
             (current == term && (Role::Preparing..next).contains(&role)).then(|| pack(term, next))
         };
-        if self.word.fetch_update(AcqRel, Acquire, advanced).is_ok() {
+        if self.word.try_update(AcqRel, Acquire, advanced).is_ok() {
             self.elected_at.send_modify(|_| {});
         }
     }

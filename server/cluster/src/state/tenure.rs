@@ -194,7 +194,7 @@ impl Tenure {
     /// So batches that run at the same time see one another before they have records.
     pub(crate) fn claim(&self, len: usize, most: usize) -> Option<Claim<'_>> {
         let add = |waiting: u64| (waiting <= most as u64).then_some(waiting + len as u64);
-        self.waiting_len.fetch_update(Relaxed, Relaxed, add).ok()?;
+        self.waiting_len.try_update(Relaxed, Relaxed, add).ok()?;
         Some(Claim { waiting_len: &self.waiting_len, len: len as u64 })
     }
 

@@ -132,7 +132,8 @@ struct Conditions {
 
 impl Conditions {
     fn hold(self, hash: Option<&Hash>, pairs: Args<'_>, now: UnixMillis) -> bool {
-        let there = |pair: &[&[u8]]| hash.is_some_and(|hash| hash.get(pair[0], now).is_some());
+        let there =
+            |[field, _]: &[&[u8]; 2]| hash.is_some_and(|hash| hash.get(field, now).is_some());
         let of_key = match self.key {
             Condition::Always => true,
             Condition::NoneThere => hash.is_none(),
@@ -140,8 +141,8 @@ impl Conditions {
         };
         let of_fields = match self.fields {
             Condition::Always => true,
-            Condition::NoneThere => !pairs.chunks_exact(2).any(there),
-            Condition::AllThere => pairs.chunks_exact(2).all(there),
+            Condition::NoneThere => !pairs.as_chunks().0.iter().any(there),
+            Condition::AllThere => pairs.as_chunks().0.iter().all(there),
         };
         of_key && of_fields
     }
@@ -182,7 +183,7 @@ fn hsetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         let limits = draft.limits;
         let hash = draft.swept();
         hash.prepare(pairs, limits);
-        for pair in pairs.chunks_exact(2) {
+        for pair in pairs.as_chunks::<2>().0 {
             hash.set(pair[0], pair[1], expiry, limits);
             if let Lifetime::Until(at) = lifetime {
                 if passed {

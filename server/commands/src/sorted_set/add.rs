@@ -139,7 +139,7 @@ fn add(
         return Err(CommandError::SYNTAX);
     }
     rules.check(pairs.len())?;
-    let mut elements = smallvec::SmallVec::<[(f64, &[u8]); 4]>::with_capacity(pairs.len());
+    let mut elements = smallvec::SmallVec::<(f64, &[u8]), 4>::with_capacity(pairs.len());
     for [score, member] in pairs {
         elements.push((parse_f64(score).ok_or(CommandError::NOT_A_FLOAT)?, member));
     }

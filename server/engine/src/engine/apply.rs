@@ -43,13 +43,13 @@ impl Engine {
         effects: &mut Effects,
     ) -> Result<(), Unappliable> {
         let mut reader = Reader::new(record).ok_or(Unappliable::Damaged)?;
-        let (mut calls, mut words) = (SmallVec::<[Call; 1]>::new(), SmallVec::<[&[u8]; 8]>::new());
+        let (mut calls, mut words) = (SmallVec::<Call, 1>::new(), SmallVec::<&[u8], 8>::new());
         let mut args = Vec::new();
         while let Some(facts) = reader.next_call(&mut args).map_err(|()| Unappliable::Damaged)? {
             let count = args.len() - usize::from(facts.has_choice);
             let row = self.row_of_call(&facts, &args[..count])?;
             calls.push((facts, row, words.len()..words.len() + count));
-            words.extend_from_slice(&args);
+            words.extend_from_slice_copy(&args);
         }
         let (plan, context) =
             (self.plan_of_calls(&calls, &words), Context { now: reader.now(), ..context });
@@ -126,7 +126,7 @@ impl Engine {
     }
 
     fn plan_of_calls(&self, calls: &[Call], words: &[&[u8]]) -> Plan {
-        let mut places: SmallVec<[ShardId; 16]> = SmallVec::new();
+        let mut places: SmallVec<ShardId, 16> = SmallVec::new();
         for (nth, (facts, row, at)) in calls.iter().enumerate() {
             let args = &words[at.clone()];
             let Some(row) = row else {
@@ -144,7 +144,7 @@ impl Engine {
             match self.plan(row, args, facts.db) {
                 Plan::Nothing => {}
                 Plan::One(place) => places.push(place),
-                Plan::Some(more) => places.extend_from_slice(&more),
+                Plan::Some(more) => places.extend_from_slice_copy(&more),
                 whole @ Plan::Db(_) if calls.len() == 1 => return whole,
                 Plan::Db(_) | Plan::All => return Plan::All,
             }

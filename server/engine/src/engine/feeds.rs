@@ -15,7 +15,7 @@ pub(crate) fn add_shards(
     feeds: &Feeds,
     (row, args): (&Command, Args<'_>),
     db: DbIndex,
-    places: &mut SmallVec<[ShardId; 16]>,
+    places: &mut SmallVec<ShardId, 16>,
 ) {
     if row.is_write() {
         row.each_named_key(args, |key| feeds.add_shards(db, key, places));

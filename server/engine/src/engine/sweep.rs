@@ -27,7 +27,7 @@ impl Engine {
         if !matches!(row.handler, Handler::Write(_)) || row.name == SWEEP {
             return;
         }
-        let (mut keys, mut steps) = (SmallVec::<[&[u8]; 2]>::new(), 0);
+        let (mut keys, mut steps) = (SmallVec::<&[u8], 2>::new(), 0);
         // If a count is malformed, the handler returns an error and accesses no key.
         let _ = row.each_key(args, |index, access| {
             if access != Access::NotKey

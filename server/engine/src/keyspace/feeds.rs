@@ -82,7 +82,7 @@ impl Feeds {
     }
 
     /// Adds the shards of the feeds that a change of the key concerns: those that watch it, or itself.
-    pub(crate) fn add_shards(&self, db: DbIndex, key: &[u8], places: &mut SmallVec<[ShardId; 16]>) {
+    pub(crate) fn add_shards(&self, db: DbIndex, key: &[u8], places: &mut SmallVec<ShardId, 16>) {
         let concerned = self.0.iter().filter(|feed| feed.watches(db, key) || feed.is_at(db, key));
         places.extend(concerned.map(|feed| feed.place));
     }

@@ -386,7 +386,7 @@ struct Several<'k> {
     keyspace: &'k Keyspace,
     mode: LockMode,
     /// In ascending order.
-    found: SmallVec<[(ShardId, &'k Db); 16]>,
+    found: SmallVec<(ShardId, &'k Db), 16>,
     /// Index of the shard that was not free last time. It is tried first, because the others are
     /// useless without it.
     busy: usize,

@@ -36,7 +36,7 @@ pub enum Plan {
     /// The shard of one key.
     One(ShardId),
     /// These shards, in any order and possibly more than once.
-    Some(SmallVec<[ShardId; 16]>),
+    Some(SmallVec<ShardId, 16>),
     /// Every shard of one database.
     Db(DbIndex),
     /// Every shard of every database.

@@ -17,11 +17,10 @@ use crate::sim::executor;
 /// Whether this thread runs the simulation of whole nodes.
 #[inline]
 pub fn is_simulated() -> bool {
-    #[cfg(any(test, feature = "simulation"))]
-    if executor::is_running() {
-        return true;
+    cfg_select! {
+        any(test, feature = "simulation") => executor::is_running(),
+        _ => false,
     }
-    false
 }
 
 /// Starts a task.

@@ -60,7 +60,7 @@ pub fn prefetch(node: &Node, session: &Session, commands: &Commands<'_>) {
     let with_element = commands.iter().filter(|args| args.len() > FIRST_FIELD);
     let mut elements = with_element.map(|args| args[element_of(args.len())]).peekable();
     while elements.peek().is_some() {
-        let group: SmallVec<[&[u8]; GROUP]> = elements.by_ref().take(GROUP).collect();
+        let group: SmallVec<&[u8], GROUP> = elements.by_ref().take(GROUP).collect();
         keyspace.prefetch_elements(session.db, key, &group);
     }
 }

@@ -130,8 +130,7 @@ impl Journal {
 
     /// Changes the sync policy. Does nothing while journaling is off.
     pub fn set_policy(&self, policy: Policy) {
-        let _ =
-            self.policy.fetch_update(AcqRel, Acquire, |now| (now != OFF).then_some(policy as u8));
+        let _ = self.policy.try_update(AcqRel, Acquire, |now| (now != OFF).then_some(policy as u8));
         self.wake_writer();
         self.wake_waiters();
     }

@@ -83,7 +83,8 @@ fn an_entry_that_ends_every_member_is_left_out_by_all() {
     let leader = cluster.leader();
     let mut operator = cluster.nodes[(leader + 1) % 3].client();
     assert!(operator.line("RAFT.ENTRY SKIP 1").is_error("ERR this node stopped before entry"));
-    assert!(operator.line(&format!("RAFT.ENTRY SKIP {index}")).is_ok());
+    let skipped = operator.line(&format!("RAFT.ENTRY SKIP {index}"));
+    assert!(skipped.is_ok(), "{skipped:?}");
     wait_until("no node is held", || cluster.nodes.iter().all(|node| held_at(node).is_none()));
     let mut client = cluster.client();
     assert!(client.line("GET poisoned").is_nil(), "nothing of it was done");

@@ -24,6 +24,7 @@ cp "$(command -v setpriv)" usr/bin/
 cp "$SERVER" usr/bin/holdfast-server
 cp "${SERVER%/*}/holdfast-take-volume" usr/bin/
 ldd bin/* usr/bin/* | grep -o '[[:space:]]/[^ ]*' | sort -u | xargs cp -L --parents -t .
+cp /etc/ld.so.cache etc/
 for name in $(busybox --list); do [ -e "bin/$name" ] || ln -s busybox "bin/$name"; done
 printf '#!/bin/sh\n' >usr/bin/apk
 cp "$SOURCES/entrypoint" "$SOURCES/holdfast-member" usr/bin/

@@ -36,11 +36,11 @@ fn literals(source: &str) -> Vec<Literal> {
     let code: Vec<_> = code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
     let code = code.join("\n");
     let parts: Vec<&str> = code.split('"').collect();
-    let literal = |pair: &[&str]| Literal {
-        before: pair[0].split_whitespace().collect(),
-        text: pair[1].replace("\\\n", "").split_whitespace().collect::<Vec<_>>().join(" "),
+    let literal = |[before, text]: &[&str; 2]| Literal {
+        before: before.split_whitespace().collect(),
+        text: text.replace("\\\n", "").split_whitespace().collect::<Vec<_>>().join(" "),
     };
-    let mut literals: Vec<_> = parts.chunks_exact(2).map(literal).collect();
+    let mut literals: Vec<_> = parts.as_chunks().0.iter().map(literal).collect();
     // Gives the last literal something that follows it.
     literals.push(literal(&[parts[parts.len() - 1], ""]));
     literals

@@ -114,7 +114,7 @@ impl Proposal<'_> {
 }
 
 /// The name and the arguments of a command. Few have more than fit without an allocation.
-pub type ArgList<'a> = SmallVec<[&'a [u8]; 8]>;
+pub type ArgList<'a> = SmallVec<&'a [u8], 8>;
 
 /// Reads the proposals of an entry, in order.
 #[derive(Debug)]

@@ -41,7 +41,7 @@ impl<'a> Item<'a> {
         let Some(proposal) = decoder.next()? else { return Ok(None) };
         let Decoder { db, touch, seen, rules, sender, source, .. } = *decoder;
         let bytes = &rest[..rest.len() - decoder.rest().len()];
-        let args = SmallVec::from_slice(&decoder.args);
+        let args = SmallVec::from(&decoder.args[..]);
         let is_of_source = source.is_some();
         Ok(Some(Self { bytes, proposal, args, db, touch, seen, rules, sender, is_of_source }))
     }
@@ -94,7 +94,7 @@ impl<'a> Item<'a> {
 /// The proposals of one batch.
 #[derive(Debug, Default)]
 pub(crate) struct DecodedBatch<'a> {
-    pub(crate) items: SmallVec<[Item<'a>; 1]>,
+    pub(crate) items: SmallVec<Item<'a>, 1>,
     pub(crate) len_bytes: usize,
     pub(crate) ticket: Option<Ticket>,
     /// Set if its connection has not waited for the batches before it. It then runs ahead of the log, or not at all.

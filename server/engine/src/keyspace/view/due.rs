@@ -78,7 +78,7 @@ impl View<'_> {
         let found = self.held.shards[index].guard.table().get(hash, |(record, _)| {
             record.expires_at() == Some(at) && self.keyspace.hash(record.key()) == hash
         });
-        match found.map(|(record, _)| smallvec::SmallVec::<[u8; 64]>::from_slice(record.key())) {
+        match found.map(|(record, _)| smallvec::SmallVec::<u8, 64>::from(record.key())) {
             Some(key) => self.remove_expired(&key, hash, effects),
             None => side.move_expiry(hash, Some(at), None),
         }

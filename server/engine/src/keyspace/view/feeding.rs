@@ -60,7 +60,7 @@ impl View<'_> {
     /// As [`View::lock`]. Then nothing is locked.
     pub(crate) fn hold_feeds(
         &mut self,
-        needed: impl Fn(&Feeds, &mut SmallVec<[ShardId; 16]>),
+        needed: impl Fn(&Feeds, &mut SmallVec<ShardId, 16>),
     ) -> Result<bool, CommandError> {
         // Feeds may come and go while no shard is held.
         while let Some(feeds) = self.fed() {
@@ -186,7 +186,7 @@ impl View<'_> {
             .to_bytes();
         let [mut seq, mut len, mut token] = [itoa::Buffer::new(); 3];
         let seq = seq.format(entries.added.wrapping_add(1)).as_bytes();
-        let mut args: SmallVec<[&[u8]; 16]> = SmallVec::from_slice(&[
+        let mut args: SmallVec<&[u8], 16> = SmallVec::from([
             &feed.key[..],
             &id,
             b"seq",

@@ -56,7 +56,7 @@ pub(super) struct Removed {
 /// What a view has for feeds.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    pub(super) entries: SmallVec<[PendingEntry; 2]>,
+    pub(super) entries: SmallVec<PendingEntry, 2>,
     pub(super) removed: VecDeque<Removed>,
     /// A command that the record needs right after the current call.
     pub(super) next_call: Option<Vec<Vec<u8>>>,

@@ -11,7 +11,7 @@ const KEYS_MAX: usize = 4096;
 #[derive(Default)]
 pub(super) struct WriteSet {
     /// The database and the hash of each key.
-    pub(super) keys: SmallVec<[(DbIndex, u64); 2]>,
+    pub(super) keys: SmallVec<(DbIndex, u64), 2>,
     pub(super) has_all_keys: bool,
 }
 

@@ -87,7 +87,7 @@ unsafe fn perform(state: *mut lua_State, shared: &Shared) -> bool {
             )));
             return true;
         }
-        let mut numbers: SmallVec<[number::Text; 2]> = SmallVec::new();
+        let mut numbers: SmallVec<number::Text, 2> = SmallVec::new();
         for index in 1..=count {
             match ffi::lua_type(state, index) {
                 ffi::LUA_TSTRING => {}
@@ -103,7 +103,7 @@ unsafe fn perform(state: *mut lua_State, shared: &Shared) -> bool {
             }
         }
         let mut next_number = numbers.iter();
-        let args: SmallVec<[&[u8]; 8]> = (1..=count)
+        let args: SmallVec<&[u8], 8> = (1..=count)
             .map(|index| match ffi::lua_type(state, index) {
                 ffi::LUA_TSTRING => string_at(state, index),
                 _ => next_number.next().map_or(&b""[..], number::Text::as_bytes),

@@ -49,8 +49,8 @@ impl Hash {
             return pairs.len() / 2;
         }
         self.prepare(pairs, limits);
-        let set = pairs.chunks_exact(2).map(|pair| {
-            let set = self.set(pair[0], pair[1], FieldExpiry::Dropped, limits);
+        let set = pairs.as_chunks().0.iter().map(|[field, value]| {
+            let set = self.set(field, value, FieldExpiry::Dropped, limits);
             usize::from(set == FieldSet::Created)
         });
         set.sum()

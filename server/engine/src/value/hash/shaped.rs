@@ -79,7 +79,7 @@ thread_local! {
 }
 
 /// Fields and values in turn.
-type Pairs<'a> = SmallVec<[Packed<'a>; 32]>;
+type Pairs<'a> = SmallVec<Packed<'a>, 32>;
 
 fn names<'p, 'a>(pairs: &'p [Packed<'a>]) -> impl ExactSizeIterator<Item = &'p Packed<'a>> + Clone {
     pairs.iter().step_by(2)

@@ -61,7 +61,7 @@ proptest! {
             hash = Hash::default();
             prop_assert_eq!(hash.set_all(&pairs, LIMITS), pairs.len() / 2);
         }
-        model.extend(pairs.chunks_exact(2).map(|pair| (pair[0].to_vec(), (pair[1].to_vec(), None))));
+        model.extend(pairs.as_chunks().0.iter().map(|[field, value]| (field.to_vec(), (value.to_vec(), None))));
         for op in ops {
             match op {
                 Op::Set(field, value, keep) => {

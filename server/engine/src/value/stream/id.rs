@@ -63,11 +63,11 @@ impl StreamId {
     /// The id as text. It is faster than [`std::fmt::Display`], and replies contain one for each
     /// entry.
     #[must_use]
-    pub fn text(self) -> SmallVec<[u8; 48]> {
+    pub fn text(self) -> SmallVec<u8, 48> {
         let room = &mut itoa::Buffer::new();
-        let mut text = SmallVec::from_slice(room.format(self.ms).as_bytes());
+        let mut text = SmallVec::from(room.format(self.ms).as_bytes());
         text.push(b'-');
-        text.extend_from_slice(room.format(self.seq).as_bytes());
+        text.extend_from_slice_copy(room.format(self.seq).as_bytes());
         text
     }
 

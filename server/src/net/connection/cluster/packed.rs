@@ -9,7 +9,7 @@ const INLINE_LEN: usize = 72;
 
 /// Each argument follows its length.
 #[derive(Default)]
-pub(super) struct PackedCommand(SmallVec<[u8; INLINE_LEN]>);
+pub(super) struct PackedCommand(SmallVec<u8, INLINE_LEN>);
 
 impl PackedCommand {
     /// Replaces the command. It is written in place, because moving bytes that were just stored must wait for them.
@@ -17,9 +17,10 @@ impl PackedCommand {
     pub(super) fn fill(&mut self, args: &[&[u8]]) {
         let len = args.iter().map(|arg| size_of::<usize>() + arg.len()).sum();
         self.0 = match len {
-            ..=INLINE_LEN => SmallVec::from_buf_and_len([0; INLINE_LEN], len),
+            ..=INLINE_LEN => SmallVec::from([0; INLINE_LEN]),
             _ => SmallVec::from_vec(vec![0; len]),
         };
+        self.0.truncate(len);
         let mut rest = &mut self.0[..];
         for arg in args {
             let (head, tail) = rest.split_at_mut(size_of::<usize>());
