@@ -1,7 +1,5 @@
 """Draws a chart of scripts/bench: `draw.py FILE`, with the arguments of `bars` as JSON on standard input."""
 
-from __future__ import annotations
-
 import json
 import sys
 

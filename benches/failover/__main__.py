@@ -7,8 +7,6 @@ Takes under four minutes once Holdfast is built. Needs Linux, Node.js, a C compi
 Exits with 1 if Holdfast has lost a write or a job or had two holders, and with 2 if there is no result.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

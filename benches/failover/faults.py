@@ -1,7 +1,5 @@
 """The faults. Each lasts for a `with` block, and only touches processes and namespaces of this trial."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager

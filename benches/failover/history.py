@@ -1,7 +1,5 @@
 """Turns a record into the history that tests/porcupine checks. docs/internals/testing.md defines the format."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

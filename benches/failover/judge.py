@@ -1,10 +1,9 @@
 """Finds the broken promises and the pauses in a record. A request with an unknown outcome promised nothing."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from statistics import median
 
 from .record import ACKNOWLEDGED, Hold, Record, Request
@@ -56,7 +55,7 @@ def is_safe(record: Record) -> bool:
 def pauses(writes: Iterable[Request], length_s: float) -> list[Pause]:
     """Returns the periods between acknowledgements, with those before the first and after the last."""
     times = [0, *sorted(min(write.return_s, length_s) for write in acknowledged(writes)), length_s]
-    return [Pause(begin_s, end_s) for begin_s, end_s in zip(times, times[1:])]
+    return [Pause(begin_s, end_s) for begin_s, end_s in pairwise(times)]
 
 
 def longest_s(found: Iterable[Pause]) -> float:
@@ -77,7 +76,7 @@ def longest_pause_of_a_client_s(record: Record) -> float:
 def longest_pause_after_s(record: Record, kind: str) -> float:
     """Returns the longest pause that ends between the beginning of a fault of this kind and that of the next fault."""
     ends: Sequence[float] = [*(fault.begin_s for fault in record.faults[1:]), record.length_s]
-    periods = [(fault.begin_s, end_s) for fault, end_s in zip(record.faults, ends) if fault.kind == kind]
+    periods = [(fault.begin_s, end_s) for fault, end_s in zip(record.faults, ends, strict=False) if fault.kind == kind]
     return longest_s(pause for pause in pauses(record.increments, record.length_s)
                      if any(begin_s < pause.end_s <= end_s for begin_s, end_s in periods))
 

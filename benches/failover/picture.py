@@ -1,7 +1,5 @@
 """Draws the timelines of trials into one picture. Arguments: the file, then a title and a directory for each trial."""
 
-from __future__ import annotations
-
 import math
 import sys
 from collections import Counter
@@ -53,15 +51,15 @@ def draw(records: dict[str, Record], path: Path) -> None:
     figure = Figure(figsize=(10, 0.8 + 2.2 * len(records)), layout="constrained")
     panels = figure.subplots(len(records), sharex=True, squeeze=False)[:, 0]
     peak = max(max(write_rates(record)) for record in records.values())
-    for axes, (title, record) in zip(panels, records.items()):
+    for axes, (title, record) in zip(panels, records.items(), strict=True):
         draw_timeline(axes, title, record, peak)
     panels[-1].set_xlabel("seconds")
     # The legend names only what has happened, in any of the panels.
-    legend = {label: handle for axes in panels for handle, label in zip(*axes.get_legend_handles_labels())}
+    legend = {label: handle for axes in panels for handle, label in zip(*axes.get_legend_handles_labels(), strict=True)}
     figure.legend(legend.values(), legend.keys(), loc="outside lower center", ncols=len(legend), frameon=False)
     figure.savefig(path, dpi=130, metadata={"Date": None})
 
 
 if __name__ == "__main__":
     picture, *trials = sys.argv[1:]
-    draw({title: load(Path(directory)) for title, directory in zip(trials[::2], trials[1::2])}, Path(picture))
+    draw({title: load(Path(directory)) for title, directory in zip(trials[::2], trials[1::2], strict=True)}, Path(picture))

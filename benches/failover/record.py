@@ -3,8 +3,6 @@
 Times are seconds since the clients began, on one monotonic clock.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The verdicts as a Markdown table, with a column for each system."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sized
 
 from suites.table import grid

@@ -1,7 +1,5 @@
 """Which faults happen when. The seed decides, so both systems get the same."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

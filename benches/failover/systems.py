@@ -1,8 +1,7 @@
 """The two systems on the harness's deployments: their settings, who is primary, and how a node returns."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Protocol
 
 from harness.deployments import Cluster, Node, Site, primary_with_replicas
@@ -67,7 +66,7 @@ class RedisWithSentinel:
         """Whether a Sentinel knows all replicas and other Sentinels, and takes none for down."""
         for subcommand, healthy in (("REPLICAS", "slave"), ("SENTINELS", "sentinel")):
             lines = sentinel.ask("SENTINEL", subcommand, SERVICE).splitlines()
-            flags = [value for name, value in zip(lines, lines[1:]) if name == "flags"]
+            flags = [value for name, value in pairwise(lines) if name == "flags"]
             if flags != [healthy] * (len(self.nodes) - 1):
                 return False
         return True

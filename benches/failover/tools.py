@@ -1,7 +1,5 @@
 """Finds or installs what the demo needs, or says what is missing. Nothing here needs root."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -3,8 +3,6 @@
 It is a process of its own, in the namespaces of `tools.isolation`. Its argument is a `Trial` as JSON.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

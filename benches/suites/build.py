@@ -1,7 +1,5 @@
 """A build of Holdfast that is measured: its program, its profile and its commit."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Has benches/charts/draw.py draw a picture, in an environment with matplotlib."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Single commands from redis-benchmark, on several servers side by side."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import threading
@@ -158,7 +156,7 @@ def columns(baseline: str, ours: str) -> tuple[str, ...]:
 
 def report(bench: Bench, sides: tuple[str, str], what: str, baseline: Sequence[Costs], ours: Sequence[Costs]) -> None:
     """Reports both rates, and the ratios of the second side to the first."""
-    their_rates, their_p99s, their_times = zip(*baseline)
-    rates, p99s, times = zip(*ours)
+    their_rates, their_p99s, their_times = zip(*baseline, strict=True)
+    rates, p99s, times = zip(*ours, strict=True)
     bench.report(columns(*sides), what, middle(their_rates, "/s"), middle(rates, "/s"), ratio(rates, their_rates),
                  middle(ratios(p99s, their_p99s)), ratio(times, their_times))

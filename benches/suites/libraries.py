@@ -3,8 +3,6 @@
 `node` and `python` return the command that runs a program of `clients/`.
 """
 
-from __future__ import annotations
-
 import filecmp
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The loads whose results are checked. A turn of one is `prepare`, `run` and `check`, and only `run` is measured."""
 
-from __future__ import annotations
-
 import copy
 import math
 import subprocess

@@ -1,7 +1,5 @@
 """What a measurement depends on besides the servers: the processor, a virtual machine's host, and the file system."""
 
-from __future__ import annotations
-
 import os
 import platform
 import re
@@ -23,7 +21,7 @@ def ticks() -> tuple[int, int]:
 
 def disturbance(before: tuple[int, int]) -> str:
     """Returns a remark if the host has withheld too much since `before`, a result of `ticks`."""
-    stolen, passed = (now - then for now, then in zip(ticks(), before))
+    stolen, passed = (now - then for now, then in zip(ticks(), before, strict=True))
     share = stolen / max(passed, 1)
     # Stolen time is counted in ticks, so even a quiet turn can end with one.
     return f"; disturbed: the host took {share:.0%} of the time" if share > STOLEN_MAX and stolen > 1 else ""

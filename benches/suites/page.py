@@ -4,8 +4,6 @@ A block stands between `<!-- scripts/bench ARGUMENTS -->` and `<!-- end -->`, so
 for it. Nothing outside the blocks is ever changed.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The systems that Holdfast is compared with: how they are installed, and the clusters of etcd and ZooKeeper."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil
@@ -100,7 +98,7 @@ def install_etcd() -> None:
 
 def etcd(site: Site) -> Ensemble:
     ensemble, members = Ensemble(site), [f"http://127.0.0.1:{free_port()}" for _ in range(NODES)]
-    for number, (address, member) in enumerate(zip(ensemble.addresses, members)):
+    for number, (address, member) in enumerate(zip(ensemble.addresses, members, strict=True)):
         ensemble.start(["etcd", "--name", f"n{number}", "--data-dir", str(ensemble.directory / str(number)),
                         "--listen-client-urls", f"http://{address}", "--advertise-client-urls", f"http://{address}",
                         "--listen-peer-urls", member, "--initial-advertise-peer-urls", member,

@@ -1,7 +1,5 @@
 """Turns a command line into runs of suites: one, or those that the blocks of docs/benchmarks.md name."""
 
-from __future__ import annotations
-
 import shlex
 from argparse import Namespace
 from collections.abc import Sequence

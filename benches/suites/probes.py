@@ -1,7 +1,5 @@
 """Clients that repeat one command while something happens, and the longest wait of each."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Runs what the command line asks for, and prints or writes the tables. A failure stops only its own row."""
 
-from __future__ import annotations
-
 import json
 import resource
 import shutil
@@ -106,7 +104,7 @@ def execute(given: Namespace, runs: Sequence[Run], page: Page) -> list[str]:
             for part in markdown(results.tables), markdown(results.details), describe(run, results, build):
                 if part:
                     print(f"\n{part}", flush=True)
-            tables = [[dict(zip(columns, line)) for line in lines]
+            tables = [[dict(zip(columns, line, strict=False)) for line in lines]
                       for columns, lines in (*results.tables.items(), *results.details.items())]
             dump.append({"command": run.command, "profile": build.profile, "commit": build.commit, "tables": tables,
                          "rounds": results.rounds, "series": results.series})

@@ -1,7 +1,5 @@
 """What a suite is, and the bench on which each of its rows starts servers, takes turns and reports."""
 
-from __future__ import annotations
-
 import shlex
 import tempfile
 from argparse import Namespace
@@ -10,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from harness import network
 from harness.deployments import Cluster, Deployment, Site, one_server, slow_syncs
@@ -25,8 +23,6 @@ SHORT_ROUNDS = 31
 SHORT_TURN_S = 0.2
 # A load with longer turns gets fewer of them, down to this.
 ROUNDS_MIN = 9
-
-Figure = TypeVar("Figure")
 
 
 @dataclass(frozen=True)
@@ -136,7 +132,7 @@ class Bench:
     def scaled(self, size: int) -> int:
         return max(1, round(size * self.options.scale))
 
-    def rounds(self, turns: Mapping[str, Callable[[], Figure]]) -> dict[str, list[Figure]]:
+    def rounds[Figure](self, turns: Mapping[str, Callable[[], Figure]]) -> dict[str, list[Figure]]:
         """Takes each turn once in each round."""
         figures: dict[str, list[Figure]] = {name: [] for name in turns}
         for nth in range(1, self.options.rounds + 1):
@@ -148,7 +144,7 @@ class Bench:
             print(f"  {nth}/{self.options.rounds}: {'; '.join(shown)}", flush=True)
         return figures
 
-    def alternate(self, turns: Mapping[str, Callable[[float], Figure]]) -> dict[str, list[Figure]]:
+    def alternate[Figure](self, turns: Mapping[str, Callable[[float], Figure]]) -> dict[str, list[Figure]]:
         """The same after a warm-up, for turns that take their length in seconds."""
         def timed(turn: Callable[[float], Figure]) -> Callable[[], Figure]:
             turn(WARM_UP_S)

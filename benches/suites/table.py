@@ -1,7 +1,5 @@
 """Results as Markdown tables, and the cells in them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from statistics import median, quantiles
 
@@ -34,7 +32,7 @@ def divide(figure: float, baseline: float) -> float:
 
 def ratios(ours: Iterable[float], baseline: Iterable[float]) -> list[float]:
     """Returns the ratio of each round."""
-    return list(map(divide, ours, baseline))
+    return list(map(divide, ours, baseline, strict=True))
 
 
 def ratio(ours: Sequence[float], baseline: Sequence[float]) -> str:

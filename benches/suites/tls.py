@@ -1,7 +1,5 @@
 """A TLS port for a server, with a self-signed certificate."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.network import free_port

@@ -1,19 +1,14 @@
 """Lets the sides of a comparison take turns, so that the drift of the machine's speed meets all alike."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import TypeVar
 
 from . import machine
 
 ATTEMPTS_MAX = 4
 # The median and the quartiles withstand so many turns that no attempt could take in quiet.
 DISTURBED_SHARE_MAX = 0.1
-
-Figure = TypeVar("Figure")
 
 
 @dataclass
@@ -24,7 +19,7 @@ class Turns:
     repeated: int = 0
     disturbed: int = 0
 
-    def take(self, turn: Callable[[], Figure]) -> Figure:
+    def take[Figure](self, turn: Callable[[], Figure]) -> Figure:
         """Repeats a turn that the host has disturbed. That depends only on the withheld time, never on the figure."""
         self.taken += 1
         for attempt in range(ATTEMPTS_MAX):
@@ -36,7 +31,7 @@ class Turns:
         self.disturbed += 1
         return figure
 
-    def take_round(self, turns: Mapping[str, Callable[[], Figure]]) -> dict[str, Figure]:
+    def take_round[Figure](self, turns: Mapping[str, Callable[[], Figure]]) -> dict[str, Figure]:
         """In a fixed order, one side would always inherit what another has left behind."""
         figures = {name: self.take(turns[name]) for name in random.sample(list(turns), len(turns))}
         return {name: figures[name] for name in turns}

@@ -4,8 +4,6 @@ A late timer means that the processors were withheld, and a slow sync that the d
 work of a server that takes all of them.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

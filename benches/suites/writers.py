@@ -1,7 +1,5 @@
 """Other clients, which write keys of their own while a load is measured."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence

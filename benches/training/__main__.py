@@ -4,8 +4,6 @@ The compiler optimises what never ran for size, so the training must be broad. E
 only then does it write its counts.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """Commands that depend on a reply, or on another client."""
 
-from __future__ import annotations
-
 from harness.client import Client
 from harness.deployments import Node
 

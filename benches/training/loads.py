@@ -1,7 +1,5 @@
 """Commands in bulk. An error reply fails the training, so a mistake in it cannot go unnoticed."""
 
-from __future__ import annotations
-
 import random
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Starts, restarts and stops the servers of the training, all on loopback."""
 
-from __future__ import annotations
-
 import secrets
 import subprocess
 from collections.abc import Sequence

@@ -137,7 +137,7 @@ class Lock {
     }
   }
 
-  async [Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]() {
+  async [Symbol.asyncDispose]() {
     await this.release();
   }
 }

@@ -35,3 +35,11 @@ install_node_tools() {
 
 have_python_tools() { install_once "$1" "$python_tools" install_python_tools; }
 have_node_tools() { install_once "$1" "$node_tools" install_node_tools; }
+
+# Lets python3 import the module yaml. If that fails, skips $1.
+have_yaml() {
+    local version=6.0.5 place
+    place=$cache/holdfast-pyyaml-$version
+    install_once "$1" "$place" timeout 300 python3 -m pip -q install --upgrade --target "$place" "PyYAML==$version" &&
+        export PYTHONPATH=$place${PYTHONPATH:+:$PYTHONPATH}
+}

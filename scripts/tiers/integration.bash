@@ -26,7 +26,7 @@ install_peers() {
         mkfs.btrfs:btrfs-progs; do
         command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
     done
-    python3 -c 'import yaml' || missing+=(python3-yaml)
+    have_yaml "the YAML files in server/packaging"
     if ((${#missing[@]})); then
         echo "installing ${missing[*]}"
         apt_install "${missing[@]}" || skip "${missing[*]}" "apt-get cannot install them here"

@@ -17,10 +17,10 @@ windows_cargo() {
 install_windows_languages() {
     rm -rf "$windows_languages"
     # pip judges requirements by the system that it runs on, so it would miss cffi and colorama.
-    micromamba create -y -q -p "$windows_languages" --platform win-64 -c conda-forge python=3.11 nodejs=20 &&
-        python3 -m pip -q install --target "$windows_languages/packages" --platform win_amd64 --python-version 3.11 \
+    micromamba create -y -q -p "$windows_languages" --platform win-64 -c conda-forge python=3.15 nodejs=26 &&
+        python3 -m pip -q install --target "$windows_languages/packages" --platform win_amd64 --python-version 3.15 \
             --only-binary :all: -r redlock-client/python/tests/requirements.txt cffi colorama &&
-        npm install --silent --no-save --prefix "$windows_languages/packages" ioredis@5.11.1
+        npm install --silent --no-save --prefix "$windows_languages/packages" ioredis@6.2.0
 }
 
 # Puts stand-ins for the server $1 and for `kill` on the PATH of Wine.

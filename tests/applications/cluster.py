@@ -33,7 +33,7 @@ class Disturber:
     def groups(self):
         """Returns the groups by id, in the order of their slots."""
         rows = self.gateway.client.execute_command("RAFT.GROUP", "LIST")
-        listed = (SimpleNamespace(**dict(zip(map(bytes.decode, row[::2]), row[1::2]))) for row in rows)
+        listed = (SimpleNamespace(**dict(zip(map(bytes.decode, row[::2]), row[1::2], strict=True))) for row in rows)
         return {group.id: group for group in listed}
 
     def wait_for_leaders(self, ids):
@@ -85,7 +85,7 @@ class Disturber:
         if len(self.groups()) < GROUPS:
             self.split()
         listed = list(self.groups().values())
-        lower, upper = random.choice(list(zip(listed, listed[1:])))
+        lower, upper = random.choice(list(itertools.pairwise(listed)))
         return self.change(f"MERGE {lower.id} {upper.id}",
                            lambda groups: upper.id not in groups and groups[lower.id].last_slot == upper.last_slot)
 

@@ -1,7 +1,5 @@
 """Prepares and renders the Helm chart for its checks: as it is, as it was last released, and inside a parent chart."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

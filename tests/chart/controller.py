@@ -4,8 +4,6 @@
 There is no kubelet, so no server runs: this script says which pods are ready. Arguments: scenarios.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets
@@ -16,7 +14,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from pods import Resource, run
@@ -87,7 +85,7 @@ def patch(number: int, change: Resource, *options: str) -> None:
 
 def report(number: int, ready: str, since_s: int = 60) -> None:
     """Does the work of a kubelet."""
-    moment = (datetime.now(timezone.utc) - timedelta(seconds=since_s)).strftime("%Y-%m-%dT%H:%M:%SZ")
+    moment = (datetime.now(UTC) - timedelta(seconds=since_s)).strftime("%Y-%m-%dT%H:%M:%SZ")
     condition = {"type": "Ready", "status": ready, "lastTransitionTime": moment}
     patch(number, {"status": {"phase": "Running", "conditions": [condition]}}, "--subresource=status")
 

@@ -4,8 +4,6 @@ A pod has a network namespace, a new address at every start, and a root director
 image's scripts and this machine's /usr. A shared hosts file stands in for cluster DNS.
 """
 
-from __future__ import annotations
-
 import base64
 import itertools
 import os

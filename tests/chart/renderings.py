@@ -1,7 +1,5 @@
 """Checks what the Helm chart renders for the values that its users commonly set. `tests/chart/run` starts it."""
 
-from __future__ import annotations
-
 import base64
 import re
 import subprocess

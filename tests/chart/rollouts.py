@@ -3,8 +3,6 @@
 `tests/chart/run --run` starts it in namespaces of its own. Arguments: the server, and scenarios.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json
@@ -17,7 +15,7 @@ import time
 import traceback
 from collections.abc import Callable
 from contextlib import closing
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 from signal import SIGKILL, SIGTERM
 
@@ -260,7 +258,7 @@ def restore(site: Site) -> None:
     settle(site, "founded", "")
     ask(pod, "SET key kept")
     wait_for_backup(pod)
-    moment = datetime.now(timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
+    moment = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     time.sleep(1)
     ask(pod, "FLUSHALL")
     wait_for_backup(pod)

@@ -4,8 +4,6 @@
 has a namespace of its own. Arguments: scenarios.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -3,8 +3,6 @@
 A program reads names from its standard input. For each it creates a file, from a job or after commands of its own,
 and tries again after an error. A job then lasts for as long as the file `busy` exists.
 """
-from __future__ import annotations
-
 import os
 import re
 import shutil

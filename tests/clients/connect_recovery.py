@@ -5,8 +5,6 @@ machine dies once while the workers are idle, and once while each runs a job.
 
 Usage: connect_recovery.py SERVER [SECONDS]. For that long (0), new connections still go to the dead machine.
 """
-from __future__ import annotations
-
 import sys
 import tempfile
 import time
@@ -106,7 +104,7 @@ def passes(state: Callable[[Site, list[Program]], list[Program]], server: str, s
         node = cluster.leader()
         route_to(node)
         programs = []
-        for library, address in zip(installed_libraries(), ADDRESSES):
+        for library, address in zip(installed_libraries(), ADDRESSES, strict=False):
             programs.append(Program(stack, library, cluster.site, address))
             programs[-1].run("first")
         failed = state(site, programs) + recover(cluster, node, programs, stale_s)

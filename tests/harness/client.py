@@ -1,7 +1,5 @@
 """A blocking RESP2 connection to a server. It fills data and asks questions; loads come from elsewhere."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Iterable, Iterator, Sequence

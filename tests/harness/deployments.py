@@ -1,7 +1,5 @@
 """The servers that are measured, and what they consume."""
 
-from __future__ import annotations
-
 import csv
 import os
 import secrets

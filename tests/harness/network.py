@@ -3,8 +3,6 @@
 The clients have a namespace too, so the machine's own addresses and routes never change.
 """
 
-from __future__ import annotations
-
 import ctypes
 import itertools
 import os

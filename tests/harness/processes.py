@@ -1,7 +1,5 @@
 """Child processes that end with the benchmark, and waiting for their states."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

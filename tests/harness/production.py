@@ -1,7 +1,5 @@
 """The cluster that `--new-cluster` writes, on the hosts of a network of namespaces."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Sequence
 from dataclasses import replace

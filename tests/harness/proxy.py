@@ -1,7 +1,5 @@
 """HAProxy on the clients' host: the packaged file in front of a cluster, or a plain one in front of one node."""
 
-from __future__ import annotations
-
 import csv
 import re
 import socket

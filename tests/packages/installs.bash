@@ -145,7 +145,7 @@ pip_install() {
 }
 python_project=$repository/redlock-client/python/Cargo.toml python=$checkout/.peers/languages/bin
 have_maturin() {
-    [[ -x $python/maturin ]] || { python3 -m venv "${python%/bin}" && "$python/pip" -q install maturin==1.16.0; }
+    [[ -x $python/maturin ]] || { python3 -m venv "${python%/bin}" && "$python/pip" -q install maturin==1.17.3; }
 }
 install_wheel() {
     have_maturin && "$python/maturin" build -q --profile "$profile" -m "$python_project" --out . && pip_install ./*.whl

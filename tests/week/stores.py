@@ -1,7 +1,5 @@
 """The stores of the backup: a folder, or a bucket of SeaweedFS. Each can go away, and be looked into."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

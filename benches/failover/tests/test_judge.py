@@ -1,7 +1,5 @@
 """The verdicts of scripts/demo failover on records that are written out here. No server runs."""
 
-from __future__ import annotations
-
 import unittest
 from dataclasses import replace
 

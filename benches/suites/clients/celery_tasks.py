@@ -3,8 +3,6 @@
 A task reports its number through a pipe, so the broker sees only Celery's own commands.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

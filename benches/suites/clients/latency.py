@@ -1,7 +1,5 @@
 """Repeats one operation at random moments, and prints each latency in ms: `latency.py HOST PORT OPERATION SECONDS`."""
 
-from __future__ import annotations
-
 import random
 import sys
 import time

@@ -1,7 +1,5 @@
 """A connection for clients whose own cost must stay small: they send prepared bytes, and parse no replies."""
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

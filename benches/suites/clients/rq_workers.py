@@ -4,8 +4,6 @@ A job returns the time at which it ran, so that the start and the end of a worke
 for each job.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import sys

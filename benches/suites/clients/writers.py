@@ -3,8 +3,6 @@
 It prints a line once it is at work. When it reads a line, it prints which share of the planned writes is acknowledged, and ends.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import select

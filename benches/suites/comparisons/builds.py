@@ -1,7 +1,5 @@
 """Builds of Holdfast beside the first of them: what a change or a profile costs or gains."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from dataclasses import replace
@@ -35,9 +33,9 @@ def builds(bench: Bench) -> dict[str, list[str]]:
         names = ["old", "new"] if len(found) == 2 else [f"build {nth + 1}" for nth in range(len(found))]
     # The caption begins with the first build.
     bench.results.releases.update(f"{name}: profile `{build.profile}`, commit {build.commit}"
-                                  for name, build in zip(names[1:], found[1:]))
+                                  for name, build in zip(names[1:], found[1:], strict=True))
     _, *directives = bench.ours()
-    return {name: [build.program, *directives] for name, build in zip(names, found)}
+    return {name: [build.program, *directives] for name, build in zip(names, found, strict=True)}
 
 
 def measure_speed(place: str, case: Case, bench: Bench) -> None:

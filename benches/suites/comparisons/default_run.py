@@ -1,7 +1,5 @@
 """All tests that redis-benchmark runs by default, on one server and on a cluster, each beside its Redis."""
 
-from __future__ import annotations
-
 import csv
 import math
 from functools import partial

@@ -1,7 +1,5 @@
 """A server without options, which syncs each write, beside Redis as it comes and Redis that syncs each write."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext

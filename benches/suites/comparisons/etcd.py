@@ -1,7 +1,5 @@
 """Three nodes beside etcd and ZooKeeper on loopback, and the pauses when the leader changes."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess
@@ -24,7 +22,7 @@ WAITERS = 64
 STEADY_S = 1
 
 build_hand_over = partial(libraries.cargo, "-p", "holdfast-tools", "--bin", "lock-handover")
-install_kazoo = partial(libraries.environment, "kazoo", "kazoo==2.10.0")
+install_kazoo = partial(libraries.environment, "kazoo", "kazoo==2.11.0")
 
 
 def build_load() -> str:

@@ -1,7 +1,5 @@
 """What a change feed costs a write, and how soon it reaches many readers, beside etcd's watch."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 
@@ -38,7 +36,7 @@ def check_entries(deployment: Deployment, prefix: str) -> None:
     """Fails unless the feed got an entry for each SET of its keys, and none for others."""
     leader = deployment.leader()
     newest = leader.connect().call("XREVRANGE", FEED, "+", "-", "COUNT", 1)
-    entry = dict(zip(newest[0][1][::2], newest[0][1][1::2])) if newest else {}
+    entry = dict(zip(newest[0][1][::2], newest[0][1][1::2], strict=True)) if newest else {}
     sets = int(leader.info("commandstats")["cmdstat_set"].split(",")[0].removeprefix("calls="))
     entries = int(entry["seq"]) if entry.get("event") == "set" else 0
     if not (entries >= sets if SET.startswith(f"SET {prefix}") else entries == 0):

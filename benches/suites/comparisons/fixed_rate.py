@@ -1,7 +1,5 @@
 """Latency and cost far below the limit, for long enough that snapshots and rewrites happen."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """redlock-client beside other lock libraries, on five independent servers unless a row says otherwise."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

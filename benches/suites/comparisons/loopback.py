@@ -1,7 +1,5 @@
 """Three nodes without any delay, beside Redis with two replicas: the cores are the limit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Moves a million keys from Redis while a client writes, over a link that is cut again and again, and compares all."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import socket

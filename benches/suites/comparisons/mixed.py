@@ -1,7 +1,5 @@
 """Commands and applications in three zones while other clients write, beside Redis with `everysec` and `always`."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The rows of the suite `locks` that put the same load on redlock-client, rslock and redsync, over five servers."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import signal
@@ -10,6 +8,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache, partial
+from itertools import pairwise
 from math import isnan, nan
 from pathlib import Path
 from statistics import mean
@@ -83,9 +82,9 @@ def turn(driver: Sequence[str], load: Load, nodes: Sequence[Node], seconds: floa
     # A driver may end while it holds its lock, so each turn has a new key.
     arguments = (secrets.token_hex(4), load.clients, round(seconds * 1000), load.hold_ms, load.pause_ms)
     said = output([*driver, *map(str, arguments), *(node.address for node in nodes)])
-    busiest = max(after - earlier for after, earlier in zip(commands(healthy), before))
+    busiest = max(after - earlier for after, earlier in zip(commands(healthy), before, strict=True))
     grants = sorted((Grant(*map(int, line.split())) for line in said.splitlines()), key=lambda grant: grant.granted_us)
-    gaps = [later.granted_us - earlier.released_us for earlier, later in zip(grants, grants[1:])]
+    gaps = [later.granted_us - earlier.released_us for earlier, later in pairwise(grants)]
     if not gaps:
         return Figures(len(grants) / seconds)
     if min(gaps) < 0:
@@ -104,7 +103,7 @@ def measure(load: Load, bench: Bench) -> None:
     bench.results.releases.update(releases())
     found = bench.alternate({name: partial(turn, driver, load, nodes) for name, driver in drivers().items()})
     for name, rounds in found.items():
-        rates, *others = zip(*rounds)
+        rates, *others = zip(*rounds, strict=True)
         gap_us, commands_each, fairness = ("" if any(map(isnan, figures)) else middle(figures) for figures in others)
         bench.report(COLUMNS, bench.row.title, name, middle(rates, "/s"), gap_us, fairness)
         bench.detail(DETAIL_COLUMNS, bench.row.title, name, commands_each)

@@ -1,7 +1,5 @@
 """One server beside Redis: throughput, memory, and what a save costs."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import subprocess

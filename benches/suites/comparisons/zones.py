@@ -1,7 +1,5 @@
 """Clients that share a connection, on three nodes in three zones, beside Redis with two replicas."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Sequence
 from functools import partial

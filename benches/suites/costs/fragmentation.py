@@ -1,7 +1,5 @@
 """Resident memory at maxmemory while values grow, and a tenth of each size stays."""
 
-from __future__ import annotations
-
 import time
 
 from harness.deployments import Deployment

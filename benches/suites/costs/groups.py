@@ -1,7 +1,5 @@
 """Several Raft groups beside one. Unless a row rebalances, the first node leads all groups and has the clients."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -42,7 +40,7 @@ def report_figure(bench: Bench, what: str, values: Sequence[float]) -> None:
 def measure_commands(what: str, groups: int, cases: Sequence[Case], bench: Bench) -> None:
     one, several = bench.cluster(), bench.cluster(groups=groups)
     for case in cases:
-        found = side_by_side(bench, dict(zip(SIDES, (Side(one, case), Side(several, case)))))
+        found = side_by_side(bench, dict(zip(SIDES, (Side(one, case), Side(several, case)), strict=True)))
         commands.report(bench, SIDES, f"{what}, {groups} groups, pipeline {case.pipeline}", found[SIDES[0]], found[SIDES[1]])
 
 
@@ -126,7 +124,7 @@ def measure_failover(bench: Bench) -> None:
                 time.sleep(0.1)
                 cluster.nodes[lost - 1].kill()
                 time.sleep(1)
-        for leader, longest_ms in zip(leaders, waits_ms):
+        for leader, longest_ms in zip(leaders, waits_ms, strict=True):
             pauses_ms[leader == lost].append(longest_ms)
     report_figure(bench, "one node of six is killed: pause of its groups, ms", pauses_ms[True])
     report_figure(bench, "… of the other groups", pauses_ms[False])

@@ -1,7 +1,5 @@
 """Many leases with a key each, and their renewal at a steady rate."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -1,7 +1,5 @@
 """What a cloud bills for a month of gentle load on the recommended cluster, projected from one sample."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from pathlib import Path

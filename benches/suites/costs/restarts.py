@@ -1,7 +1,5 @@
 """How long the clients behind the packaged HAProxy wait while the nodes restart in turn."""
 
-from __future__ import annotations
-
 import json
 import time
 from functools import partial

@@ -1,7 +1,5 @@
 """What members need: for a backlog that is being worked on, for a member that returns late, and for millions of keys."""
 
-from __future__ import annotations
-
 import random
 import threading
 import time

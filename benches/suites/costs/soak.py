@@ -1,7 +1,5 @@
 """Runs a steady load on three nodes for long, and judges that nothing grows and nothing goes wrong."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
@@ -57,7 +55,7 @@ def watch(cluster: Cluster, load: subprocess.Popen[str], seconds: float) -> list
         elapsed = time.monotonic() - began
         if elapsed > seconds + TIMEOUT_S:
             raise Failure("the clients are stuck")
-        for node, samples in zip(cluster.nodes, series):
+        for node, samples in zip(cluster.nodes, series, strict=True):
             samples.append(sample(node))
             if changed := [name for name in CONSTANT if samples[-1][name] != samples[0][name]]:
                 raise Failure(f"{', '.join(changed)} changed after {elapsed:.0f} s: {node.info('errorstats')}\n"

@@ -1,7 +1,5 @@
 """How long heavy work on three nodes holds up other clients, and whether it causes an election."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A RESP2 connection that sends without waiting for earlier replies."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Sequence

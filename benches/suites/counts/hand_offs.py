@@ -1,7 +1,5 @@
 """The context switches and system calls of each node for a lone SET, on loopback."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -66,7 +64,7 @@ def measure(bench: Bench) -> None:
                 counters.enter_context(counting_calls(nodes[role], calls[role]))
             before = {role: usage(node) for role, node in nodes.items()}
             writes, _ = load.run(bench.options.seconds)
-            used = {role: [now - then for now, then in zip(usage(node), before[role])] for role, node in nodes.items()}
+            used = {role: [now - then for now, then in zip(usage(node), before[role], strict=True)] for role, node in nodes.items()}
         cluster.settle()
         load.check()
         for role, (processor_us, *switches) in used.items():

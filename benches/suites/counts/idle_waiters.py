@@ -1,7 +1,5 @@
 """The processor time of one XADD while many consumers of its stream wait, on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import ExitStack
@@ -82,7 +80,7 @@ def cell(deployment: Deployment, node: Node, count: int, seconds: float) -> str:
     node.ask("FLUSHALL", "SYNC")
     try:
         return asyncio.run(in_time())
-    except asyncio.TimeoutError:
+    except TimeoutError:
         raise Failure(f"XADD beside {count} consumers did not finish within {seconds + TIMEOUT_S:g} s") from None
 
 

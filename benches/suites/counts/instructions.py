@@ -1,7 +1,5 @@
 """The instructions and allocations of one command at the node that has the clients, counted by callgrind."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Sequence
@@ -128,7 +126,7 @@ def measure(place: str, bench: Bench) -> None:
         short, long = (count(work, node, profiles, commands) for commands in (few, few + many))
         if place != "one server" and node.info("raft")["raft_role"] != place:
             raise Failure("there was an election: measure again on a quiet machine")
-        each = Counts(*((more - less) / many for more, less in zip(long, short)))
+        each = Counts(*((more - less) / many for more, less in zip(long, short, strict=True)))
         instructions[title] = f"{round(each.instructions, -2):,.0f}"
         cells[title] = f"{instructions[title]} ({max(0, each.allocations):.1f})"
         print(f"  {title}: {cells[title]}", flush=True)

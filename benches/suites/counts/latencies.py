@@ -3,8 +3,6 @@
 This runs as a program where the clients are: `latencies CASE HOST PORT SECONDS ROUND_TRIP_MS` prints the latencies in ms.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

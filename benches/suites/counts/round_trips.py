@@ -1,7 +1,5 @@
 """Latencies as multiples of the round trip between members, on links so slow that little else counts."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from functools import partial
@@ -41,7 +39,7 @@ def measure(case: Case, bench: Bench) -> None:
     cluster = bench.delayed(LINK_DELAY_MS).cluster(*(LEASE_READS if case.needs_lease else ()))
     round_trip_ms, term = cluster.delayed_round_trip_ms(LINK_DELAY_MS), cluster.term()
     cells = [cell(count(case, node, bench.options.seconds, round_trip_ms), fewest)
-             for node, fewest in zip((cluster.leader(), cluster.follower()), case.fewest)]
+             for node, fewest in zip((cluster.leader(), cluster.follower()), case.fewest, strict=True)]
     elections = cluster.term() - term
     bench.report(COLUMNS, case.title + (f" (elections: {elections})" if elections else ""), *cells)
 

@@ -1,7 +1,5 @@
 """What happens to the node of busy workers. After each event, that node runs again."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Iterator

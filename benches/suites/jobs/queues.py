@@ -4,8 +4,6 @@ Each job appends its number and the time to a file, so no evidence depends on th
 `ok`: `add FIRST STOP` adds those jobs, and `restore` queues the jobs again that the library itself knows to be overdue.
 """
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import time
@@ -71,7 +69,7 @@ class Run(NamedTuple):
 def install() -> None:
     libraries.require("haproxy")
     libraries.require("nft")
-    libraries.environment("huey", "huey==3.6.1", "redis==8.2.1")
+    libraries.environment("huey", "huey==3.6.3", "redis==8.2.1")
     libraries.install("Sidekiq, Celery and RQ", str(ROOT / "scripts/applications"), "prepare", "--queues")
     if not (INSTALLED / "ruby/installed").exists():
         raise Failure(f"Sidekiq cannot be installed; see {INSTALLED}/ruby.log")

@@ -1,7 +1,5 @@
 """Redis with two replicas behind HAProxy, and a failover that does what Sentinel does, without its delay."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from harness.deployments import Deployment, Node

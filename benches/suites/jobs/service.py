@@ -3,8 +3,6 @@
 All clients share one host, so each has an address of its own for the Service, which stands for its source address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from harness.deployments import Node

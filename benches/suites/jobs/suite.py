@@ -1,7 +1,5 @@
 """Counts the jobs that busy workers lose and repeat when their node fails, and measures what `redeliver-keys` costs them."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import signal

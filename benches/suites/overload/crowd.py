@@ -1,7 +1,5 @@
 """Many connections that send one command. The program `overload` of benches/fixed-rate holds them."""
 
-from __future__ import annotations
-
 import json
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """What INFO costs when thousands of clients send it at once, and beside thousands that only wait."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from harness.deployments import Node

@@ -1,7 +1,5 @@
 """How long ioredis clients need to return after their server is killed, and where that time goes."""
 
-from __future__ import annotations
-
 import json
 from typing import NamedTuple
 

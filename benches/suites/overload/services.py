@@ -1,7 +1,5 @@
 """The servers of this suite, each behind its proxy, and the incidents that a load causes there."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The rows of `overload`."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from .. import libraries

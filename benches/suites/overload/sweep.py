@@ -1,7 +1,5 @@
 """The useful rate while the offered load rises from half of a server's capacity to ten times it."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections import Counter

@@ -9,13 +9,12 @@
 `redlock_client.asyncio` has the same for asyncio.
 """
 
-from __future__ import annotations
-
 import functools
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from types import SimpleNamespace, TracebackType
-from typing import Any, Callable, List, Optional, Type, TypeVar, cast
+from typing import Any, cast
 
 from ._acquisitions import Acquisition, current_owner
 from ._waiting import wait
@@ -47,10 +46,7 @@ __all__ = [
 ]
 
 
-_F = TypeVar("_F", bound=Callable[..., bool])
-
-
-def _also_in_the_order_of_redis_py(acquire: _F) -> _F:
+def _also_in_the_order_of_redis_py[F: Callable[..., bool]](acquire: F) -> F:
     """Lets `acquire` take `(sleep, blocking, blocking_timeout, token)` too, where the types show it."""
 
     @functools.wraps(acquire)
@@ -65,7 +61,7 @@ def _also_in_the_order_of_redis_py(acquire: _F) -> _F:
                 return acquire(self, **dict(zip(names, args)), **named)
         return acquire(self, *args, **named)
 
-    return cast(_F, either)
+    return cast(F, either)
 
 
 class Lock(BaseLock):
@@ -81,12 +77,12 @@ class Lock(BaseLock):
         self._local: Any = threading.local() if self.thread_local else SimpleNamespace()
 
     @property
-    def _holds(self) -> List[Acquisition]:
+    def _holds(self) -> list[Acquisition]:
         """What the caller has acquired and not released. Several, if readers share this object."""
-        return cast(List[Acquisition], self._local.__dict__.setdefault("holds", []))
+        return cast(list[Acquisition], self._local.__dict__.setdefault("holds", []))
 
     @property
-    def _acquisition(self) -> Optional[Acquisition]:
+    def _acquisition(self) -> Acquisition | None:
         holds = self._holds
         return holds[-1] if holds else None
 
@@ -105,9 +101,9 @@ class Lock(BaseLock):
     @_also_in_the_order_of_redis_py
     def acquire(
         self,
-        blocking: Optional[bool] = None,
-        blocking_timeout: Optional[float] = None,
-        sleep: Optional[float] = None,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        sleep: float | None = None,
         token: None = None,
     ) -> bool:
         """Acquires the lock. Returns `False` if somebody else holds it and the time is over.
@@ -180,9 +176,9 @@ class Lock(BaseLock):
 
     def __exit__(
         self,
-        kind: Optional[Type[BaseException]],
-        error: Optional[BaseException],
-        traceback: Optional[TracebackType],
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
     ) -> None:
         try:
             self.release()
@@ -194,7 +190,7 @@ class Client(BaseClient[Lock]):
     __doc__ = BaseClient.__doc__
     _lock = Lock
 
-    def holder(self, name: Name) -> Optional[Holder]:
+    def holder(self, name: Name) -> Holder | None:
         """Returns who holds a lock or leads, if a majority of the nodes names the same one."""
         return to_holder(wait(name, self._native.holder, to_bytes(name)))
 

@@ -1,7 +1,5 @@
 """Knows which thread or task holds which lock, so that it can enter again, or is told that it cannot."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,21 +1,18 @@
 """Runs each call of a function under a lock."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import re
 import string
+from annotationlib import Format
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from .errors import LockConfigError
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def under_lock(
+def under_lock[F: Callable[..., Any]](
     function: F,
     lock: Callable[..., AbstractContextManager[Any]],
     async_lock: Callable[..., AbstractAsyncContextManager[Any]],
@@ -43,7 +40,8 @@ def under_lock(
 
 def naming(template: str, function: Callable[..., Any]) -> Callable[..., str]:
     """What fills in `template` with the arguments of a call of `function`."""
-    signature = inspect.signature(function)
+    # The annotations may name types that are imported only for a type checker.
+    signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
     for _, field, _, _ in string.Formatter().parse(template):
         if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
             raise LockConfigError(

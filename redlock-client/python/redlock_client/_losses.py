@@ -3,8 +3,6 @@
 The binding never calls Python, so a thread looks at the locks. It runs only while there are some.
 """
 
-from __future__ import annotations
-
 import _thread
 import logging
 import os

@@ -4,8 +4,6 @@ Invariant: the result names the same server with the same credentials, or there 
 on any other server would exclude nobody.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -117,7 +115,7 @@ def _sentinels(pool: Any, tls: Tls | None) -> tuple[str, str]:
         raise _refuse("there must be Sentinels, and all with the same credentials")
     if any(_tls(one) != tls for one in pools):
         raise _refuse("the Sentinels must have the same settings for TLS as their master")
-    login = dict(zip(("sentinel_user", "sentinel_pass"), logins.pop()))
+    login = dict(zip(("sentinel_user", "sentinel_pass"), logins.pop(), strict=True))
     query = urlencode({name: value for name, value in login.items() if value}, safe="%")
     places = ",".join(_place(one.connection_kwargs) for one in pools)
     return f"{places}/{pool.service_name}", f"?{query}" if query else ""

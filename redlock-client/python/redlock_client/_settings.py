@@ -1,7 +1,5 @@
 """What to lock, and how."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 TIMEOUT = 10.0

@@ -3,8 +3,6 @@
 The binding never calls Python. It makes a socket readable, which an event loop watches.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

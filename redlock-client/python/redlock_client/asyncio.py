@@ -1,11 +1,9 @@
 """The same locks for asyncio. Each task that calls `acquire` is an owner of its own."""
 
-from __future__ import annotations
-
 import asyncio
-import sys
+from collections.abc import Coroutine, Generator
 from types import TracebackType
-from typing import Any, Coroutine, Generator, List, Optional, Type
+from typing import Any
 from weakref import ref
 
 from . import _losses, _native
@@ -42,10 +40,10 @@ class Hold:
     def __init__(self, task: asyncio.Task[Any], acquisition: Acquisition) -> None:
         self.task = ref(task)
         self.acquisition = acquisition
-        self.timer: Optional[asyncio.TimerHandle] = None
+        self.timer: asyncio.TimerHandle | None = None
         self.has_cancelled = False
         # Code that cleans up after a cancellation can take locks too.
-        self.earlier_cancellations = task.cancelling() if sys.version_info >= (3, 11) else 0
+        self.earlier_cancellations = task.cancelling()
 
     def cancel_at_loss(self) -> None:
         """Cancels the task as soon as the lock is lost, unless `timer` is cancelled first."""
@@ -67,8 +65,7 @@ class Hold:
         if not self.has_cancelled or task is None:
             return False
         self.has_cancelled = False
-        # Before Python 3.11, a task does not count its cancellations.
-        return sys.version_info < (3, 11) or task.uncancel() <= self.earlier_cancellations
+        return task.uncancel() <= self.earlier_cancellations
 
     def is_left(self) -> bool:
         """Whether the task has ended without a release."""
@@ -76,7 +73,7 @@ class Hold:
         return task is None or task.done()
 
 
-def _caller() -> Optional[asyncio.Task[Any]]:
+def _caller() -> asyncio.Task[Any] | None:
     try:
         return asyncio.current_task()
     except RuntimeError:
@@ -96,13 +93,13 @@ class Lock(BaseLock):
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self._holds: List[Hold] = []
+        self._holds: list[Hold] = []
 
     def _is_open_to_others(self) -> bool:
         """Whether any task can use and release what another one has acquired."""
         return not self.thread_local
 
-    def _find(self, caller: Optional[asyncio.Task[Any]]) -> Optional[Hold]:
+    def _find(self, caller: asyncio.Task[Any] | None) -> Hold | None:
         own = [hold for hold in self._holds if hold.task() is caller and caller is not None]
         if own:
             return own[-1]
@@ -110,7 +107,7 @@ class Lock(BaseLock):
         return free[-1] if free else None
 
     @property
-    def _acquisition(self) -> Optional[Acquisition]:
+    def _acquisition(self) -> Acquisition | None:
         hold = self._find(_caller())
         return None if hold is None else hold.acquisition
 
@@ -126,9 +123,9 @@ class Lock(BaseLock):
 
     def acquire(
         self,
-        blocking: Optional[bool] = None,
-        blocking_timeout: Optional[float] = None,
-        sleep: Optional[float] = None,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        sleep: float | None = None,
         token: None = None,
     ) -> Coroutine[Any, Any, bool]:
         """Acquires the lock. Returns `False` if somebody else holds it and the time is over."""
@@ -138,7 +135,7 @@ class Lock(BaseLock):
         return self._acquire(_caller(), self._with(sleep), wait)
 
     async def _acquire(
-        self, caller: Optional[asyncio.Task[Any]], settings: Settings, wait: Optional[float]
+        self, caller: asyncio.Task[Any] | None, settings: Settings, wait: float | None
     ) -> bool:
         owner = caller or asyncio.current_task()
         assert owner is not None, "a coroutine of asyncio runs in a task"
@@ -169,7 +166,7 @@ class Lock(BaseLock):
         """Releases the lock; see `redlock_client.Lock.release`."""
         return self._release(_caller())
 
-    async def _release(self, caller: Optional[asyncio.Task[Any]]) -> None:
+    async def _release(self, caller: asyncio.Task[Any] | None) -> None:
         hold = self._find(caller or asyncio.current_task())
         if hold is None:
             raise LockNotOwnedError("this task does not hold the lock", lock_name=self.name)
@@ -196,7 +193,7 @@ class Lock(BaseLock):
         return self._extend(self._held, additional_time, replace_ttl)
 
     async def _extend(
-        self, held: Optional[_native.Held], additional_time: float, replace_ttl: bool
+        self, held: _native.Held | None, additional_time: float, replace_ttl: bool
     ) -> bool:
         extension = self._extension(held, additional_time, replace_ttl)
         if extension is not None:
@@ -222,9 +219,9 @@ class Lock(BaseLock):
 
     async def __aexit__(
         self,
-        kind: Optional[Type[BaseException]],
-        error: Optional[BaseException],
-        traceback: Optional[TracebackType],
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
     ) -> None:
         hold = self._find(_caller())
         is_interrupted = hold is not None and hold.take_back_cancellation()
@@ -240,7 +237,7 @@ class Client(BaseClient[Lock]):
     __doc__ = BaseClient.__doc__
     _lock = Lock
 
-    async def holder(self, name: Name) -> Optional[Holder]:
+    async def holder(self, name: Name) -> Holder | None:
         """Returns who holds a lock or leads, if a majority of the nodes names the same one."""
         return to_holder(await wait_async(name, self._native.holder, to_bytes(name)))
 

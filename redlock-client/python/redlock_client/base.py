@@ -1,23 +1,21 @@
 """What the locks for threads and those for asyncio have in common."""
 
-from __future__ import annotations
-
 import copy
 import functools
 import logging
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any, Callable, Generic, NamedTuple, Optional, Sequence, Tuple, TypeVar, Union
+from typing import Any, NamedTuple
 
 from . import _losses, _native
 from ._acquisitions import Acquisition, Acquisitions
-from ._decorators import F, naming, under_lock
+from ._decorators import naming, under_lock
 from ._redis import Tls, resolve
 from ._settings import TIMEOUT, Settings
 from ._waiting import translate
 from .errors import LockConfigError, LockError, LockNotOwnedError, LockUnavailableError, LockUnsupportedError
 
-Name = Union[str, bytes]
-L = TypeVar("L", bound="BaseLock")
+Name = str | bytes
 
 HELD_BY_ANOTHER = "somebody else holds the lock, and the time to wait is over"
 
@@ -32,7 +30,7 @@ _EXTENSION_MIN = 0.01
 _logger = logging.getLogger("redlock_client")
 
 
-def to_bytes(text: Union[Name, memoryview]) -> bytes:
+def to_bytes(text: Name | memoryview) -> bytes:
     if isinstance(text, memoryview):
         return text.tobytes()
     return text.encode() if isinstance(text, str) else text
@@ -43,11 +41,11 @@ class Holder(NamedTuple):
 
     owner: str
     """Identifies the acquisition."""
-    token: Optional[int]
+    token: int | None
     """The fencing token, if the nodes give one."""
     value: bytes
     """What the holder said about itself. Redis and Valkey do not store it."""
-    since: Optional[float]
+    since: float | None
     """Since when it holds the lock, like `time.time()`. Redis and Valkey do not know it, and Holdfast not
     of several resources that were locked together."""
     waiters: int
@@ -68,7 +66,7 @@ class BaseLock:
         client: BaseClient[Any],
         settings: Settings,
         blocking: bool,
-        blocking_timeout: Optional[float],
+        blocking_timeout: float | None,
         thread_local: bool,
     ) -> None:
         self._client = client._native
@@ -76,14 +74,14 @@ class BaseLock:
         self._settings = settings
         self.name: Any = None
         """The resource or resources, as they were named."""
-        self.timeout: Optional[float] = settings.timeout
+        self.timeout: float | None = settings.timeout
         self.sleep = settings.sleep
         self.blocking = blocking
         self.blocking_timeout = blocking_timeout
         self.thread_local = thread_local
         self.raise_on_release_error = True
 
-    def _wait(self, blocking: Optional[bool], blocking_timeout: Optional[float]) -> Optional[float]:
+    def _wait(self, blocking: bool | None, blocking_timeout: float | None) -> float | None:
         """How long to wait, in seconds. `None` has no limit."""
         if not (self.blocking if blocking is None else blocking):
             return 0.0
@@ -91,7 +89,7 @@ class BaseLock:
         # Programs pass what is left until a deadline.
         return None if wait is None else max(wait, 0.0)
 
-    def _with(self, sleep: Optional[float]) -> Settings:
+    def _with(self, sleep: float | None) -> Settings:
         """The settings for one acquisition."""
         settings, timeout = self._settings, TIMEOUT if self.timeout is None else self.timeout
         sleep = self.sleep if sleep is None else sleep
@@ -107,7 +105,7 @@ class BaseLock:
                 lock_name=self.name,
             )
 
-    def _enter_again(self, owner: object, settings: Settings, wait: Optional[float]) -> Optional[Acquisition]:
+    def _enter_again(self, owner: object, settings: Settings, wait: float | None) -> Acquisition | None:
         """Enters a re-entrant lock that `owner` holds. Refuses a wait for its own lock that has no limit."""
         if not self._refuses_its_holder:
             return None
@@ -141,7 +139,7 @@ class BaseLock:
         if self._acquisition is not None:
             _losses.watch(self._acquisition)
 
-    def _release_failed(self, failure: LockError, error: Optional[BaseException]) -> None:
+    def _release_failed(self, failure: LockError, error: BaseException | None) -> None:
         """Handles a failed release at the end of a `with` block, which `error` may have ended."""
         if not self.raise_on_release_error:
             _logger.warning("the lock %r was not released: %s", self.name, failure)
@@ -150,18 +148,18 @@ class BaseLock:
             raise failure
 
     @property
-    def _acquisition(self) -> Optional[Acquisition]:
+    def _acquisition(self) -> Acquisition | None:
         """What the calling thread or task has acquired."""
         raise NotImplementedError
 
     @property
-    def _held(self) -> Optional[_native.Held]:
+    def _held(self) -> _native.Held | None:
         acquisition = self._acquisition
         return None if acquisition is None else acquisition.held
 
     def _extension(
-        self, held: Optional[_native.Held], additional_time: float, replace_ttl: bool
-    ) -> Optional[Tuple[_native.Held, float]]:
+        self, held: _native.Held | None, additional_time: float, replace_ttl: bool
+    ) -> tuple[_native.Held, float] | None:
         """What to extend, and for how many seconds from now; `None` if the lock is renewed anyway."""
         remaining = 0.0 if held is None else held.remaining()
         if held is None or remaining == 0:
@@ -172,7 +170,7 @@ class BaseLock:
         return held, max(duration, _EXTENSION_MIN)
 
     @property
-    def token(self) -> Optional[int]:
+    def token(self) -> int | None:
         """The fencing token, to be sent with every read and write; `None` on Redis, Valkey and with `classic`.
 
         Raises `LockNotOwnedError` once the lock is lost.
@@ -194,11 +192,11 @@ class BaseLock:
 class _Resolved(NamedTuple):
     """Nodes whose URLs are known."""
 
-    urls: Tuple[str, ...]
-    tls: Optional[Tls]
+    urls: tuple[str, ...]
+    tls: Tls | None
 
 
-class BaseClient(Generic[L]):
+class BaseClient[L: BaseLock]:
     """The nodes. Connects when the first lock is acquired, and again in a forked process.
 
     `nodes` are URLs such as `redis://host:6379` or `rediss://user:password@host`. Every client must
@@ -218,12 +216,12 @@ class BaseClient(Generic[L]):
 
     def __init__(
         self,
-        nodes: Union[str, Sequence[str], Any],
+        nodes: str | Sequence[str] | Any,
         *,
         cluster: bool = False,
-        node_timeout: Optional[float] = None,
+        node_timeout: float | None = None,
         key_prefix: Name = b"",
-        ca_pem: Optional[bytes] = None,
+        ca_pem: bytes | None = None,
         classic: bool = False,
         best_effort: bool = False,
     ) -> None:
@@ -238,23 +236,23 @@ class BaseClient(Generic[L]):
 
     def lock(
         self,
-        names: Union[Name, Sequence[Name], None] = None,
-        timeout: Optional[float] = TIMEOUT,
+        names: Name | Sequence[Name] | None = None,
+        timeout: float | None = TIMEOUT,
         sleep: float = 0.1,
         blocking: bool = True,
-        blocking_timeout: Optional[float] = None,
+        blocking_timeout: float | None = None,
         lock_class: None = None,
         thread_local: bool = True,
         raise_on_release_error: bool = True,
         *,
-        name: Optional[Name] = None,
+        name: Name | None = None,
         shared: bool = False,
-        permits: Optional[Tuple[int, int]] = None,
+        permits: tuple[int, int] | None = None,
         value: Name = b"",
         fenced: bool = False,
-        max_hold: Optional[float] = None,
+        max_hold: float | None = None,
         renew: bool = True,
-        at_least: Optional[float] = None,
+        at_least: float | None = None,
         reentrant: bool = False,
     ) -> L:
         """Describes a lock on one or several resources. Sends nothing yet.
@@ -308,7 +306,7 @@ class BaseClient(Generic[L]):
         """An election. Who holds the returned lock leads. `holder` tells others its `value`."""
         return self.lock(name, timeout, value=value)
 
-    def synchronized(self, name: Union[str, Callable[..., Any]], **options: Any) -> Callable[[F], F]:
+    def synchronized[F: Callable[..., Any]](self, name: str | Callable[..., Any], **options: Any) -> Callable[[F], F]:
         """A decorator that runs each call of a plain or async function in a `with` block of a lock.
 
         `name` is a template such as `"orders:{order_id}"`, whose fields are the function's parameters.
@@ -351,5 +349,5 @@ def _cached_client(kind: Callable[..., Any], nodes: _Resolved, **options: Any) -
     return kind(nodes, node_timeout=SHARED_NODE_TIMEOUT, **options)
 
 
-def to_holder(found: Any) -> Optional[Holder]:
+def to_holder(found: Any) -> Holder | None:
     return None if found is None else Holder(*found)

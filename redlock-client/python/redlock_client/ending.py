@@ -1,7 +1,5 @@
 """The warning that a lock is about to end, in the form of an event."""
 
-from __future__ import annotations
-
 from . import _native
 from ._waiting import wait, wait_async
 from .errors import LockNotOwnedError

@@ -3,8 +3,6 @@
 If redis-py is installed they are also its errors, so `except redis.exceptions.LockError` works.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 

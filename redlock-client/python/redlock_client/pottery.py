@@ -9,14 +9,13 @@ It uses the same keys, so both can be in use at the same time. As there, a lock 
 `auto_release_time` seconds, unless it is extended.
 """
 
-from __future__ import annotations
-
 import os
+from collections.abc import Callable, Iterable
 from types import TracebackType
-from typing import Any, Callable, Iterable, Optional, Type, Union
+from typing import Any
 
 from . import Client, Lock, asyncio
-from ._decorators import F, under_lock
+from ._decorators import under_lock
 from ._redis import node_of, several
 from .base import SHARED_NODE_TIMEOUT, shared_client
 from .errors import LockContendedError, LockError, LockNotOwnedError, LockUnavailableError
@@ -40,7 +39,7 @@ NODE_TIMEOUT = SHARED_NODE_TIMEOUT
 FAILURES = (LockNotOwnedError, LockUnavailableError)
 
 
-def _raises(blocking: bool, wait: Optional[float], wanted: Optional[bool]) -> Optional[bool]:
+def _raises(blocking: bool, wait: float | None, wanted: bool | None) -> bool | None:
     """A wait without a limit must never return `False`, because programs do not check its result."""
     return True if blocking and wait is None else wanted
 
@@ -101,13 +100,13 @@ class _Base:
         self._extensions = 0
 
     @staticmethod
-    def _check(blocking: bool, timeout: float) -> Optional[float]:
+    def _check(blocking: bool, timeout: float) -> float | None:
         """How long to wait; `None` has no limit."""
         if not blocking and timeout != -1:
             raise ValueError("can't specify a timeout for a non-blocking call")
         return None if timeout == -1 else timeout
 
-    def _acquired(self, result: Union[bool, LockError], raises: Optional[bool]) -> bool:
+    def _acquired(self, result: bool | LockError, raises: bool | None) -> bool:
         if isinstance(result, LockError):
             self._check_servers(result, raises)
             return False
@@ -115,7 +114,7 @@ class _Base:
             self._extensions = 0
         return result
 
-    def _check_servers(self, error: LockError, raises: Optional[bool]) -> None:
+    def _check_servers(self, error: LockError, raises: bool | None) -> None:
         """Raises an exception if servers are at fault and the caller wants to know that."""
         wanted = self.raise_on_redis_errors if raises is None else raises
         if wanted and isinstance(error, LockUnavailableError):
@@ -141,22 +140,22 @@ class Redlock(_Base):
         *,
         blocking: bool = True,
         timeout: float = -1,
-        raise_on_redis_errors: Optional[bool] = None,
+        raise_on_redis_errors: bool | None = None,
     ) -> bool:
         """Acquires the lock. Returns `False` if somebody else holds it and the time is over."""
         wait = self._check(blocking, timeout)
-        result: Union[bool, LockError]
+        result: bool | LockError
         try:
             result = self._lock.acquire(blocking, wait)
         except LockUnavailableError as error:
             result = error
         return self._acquired(result, _raises(blocking, wait, raise_on_redis_errors))
 
-    def locked(self, *, raise_on_redis_errors: Optional[bool] = None) -> float:
+    def locked(self, *, raise_on_redis_errors: bool | None = None) -> float:
         """For how many more seconds this object holds the lock; 0 if it does not. Asks no server."""
         return self._lock.remaining
 
-    def extend(self, *, raise_on_redis_errors: Optional[bool] = None) -> None:
+    def extend(self, *, raise_on_redis_errors: bool | None = None) -> None:
         """Makes the lock last for another `auto_release_time`."""
         self._count_extension()
         try:
@@ -165,7 +164,7 @@ class Redlock(_Base):
             self._check_servers(error, raise_on_redis_errors)
             raise ExtendUnlockedLock(str(error)) from error
 
-    def release(self, *, raise_on_redis_errors: Optional[bool] = None) -> None:
+    def release(self, *, raise_on_redis_errors: bool | None = None) -> None:
         """Releases the lock. If too few servers answer, that is only logged."""
         try:
             self._lock.release()
@@ -181,9 +180,9 @@ class Redlock(_Base):
 
     def __exit__(
         self,
-        kind: Optional[Type[BaseException]],
-        error: Optional[BaseException],
-        traceback: Optional[TracebackType],
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
     ) -> None:
         self.release()
 
@@ -199,22 +198,22 @@ class AIORedlock(_Base):
         *,
         blocking: bool = True,
         timeout: float = -1,
-        raise_on_redis_errors: Optional[bool] = None,
+        raise_on_redis_errors: bool | None = None,
     ) -> bool:
         """Acquires the lock. Returns `False` if somebody else holds it and the time is over."""
         wait = self._check(blocking, timeout)
-        result: Union[bool, LockError]
+        result: bool | LockError
         try:
             result = await self._lock.acquire(blocking, wait)
         except LockUnavailableError as error:
             result = error
         return self._acquired(result, _raises(blocking, wait, raise_on_redis_errors))
 
-    async def locked(self, *, raise_on_redis_errors: Optional[bool] = None) -> float:
+    async def locked(self, *, raise_on_redis_errors: bool | None = None) -> float:
         """For how many more seconds this object holds the lock; 0 if it does not. Asks no server."""
         return self._lock.remaining
 
-    async def extend(self, *, raise_on_redis_errors: Optional[bool] = None) -> None:
+    async def extend(self, *, raise_on_redis_errors: bool | None = None) -> None:
         """Makes the lock last for another `auto_release_time`."""
         self._count_extension()
         try:
@@ -223,7 +222,7 @@ class AIORedlock(_Base):
             self._check_servers(error, raise_on_redis_errors)
             raise ExtendUnlockedLock(str(error)) from error
 
-    async def release(self, *, raise_on_redis_errors: Optional[bool] = None) -> None:
+    async def release(self, *, raise_on_redis_errors: bool | None = None) -> None:
         """Releases the lock. If too few servers answer, that is only logged."""
         try:
             await self._lock.release()
@@ -239,9 +238,9 @@ class AIORedlock(_Base):
 
     async def __aexit__(
         self,
-        kind: Optional[Type[BaseException]],
-        error: Optional[BaseException],
-        traceback: Optional[TracebackType],
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
     ) -> None:
         try:
             await self._lock.__aexit__(kind, error, traceback)
@@ -249,7 +248,7 @@ class AIORedlock(_Base):
             raise ReleaseUnlockedLock(str(lost)) from lost
 
 
-def synchronize(
+def synchronize[F: Callable[..., Any]](
     *,
     key: str,
     masters: Iterable[Any] = frozenset(),

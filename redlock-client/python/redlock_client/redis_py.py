@@ -9,8 +9,6 @@ They use the same keys, so both can be in use at the same time. As there, a lock
 ends by itself unless it is extended. A lock without one is renewed until it is released.
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from typing import Any
 

@@ -7,11 +7,11 @@ Build with `maturin develop --release` first, and install redis and pottery.
 import statistics
 import sys
 import time
-from typing import Any, Callable, Dict, List
+from collections.abc import Callable
+from typing import Any
 
 import pottery
 import redis
-
 from redlock_client import Client
 
 ROUNDS = int(sys.argv[1])
@@ -28,16 +28,16 @@ def rate(make: Callable[[], Any]) -> float:
     return count / SECONDS
 
 
-def main(urls: List[str]) -> None:
+def main(urls: list[str]) -> None:
     servers = [redis.Redis.from_url(url) for url in urls]
     one, all_of_them = Client(urls[0], node_timeout=2), Client(urls, node_timeout=2)
-    ways: Dict[str, Callable[[], Any]] = {
+    ways: dict[str, Callable[[], Any]] = {
         "redis.lock, one server": lambda: servers[0].lock("a", timeout=10),
         "redlock_client, one server": lambda: one.lock("b"),
         f"pottery, {len(urls)} servers": lambda: pottery.Redlock(key="c", masters=set(servers)),
         f"redlock_client, {len(urls)} servers": lambda: all_of_them.lock("d"),
     }
-    rates: Dict[str, List[float]] = {name: [] for name in ways}
+    rates: dict[str, list[float]] = {name: [] for name in ways}
     for _ in range(ROUNDS):
         # One after the other in each round, so that a busy moment does not hit only one.
         for name, make in ways.items():

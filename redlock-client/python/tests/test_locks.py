@@ -6,7 +6,6 @@ import os
 import signal
 import threading
 import time
-from typing import List
 
 import pytest
 from support import eventually
@@ -102,7 +101,7 @@ def test_errors_say_what_is_wrong(client: Client) -> None:
         Client("redis://127.0.0.1:1").lock("a", blocking=False).acquire()
 
 
-def test_an_interrupt_ends_the_wait(client: Client, urls: List[str]) -> None:
+def test_an_interrupt_ends_the_wait(client: Client, urls: list[str]) -> None:
     with Client(urls, node_timeout=2).lock("interrupted"):
         timer = threading.Timer(0.2, signal.raise_signal, (signal.SIGINT,))
         other = client.lock("interrupted")
@@ -127,7 +126,7 @@ def test_a_forked_child_is_another_owner(client: Client) -> None:
         assert lock.owned()
 
 
-def test_asyncio(urls: List[str]) -> None:
+def test_asyncio(urls: list[str]) -> None:
     async def main() -> None:
         client = redlock_client.asyncio.Client(urls, node_timeout=2)
         lock = client.lock("aio")
@@ -158,7 +157,7 @@ def test_asyncio(urls: List[str]) -> None:
     asyncio.run(main())
 
 
-def test_asyncio_keeps_a_lock_that_a_short_task_acquired(urls: List[str]) -> None:
+def test_asyncio_keeps_a_lock_that_a_short_task_acquired(urls: list[str]) -> None:
     async def main() -> None:
         client = redlock_client.asyncio.Client(urls, node_timeout=2)
         lock = client.lock("short")
@@ -169,7 +168,7 @@ def test_asyncio_keeps_a_lock_that_a_short_task_acquired(urls: List[str]) -> Non
         async def release() -> None:
             await lock.release()
 
-        # `wait_for` makes such a task before Python 3.12, and `gather` always does.
+        # `gather` makes such a task.
         for acquiring in (lock.acquire, acquire):
             assert await asyncio.create_task(acquiring())
             gc.collect()
@@ -202,7 +201,7 @@ def test_the_arguments_of_redis_py_are_understood(client: Client) -> None:
     thread.start()
     thread.join()
     assert not lock.owned() and other.acquire()
-    found: List[bool] = []
+    found: list[bool] = []
     thread = threading.Thread(target=lambda: found.append(other.owned()))
     thread.start()
     thread.join()
@@ -211,7 +210,7 @@ def test_the_arguments_of_redis_py_are_understood(client: Client) -> None:
 
 
 def test_a_lock_that_is_not_renewed_ends_unless_it_is_extended(
-    client: Client, urls: List[str]
+    client: Client, urls: list[str]
 ) -> None:
     lock = client.lock("once", 2, renew=False)
     assert lock.acquire() and lock.extend(60) and 50 < lock.remaining <= 62
@@ -233,7 +232,7 @@ def test_a_lock_that_is_not_renewed_ends_unless_it_is_extended(
     asyncio.run(main())
 
 
-def test_programs_written_for_pottery_work(urls: List[str]) -> None:
+def test_programs_written_for_pottery_work(urls: list[str]) -> None:
     redis = pytest.importorskip("redis")
     masters = {redis.Redis.from_url(url) for url in urls}
     printer = Redlock(key="printer", masters=masters, auto_release_time=20)
@@ -307,7 +306,7 @@ def test_a_fenced_value_refuses_former_holders() -> None:
     assert (balance.read(8), balance.newest) == (150, 8)
 
 
-def test_the_readme_runs(client: Client, urls: List[str]) -> None:
+def test_the_readme_runs(client: Client, urls: list[str]) -> None:
     path = os.path.join(os.path.dirname(__file__), "..", "README.md")
     with open(path, encoding="utf-8") as readme:
         blocks = readme.read().split("```python\n")[1:]

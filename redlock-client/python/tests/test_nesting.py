@@ -83,6 +83,14 @@ def test_the_decorator_names_and_renews_its_lock(client):
     assert transfer(1, 2)
 
 
+def test_the_decorator_leaves_annotations_unevaluated(client):
+    @client.synchronized("order:{order}")
+    def ship(order: OnlyForTheTypeChecker):  # noqa: F821
+        return order
+
+    assert ship(1) == 1
+
+
 def test_the_decorators_let_one_task_run_at_a_time(client, urls):
     for decorator in (client.synchronized("decorated"), synchronize(key="decorated", masters=urls)):
         inside = []

@@ -7,7 +7,7 @@ const NOTICE_MS = { good: 10_000, warn: 30_000, bad: 30_000 };
 /** A notice that is out of date still stays this long, so that it can be read. */
 const READING_MS = 5000;
 
-/** @typedef {{level: keyof NOTICE_MS, text: string}} Notice */
+/** @typedef {{level: keyof typeof NOTICE_MS, text: string}} Notice */
 
 let expiry = 0;
 let shownAt = 0;
