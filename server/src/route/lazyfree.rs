@@ -119,3 +119,56 @@ pub fn freed() -> u64 {
 pub fn reset() {
     FREED.store(0, Relaxed);
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::cell::Cell;
+    use std::path::Path;
+    use std::{fs, thread};
+
+    use holdfast_engine::record::{Record, StringValue};
+
+    use super::*;
+
+    /// Starts a thread, and returns once it waits for something.
+    fn start_until_asleep(work: impl FnOnce() + Send + 'static) -> thread::JoinHandle<()> {
+        let (tell, told) = channel();
+        let thread = thread::spawn(move || {
+            tell.send(fs::read_link("/proc/thread-self").unwrap()).unwrap();
+            work();
+        });
+        let stat = Path::new("/proc").join(told.recv().unwrap()).join("stat");
+        while !fs::read_to_string(&stat).unwrap().contains(") S ") {
+            thread::yield_now();
+        }
+        thread
+    }
+
+    #[test]
+    fn a_client_that_waits_gets_its_turn_after_one_table() {
+        // Without a fair hand-over, the client still wins now and then.
+        for _ in 0..100 {
+            let earlier_turn = FREEING.lock();
+            let record = Record::string(b"key", StringValue::Bytes(b"value"), None);
+            PENDING.fetch_add(1, Relaxed);
+            FLUSHED_LEFT.fetch_add(1, Release);
+            FLUSHED.lock().push(Garbage::Record(record, Buffer::Garbage.charge(0)));
+            let (is_looking, has_looked) = channel::<()>();
+            let freeing = start_until_asleep(move || {
+                let is_first = Cell::new(true);
+                free_flushed_while(|| {
+                    assert!(FREEING.is_locked(), "the loop could take the lock again");
+                    is_first.replace(false)
+                });
+                drop(is_looking);
+            });
+            let client = start_until_asleep(move || {
+                let _turn = FREEING.lock();
+                let _ = has_looked.recv();
+            });
+            drop(earlier_turn);
+            freeing.join().unwrap();
+            client.join().unwrap();
+        }
+    }
+}
