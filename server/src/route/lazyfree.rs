@@ -120,7 +120,8 @@ pub fn reset() {
     FREED.store(0, Relaxed);
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(target_os = "linux")]
+#[cfg(test)]
 mod tests {
     use std::cell::Cell;
     use std::path::Path;
