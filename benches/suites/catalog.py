@@ -6,7 +6,8 @@ from .costs import fragmentation, groups, month, restarts, sizing, soak, stalls
 from .counts import instructions, round_trips
 from .jobs import suite as jobs
 from .overload import suite as overload
+from .processor import suite as commands
 
 SUITES = {module.SUITE.name: module.SUITE for module in (
-    zones, mixed, loopback, fixed_rate, overload, jobs, round_trips, instructions, server, etcd, feed, groups, locks, migration,
-    stalls, default_run, durable, restarts, fragmentation, sizing, month, soak, builds)}
+    zones, mixed, loopback, fixed_rate, overload, jobs, round_trips, instructions, commands, server, etcd, feed, groups, locks,
+    migration, stalls, default_run, durable, restarts, fragmentation, sizing, month, soak, builds)}

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 
 from .build import PROFILES, TUNED
 from .catalog import SUITES
-from .peers import REDIS
+from .peers import REDIS, VALKEY
 
 ALL = "all"
 QUICK = {"rounds": 1, "seconds": 0.5, "scale": 0.02}
-MEASURED = ("rounds", "seconds", "scale", "ours_args", "against")
+MEASURED = ("rounds", "seconds", "scale", "ours_args", "against", "peers", "baseline")
 
 
 def make_parser() -> argparse.ArgumentParser:
@@ -40,6 +40,8 @@ def make_parser() -> argparse.ArgumentParser:
     add("--profile", choices=(*PROFILES, TUNED), help="the profile of a server that was copied out of cargo's directory")
     add("--ours-args", metavar="DIRECTIVES", default="", help="directives for Holdfast")
     add("--against", metavar="PEER", default=REDIS, help="a program, or NAME=VERSION of conda-forge (%(default)s)")
+    add("--peers", default=f"{REDIS} {VALKEY}", help="commands: peers as for --against, separated by spaces (%(default)s)")
+    add("--baseline", metavar="SERVER", help="commands: another build of Holdfast to compare with")
     add("--source", metavar="SERVER", default="redis-server", help="migration: a Redis or Valkey of version 7 or later")
     add("--tasks", type=int, default=16, help="locks: the larger number of tasks")
     add("--on-redis", action="store_true", help="locks: the five servers are redis-server")
@@ -65,6 +67,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         for name, default in ("rounds", suite.rounds), ("seconds", suite.seconds), ("scale", 1):
             if getattr(options, name) is None:
                 setattr(options, name, default)
+        if options.quick:
+            options.seconds = min(options.seconds, suite.seconds)
     if any(value is not None and value <= 0 for value in (options.rounds, options.seconds, options.scale, options.tasks)):
         parser.error("--rounds, --seconds, --scale and --tasks must be positive")
     if options.mix and not options.write:

@@ -30,6 +30,9 @@ def prepare(run: Run) -> list[str]:
         raise Failure("redis-benchmark is missing (Debian: apt-get install redis-tools)")
     if run.suite.has_peer:
         peers.program(run.options.against)
+    if run.suite.has_peers:
+        for peer in run.options.peers.split():
+            peers.program(peer)
     unprepared = []
     for row in run.rows:
         try:
@@ -62,6 +65,8 @@ def measure(run: Run, results: Results, began: float) -> None:
             # A mistake in one suite must not cost the minutes that the others take.
             print(f"  FAILED: {error if isinstance(error, Failure) else traceback.format_exc()}", flush=True)
             results.failed.append(row.name)
+    if run.suite.conclude:
+        run.suite.conclude(results)
     if results.turns.repeated:
         print(f"the host disturbed {results.turns.repeated} of {results.turns.taken} turns, which were repeated", flush=True)
     results.disturbance = results.turns.disturbance() if results.turns.taken else machine.disturbance(ticks)

@@ -59,8 +59,12 @@ class Suite:
     is_timed: bool = True
     # It needs the server of --against.
     has_peer: bool = False
+    # It needs the servers of --peers.
+    has_peers: bool = False
     # Its figures are meaningless unless a sync reaches a disk.
     needs_disk: bool = False
+    # Adds what follows from all rows together.
+    conclude: Callable[[Results], None] | None = None
     # Draws a picture from its results, and returns the Markdown that shows it on the page in that directory.
     illustrate: Callable[[Results, Path], str] | None = None
     illustration_needs: Sequence[Callable[[], object]] = ()

@@ -1,0 +1,1 @@
+"""The suite `commands`: the processor time that each command costs."""

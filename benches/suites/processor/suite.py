@@ -1,0 +1,151 @@
+"""The processor time of every command, beside the cheapest peer and beside another build."""
+
+import time
+from collections.abc import Mapping, Sequence
+from functools import partial
+from itertools import batched, cycle, islice
+from statistics import geometric_mean, median
+
+from harness.client import Refusal
+from harness.deployments import Node
+from harness.processes import Failure
+
+from .. import peers
+from ..build import find_build
+from ..suite import Bench, Results, Row, Suite
+from ..table import middle, number, ratio, ratios
+from .connection import exchange, pipeline, scalars
+from .key_loads import KEY_LOADS
+from .load import Command, Load, parse
+from .lua_loads import LUA_LOADS
+from .server_loads import SERVER_LOADS
+
+LOADS = [*KEY_LOADS, *LUA_LOADS, *SERVER_LOADS]
+OURS, BASELINE = "Holdfast", "baseline"
+TO_PEER, TO_BASELINE = "÷ the cheapest peer", "÷ the baseline"
+PIPELINE_COMMANDS_MAX = 64
+# Requests and replies together. A longer pipeline would measure how buffers grow.
+PIPELINE_BYTES_MAX = 256 << 10
+# A turn goes round so many different pipelines, and so reaches thousands of keys.
+PIPELINES = 32
+FILLS_PER_PIPELINE = 100
+# The turn of the slowest side takes at most this many times --seconds.
+STRETCH_MAX = 4
+# The kernel adds a thread's time to that of its process when the thread sleeps.
+SETTLE_S = 0.001
+
+
+class Side:
+    """A server that holds the data of a load. Raises `Refusal` if it answers the fill or the cycle with an error."""
+
+    def __init__(self, node: Node, load: Load, keys: int) -> None:
+        self.node, self.load, self.keys = node, load, keys
+        self.client = node.connect()
+        self.kept: dict[str, bytes] = {}
+        self.commands = parse(load.cycle)
+        self.fill()
+        request = pipeline(self.cycle(0))
+        scalars(exchange(self.client, request))
+        began = time.monotonic()
+        replies = exchange(self.client, request)
+        self.cycle_s, self.cycle_bytes = time.monotonic() - began, len(request) + len(replies)
+        scalars(replies)
+
+    def expand(self, words: Sequence[str], key: int) -> Command:
+        return self.load.data.expand(words, {**self.kept, "N": b"%d" % key})
+
+    def cycle(self, nth: int) -> list[Command]:
+        return [self.expand(words, nth % self.keys) for words in self.commands]
+
+    def fill(self) -> None:
+        for words in parse(self.load.data.fill):
+            if words[1:2] == ["="]:
+                self.kept[words[0]] = scalars(exchange(self.client, pipeline([self.expand(words[2:], 0)])))[0]
+                continue
+            for keys in batched(range(self.keys), FILLS_PER_PIPELINE, strict=False):
+                scalars(exchange(self.client, pipeline(self.expand(words, key) for key in keys)))
+
+    def prepare(self, cycles: int) -> float:
+        """Makes pipelines of so many cycles. Returns the seconds that one takes."""
+        self.pipeline_commands = cycles * len(self.commands)
+        firsts = range(0, min(self.keys, PIPELINES * cycles), cycles)
+        self.pipelines = [pipeline(command for nth in range(first, first + cycles) for command in self.cycle(nth))
+                          for first in firsts]
+        began = time.monotonic()
+        for request in self.pipelines:
+            exchange(self.client, request)
+        return (time.monotonic() - began) / len(self.pipelines)
+
+    def turn(self, pipelines: int) -> float:
+        """Returns the processor time of all threads for one command, in µs."""
+        before = self.node.processor_s()
+        for request in islice(cycle(self.pipelines), pipelines):
+            exchange(self.client, request)
+        time.sleep(SETTLE_S)
+        return (self.node.processor_s() - before) * 1e6 / (pipelines * self.pipeline_commands)
+
+    def require_no_errors(self) -> None:
+        if errors := self.node.info("errorstats"):
+            raise Failure(f"{self.node.command[0]} has answered with errors: {errors}")
+
+
+def programs(bench: Bench) -> dict[str, list[str]]:
+    """Returns the command of each side, by its name."""
+    found = {peers.release(program): [program] for program in map(peers.program, bench.options.peers.split())}
+    bench.results.releases.update(found)
+    if bench.options.baseline:
+        if BASELINE not in bench.results.remembered:
+            bench.results.remembered[BASELINE] = find_build(bench.options.baseline)
+        build = bench.results.remembered[BASELINE]
+        bench.results.releases.add(f"{BASELINE}: profile `{build.profile}`, commit {build.commit}")
+        found[BASELINE] = [build.program, *bench.ours()[1:]]
+    return {**found, OURS: bench.ours()}
+
+
+def start(bench: Bench, load: Load, commands: Mapping[str, Sequence[str]]) -> dict[str, Side]:
+    """Leaves out the servers that refuse the load, and notes their errors. Ours must not refuse it."""
+    keys = bench.scaled(load.data.keys) if load.data.is_scaled else load.data.keys
+    sides = {}
+    for name, command in commands.items():
+        try:
+            sides[name] = Side(bench.server([*command, *load.data.directives]).leader(), load, keys)
+        except Refusal as refusal:
+            if name == OURS:
+                raise
+            bench.detail(("left out of", "server", "its error"), load.name, name, str(refusal)[:60])
+    return sides
+
+
+def measure(load: Load, bench: Bench) -> None:
+    commands, seconds = programs(bench), bench.options.seconds
+    sides = start(bench, load, commands)
+    cycles = max(1, min(PIPELINE_COMMANDS_MAX // len(sides[OURS].commands),
+                        PIPELINE_BYTES_MAX // max(side.cycle_bytes for side in sides.values()),
+                        int(STRETCH_MAX * seconds / max(side.cycle_s for side in sides.values()))))
+    times = [side.prepare(cycles) for side in sides.values()]
+    pipelines = max(1, int(seconds / max(min(times), max(times) / STRETCH_MAX)))
+    found = bench.rounds({name: partial(side.turn, pipelines) for name, side in sides.items()})
+    for side in sides.values():
+        side.require_no_errors()
+    cheapest = min(found.keys() - {OURS, BASELINE}, key=lambda name: median(found[name]), default="")
+    quotients = []
+    for column, other in (TO_PEER, cheapest), (TO_BASELINE, BASELINE):
+        quotients.append(ratio(found[OURS], found[other]) if other in found else "")
+        if other in found:
+            bench.results.remembered.setdefault(column, {})[load.name] = median(ratios(found[OURS], found[other]))
+    bench.report(("µs for a command", *commands, TO_PEER, TO_BASELINE), load.name,
+                 *(middle(found[name]) if name in found else "" for name in commands), *quotients)
+
+
+def conclude(results: Results) -> None:
+    for column in TO_PEER, TO_BASELINE:
+        if by_row := results.remembered.get(column):
+            worst = max(by_row, key=by_row.get)
+            results.tables.setdefault(("", "rows", "geometric mean", "rows above 1", "worst"), []).append([
+                f"{OURS} {column}", str(len(by_row)), number(geometric_mean(by_row.values())),
+                str(sum(each > 1 for each in by_row.values())), f"{worst}: {number(by_row[worst])}"])
+
+
+SUITE = Suite("commands", "the processor time of every command, beside Redis and Valkey, or another build",
+              [Row(load.name, load.cycle[:100], partial(measure, load), aliases=list(load.command_names())) for load in LOADS],
+              rounds=9, seconds=0.02, has_peers=True, conclude=conclude)
