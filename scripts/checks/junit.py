@@ -14,7 +14,7 @@ def outcome_and_reason(case: ElementTree.Element) -> tuple[str, str]:
     if (skipped := case.find("skipped")) is not None:
         return "skip", " ".join(skipped.get("message", "").split())
     if reasons := RUST_SKIP.findall("\n".join(case.itertext())):
-        return "unsupported", "; ".join(dict.fromkeys(reasons))
+        return "unsupported", " | ".join(dict.fromkeys(reasons))
     return "passed", ""
 
 

@@ -5,6 +5,7 @@
 sub(/^!!! SKIPPED: /, "") {
     name = substr($0, 1, index($0, ": ") - 1)
     if (!(name in skipped)) skipped[name] = $0
+    else if (!index(skipped[name], $0)) skipped[name] = skipped[name] " | " $0
 }
 
 # The heading appears twice: above the output of the failed tests, and then above their names.

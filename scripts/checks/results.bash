@@ -15,7 +15,7 @@ results_of_callers=$(count_results)
 
 record() { echo "$1 $2" >>"$HOLDFAST_RESULTS"; }
 
-# unsupported NAME REASON: skips what no installation would make possible here.
+# unsupported NAME REASON: skips what no installation would make possible here. See `conclude` for CI.
 unsupported() { record skipped "$1: $2"; }
 
 # skip NAME REASON: skips what lacks a tool. HOLDFAST_REQUIRE_TOOLS=1 makes that a failure.
@@ -75,10 +75,23 @@ with_report() {
     return $status
 }
 
+# Turns each skip into a failure, unless scripts/checks/allowed-skips.txt has all its reasons.
+refuse_other_skips() {
+    awk 'NR == FNR { if (!/^(#|$)/) allowed[$0]; next }
+        function is_allowed(reason, text) { for (text in allowed) if (index(reason, text)) return 1 }
+        /^skipped / {
+            count = split($0, reasons, " \\| ")
+            while (count && is_allowed(reasons[count])) count--
+            if (count) $0 = "failed " substr($0, 9) " (scripts/checks/allowed-skips.txt does not allow this skip)"
+        }
+        { print }' scripts/checks/allowed-skips.txt -
+}
+
 # Names what was skipped or has failed, and prints the counts. Fails if anything has failed.
 conclude() {
     local results
     results=$(results_after "$results_of_callers")
+    [[ ${HOLDFAST_REQUIRE_TOOLS:-0} != 1 ]] || results=$(refuse_other_skips <<<"$results")
     [[ -z $own_results ]] || rm -f "$own_results"
     sed -n 's/^skipped /SKIPPED /p' <<<"$results"
     sed -n 's/^failed /FAILED /p' <<<"$results"

@@ -18,6 +18,7 @@ pub fn missing_tool(reason: &str) {
 }
 
 /// Skips the test because the kernel, the machine, the user's rights or the checkout do not allow it.
+/// CI fails then, unless `scripts/checks/allowed-skips.txt` has the reason.
 pub fn unsupported(reason: &str) {
     report(reason);
 }

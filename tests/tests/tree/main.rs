@@ -7,4 +7,5 @@ mod generated;
 mod imports;
 mod packages;
 mod releases;
+mod skips;
 mod tidy;
