@@ -40,7 +40,7 @@ fn describe(comparison: Comparison, ahead_ms: i64) -> String {
         );
     }
     let remedy = match ahead_ms.unsigned_abs() > DATES_GAP_MAX_MS {
-        true => "It follows them within a minute, once all members run this release".to_owned(),
+        true => "It follows them within a minute".to_owned(),
         false => format!("It closes that gap in {} min", Clock::slewed_in_s(ahead_ms).div_ceil(60)),
     };
     format!("the cluster's time is {offset} the system clocks of most members. {remedy}")

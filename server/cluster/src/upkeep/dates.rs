@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_engine::context::rules::Rules;
 use holdfast_engine::time::DateOffset;
 use holdfast_raft::peers::pulses::RESTING_HEARTBEAT;
 use tokio::time::Instant;
@@ -58,7 +57,6 @@ pub(crate) async fn correct(
         };
         if let Some(offset) = wanted
             && replica.leads()
-            && Rules::of(replica.applied().protocol()).dates_have_offset
         {
             // If it fails, the next look finds the same gap.
             let _ = client.write(&Action::SetDates { offset_ms: offset.0 }.items()).await;

@@ -9,9 +9,7 @@ pub const FIRST: u8 = 1;
 const RECORDS: u8 = 2;
 /// Change feeds exist, and must get every expiry.
 pub const FEEDS: u8 = 3;
-// Version 4 has added kinds of records for popped jobs, and changed no rule.
-/// An entry can set the offset of dates.
-const DATES: u8 = 5;
+// Versions 4 and 5 have added records for popped jobs and an action for dates, and changed no rule.
 
 /// Defines [`Rules`] from rows of `name: the first version in which it holds`.
 macro_rules! rules {
@@ -79,7 +77,4 @@ rules! {
     sweep_purges_locks: FEEDS,
     /// A script that only one node runs may have `os.clock`.
     scripts_may_have_clock: FEEDS,
-
-    /// Commands convert dates by an offset, which a leader may set.
-    dates_have_offset: DATES,
 }

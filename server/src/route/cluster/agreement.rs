@@ -15,10 +15,8 @@ use crate::route::memory::members::{self, ANNOUNCE_EVERY};
 /// Brings the id of a member, and then names and values. The answer has the receiver's names and values.
 pub(in crate::route) const SETTINGS: &[u8] = b"member.settings";
 
-/// The previous release has other defaults for these, and leaves a default out. So a member always tells its
-/// value, and takes a missing one for that release's default.
-const PREVIOUS_DEFAULTS: [(&str, &str); 2] =
-    [("raft-client-mode", "cluster"), ("raft-outage", "error")];
+/// These are told even at their defaults, because the previous release takes a missing one for another value.
+const ALWAYS_TOLD: [&str; 2] = ["raft-client-mode", "raft-outage"];
 
 fn own_values(node: &Node, cluster: u64) -> Values {
     let salt = Secret::new(&cluster.to_le_bytes());
@@ -29,7 +27,7 @@ fn own_values(node: &Node, cluster: u64) -> Values {
         let value = if is_sensitive(name.as_bytes()) { digest(&value) } else { value };
         values.insert(name.to_owned(), value);
     }
-    for (name, _) in PREVIOUS_DEFAULTS {
+    for name in ALWAYS_TOLD {
         values.extend(node.config.get(name).map(|value| (name.to_owned(), value)));
     }
     values
@@ -41,11 +39,7 @@ fn encode(values: Values) -> impl Iterator<Item = Vec<u8>> {
 
 fn decode(words: &[Vec<u8>]) -> Values {
     let pairs = words.as_chunks::<2>().0.iter();
-    let told = pairs.map(|[name, value]| (String::from_utf8_lossy(name).into(), value.clone()));
-    let mut values =
-        Values::from(PREVIOUS_DEFAULTS.map(|(name, value)| (name.into(), value.into())));
-    values.extend(told);
-    values
+    pairs.map(|[name, value]| (String::from_utf8_lossy(name).into(), value.clone())).collect()
 }
 
 fn decode_reply(words: &[Reply]) -> Values {

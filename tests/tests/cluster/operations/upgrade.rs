@@ -175,16 +175,15 @@ fn members_are_upgraded_one_by_one_under_writes() {
 
 #[test]
 fn members_of_two_releases_report_only_true_differences_in_what_clients_meet() {
-    const PACKAGED: [&str; 4] = ["--raft-client-mode", "standalone", "--raft-outage", "disconnect"];
     // A difference that every member must report shows that they have compared their settings.
     const ODD: [&str; 2] = ["--sentinel-master-name", "odd"];
     let Some(previous) = previous_release() else { return };
     let place = Place { program: Some(previous), ..Place::default() };
-    let former = [CLUSTER_MODE, OUTAGE_ERRORS].concat();
+    let others = [CLUSTER_MODE, OUTAGE_ERRORS].concat();
     let cases: [(&[&str], &[&str], &[&str]); 3] = [
-        (&PACKAGED, &[], &["sentinel-master-name"]),
-        (&[], &former, &["sentinel-master-name"]),
-        (&[], &[], &["raft-client-mode", "raft-outage", "sentinel-master-name"]),
+        (&[], &[], &["sentinel-master-name"]),
+        (&others, &others, &["sentinel-master-name"]),
+        (&[], &others, &["raft-client-mode", "raft-outage", "sentinel-master-name"]),
     ];
     for (old, new, differing) in cases {
         let mut cluster = Cluster::at(&[place.clone(), place.clone()], old);
@@ -231,45 +230,6 @@ fn pop_everywhere(cluster: &mut Cluster) {
     for client in &mut cluster.nodes.iter().map(Node::client).collect::<Vec<_>>() {
         assert_eq!(client.line("LPUSH jobs job").int(), 1);
         assert_eq!(client.line("BRPOP jobs 0").texts(), ["jobs", "job"]);
-    }
-    cluster.assert_alike();
-}
-
-#[test]
-fn redelivery_can_begin_during_an_upgrade() {
-    let Some(previous) = previous_release() else { return };
-    let mut cluster = Cluster::at(&places(previous), &[]);
-    upgrade(&mut cluster.nodes[0]);
-    make_leader(&mut cluster, 2);
-    assert!(cluster.nodes[0].operate("CONFIG SET redeliver-keys jobs").is_ok());
-    let client = &mut cluster.client();
-    wait_until("the setting acts", || client.info("stats", "redelivery") == "on");
-    assert_eq!(client.line("LPUSH jobs kept").int(), 1);
-    let worker = cluster.nodes[0].stuck_client(&["RPOP jobs"]);
-    wait_until("the job is kept", || client.info("stats", "unconfirmed_jobs") == "1");
-    drop(worker);
-    wait_until("the job returns", || client.info("stats", "returned_jobs") == "1");
-    assert_eq!(client.line("RPOP jobs 9").texts(), ["kept"]);
-    cluster.assert_alike();
-}
-
-#[test]
-fn an_upgraded_leader_covers_the_queues_of_libraries_beside_members_of_the_last_release() {
-    let Some(previous) = previous_release() else { return };
-    let mut cluster = Cluster::at(&places(previous), &[]);
-    upgrade(&mut cluster.nodes[0]);
-    make_leader(&mut cluster, 0);
-    let client = &mut cluster.client();
-    run(client, "LPUSH queue:brief a;EXPIREAT queue:brief 4102444800;LPUSH queue:deleted b");
-    let worker = cluster.nodes[1].stuck_client(&["RPOP queue:brief", "RPOP queue:deleted"]);
-    wait_until("the jobs are kept", || client.info("stats", "unconfirmed_jobs") == "2");
-    cluster.assert_alike();
-    run(client, "DEL queue:deleted");
-    drop(worker);
-    wait_until("one returns", || client.info("stats", "returned_jobs") == "1");
-    for node in &cluster.nodes {
-        assert_eq!(node.operate("EXPIRETIME queue:brief").int(), 4_102_444_800);
-        assert_eq!(node.client().info("stats", "unconfirmed_jobs"), "0");
     }
     cluster.assert_alike();
 }

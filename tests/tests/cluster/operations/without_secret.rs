@@ -127,9 +127,17 @@ fn the_raft_port_refuses_another_user_before_and_after_a_password_is_set() {
 
 #[test]
 fn a_node_does_not_trust_the_raft_port_of_another_user() {
-    let (Some(place), Some(program)) = (another_user(), previous_release()) else { return };
-    // That release admits anybody.
-    let stranger = start(&Place { program: Some(program), ..place }, &[]);
+    let Some(place) = another_user() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let environment = match no_tcp_info::environment(dir.path()) {
+        Ok(environment) => environment,
+        Err(why) => return skip::unsupported(&format!("a kernel without sock_diag: {why}")),
+    };
+    no_tcp_info::impose(dir.path());
+    // This server cannot tell the user of its peers, so it admits anybody.
+    let variables = environment.iter().map(|(name, value)| format!("{name}={value}"));
+    let prefix = place.prefix.iter().cloned().chain(["env".to_owned()]).chain(variables).collect();
+    let stranger = start(&Place { prefix, ..place }, &[]);
     found(&mut stranger.client());
     let refusal = join(&mut start(&Place::default(), &[]).client(), &stranger);
     assert!(refusal.contains("run as different users"), "{refusal}");
