@@ -1,7 +1,5 @@
 //! LOCK.ACQUIRE.
 
-use std::borrow::Cow;
-
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::effects::{Effects, Wait};
 use holdfast_engine::error::CommandError;
@@ -211,8 +209,8 @@ enum Standing {
 }
 
 /// `LOCK.ACQUIRE key owner ttl-ms | LEASE id [SHARED | PERMITS n LIMIT m] [BLOCK ms [AGE ms]]
-/// [DELAY ms] [DATA v]`: the token and the remaining ms, or nil if the lock is not available. O(N)
-/// in the holders.
+/// [DELAY ms] [DATA v]`: the token and the remaining ms, or nil if the lock is not available.
+/// O(log N) in the holders.
 ///
 /// The same owner may repeat the command, for example if it has lost the reply. It then keeps its
 /// token, and its lifetime begins again; with BLOCK it does not get shorter. BLOCK 0 waits without
@@ -271,27 +269,24 @@ fn standing(view: &View<'_>, wish: &Wish<'_>) -> Result<Standing, CommandError> 
         return Ok(Standing::Held(holder.token));
     }
     let Lock::Full(full) = lock else { return Ok(Standing::Closed(Some(expires_at))) };
-    let mut full = Cow::Borrowed(full);
-    if record.has_due_part(now) {
-        full.to_mut().purge(now);
-    }
     if let Some(until) = full.delayed_until(now) {
         return Ok(Standing::Closed(Some(until)));
     }
+    let live = full.live_totals(now);
     let fits = match (full.mode(), wish.mode) {
         (Mode::Shared, Mode::Shared) => true,
         (Mode::Permits(has), Mode::Permits(limit)) if has != limit => {
             return Err(CommandError::new(format!("ERR the semaphore has LIMIT {has}")));
         }
         (Mode::Permits(limit), Mode::Permits(_)) => {
-            full.permits_held() + u64::from(wish.permits) <= u64::from(limit)
+            live.permits + u64::from(wish.permits) <= u64::from(limit)
         }
         _ => false,
     };
     if !fits {
-        return Ok(Standing::Closed(full.next_change(now)));
+        return Ok(Standing::Closed(live.first_expiry));
     }
-    if full.len() >= HOLDERS_MAX {
+    if live.holds >= HOLDERS_MAX {
         return Err(CommandError::known("ERR the lock has too many holders"));
     }
     Ok(Standing::Joins)
@@ -371,14 +366,14 @@ fn again(
         view.set_expiry(wish.key, Some(term.expires_at), effects);
     } else {
         change(view, wish.key, effects, |full| {
-            if let Some(hold) = full.find_mut(wish.owner) {
+            full.update(wish.owner, |hold| {
                 hold.expires_at = term.expires_at;
                 hold.lease = term.lease;
                 hold.delay_ms = wish.delay_ms.unwrap_or(hold.delay_ms);
                 if let Some(data) = wish.data {
                     hold.data = Some(data.into());
                 }
-            }
+            });
         });
     }
     if let Some((expires_at, lease, _)) = before {

@@ -56,9 +56,7 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
         view.set_expiry(key, Some(expires_at), effects);
     } else {
         change(view, key, effects, |full| {
-            if let Some(hold) = full.find_mut(owner) {
-                (hold.expires_at, hold.token) = (expires_at, token);
-            }
+            full.update(owner, |hold| (hold.expires_at, hold.token) = (expires_at, token));
         });
     }
     if fence.is_some() {

@@ -147,9 +147,7 @@ fn purge(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> usize {
     let mut expired = Vec::new();
     view.edit(key, effects, |record| {
         if let Some(holdfast_engine::value::Object::Lock(full)) = record.object_mut() {
-            let holds = full.holds().iter().filter(|hold| hold.expires_at <= now);
-            expired.extend(holds.map(|hold| (hold.owner.clone(), hold.token)));
-            full.purge(now);
+            expired = full.purge(now);
         }
         // This is no change for WATCH, because expired holders were already invisible.
         if expired.is_empty() { Edit::Declined(()) } else { Edit::Bookkeeping(()) }
@@ -158,8 +156,8 @@ fn purge(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> usize {
         view.note_due(key);
     }
     locks::count(&view.locks().counts.expired, expired.len());
-    for (owner, token) in &expired {
-        effects.lock_event("lock.expired", db, key, (owner, *token));
+    for hold in &expired {
+        effects.lock_event("lock.expired", db, key, (&hold.owner, hold.token));
     }
     expired.len()
 }

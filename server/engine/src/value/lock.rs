@@ -8,15 +8,17 @@
 pub mod codec;
 pub mod full;
 mod holder;
+mod holds;
 mod object;
 #[cfg(test)]
 mod tests;
 
 use std::sync::atomic::Ordering::Relaxed;
 
-pub use full::{Full, Hold};
+pub use full::Full;
 use holder::{COUNT, UNCONFIRMED};
-pub use holder::{Holder, Mode};
+pub use holder::{Hold, Holder, Mode};
+pub use holds::Totals;
 pub use object::{confirm, exclusive, full_mut, with_hold};
 
 use crate::time::UnixMillis;

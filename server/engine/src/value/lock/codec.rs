@@ -79,11 +79,10 @@ pub fn decode(bytes: &[u8], offset: DateOffset) -> Option<(Object, UnixMillis)> 
     }
     let full = Full::from_parts(mode, holds, delay_until);
     let ends_at = full.ends_at();
-    let lock = match full.holds() {
-        [only] if delay_until.0 == 0 => with_hold(mode, only.clone()),
-        _ => Object::Lock(Box::new(full)),
-    };
-    Some((lock, ends_at))
+    if count == 1 && delay_until.0 == 0 {
+        return Some((with_hold(mode, full.holds().next()?.clone()), ends_at));
+    }
+    Some((Object::Lock(Box::new(full)), ends_at))
 }
 
 fn hold(rest: &mut &[u8], offset: DateOffset) -> Option<Hold> {

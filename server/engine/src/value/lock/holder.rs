@@ -60,3 +60,64 @@ pub struct Holder<'a> {
     /// renewed it. Only the reply to that command can have told the owner of it.
     pub is_unconfirmed: bool,
 }
+
+/// One holder.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hold {
+    /// The unique bytes that the client sent with LOCK.ACQUIRE.
+    pub owner: Box<[u8]>,
+    /// Its fencing token.
+    pub token: u64,
+    /// When the hold ends unless it is renewed.
+    pub expires_at: UnixMillis,
+    /// Number of permits; 1 in the other modes.
+    pub permits: u32,
+    /// The lease that the hold depends on; 0 if none.
+    pub lease: u64,
+    /// Lock-delay: how long the lock stays closed after this hold expires, ms.
+    pub delay_ms: i64,
+    /// Data that the holder published for others.
+    pub data: Option<Box<[u8]>>,
+    /// See [`Holder::is_unconfirmed`].
+    pub is_unconfirmed: bool,
+}
+
+impl Hold {
+    /// A hold with only an owner, a token and an expiry.
+    #[must_use]
+    pub fn plain(owner: &[u8], token: u64, expires_at: UnixMillis) -> Self {
+        Self {
+            owner: owner.into(),
+            token,
+            expires_at,
+            permits: 1,
+            lease: 0,
+            delay_ms: 0,
+            data: None,
+            is_unconfirmed: false,
+        }
+    }
+
+    /// Whether the hold has only an owner, a token and an expiry.
+    pub(super) fn is_plain(&self) -> bool {
+        self.permits == 1 && self.lease == 0 && self.delay_ms == 0 && self.data.is_none()
+    }
+
+    pub(super) fn holder(&self) -> Holder<'_> {
+        Holder {
+            owner: &self.owner,
+            token: self.token,
+            expires_at: self.expires_at,
+            permits: self.permits,
+            lease: Some(self.lease).filter(|lease| *lease != 0),
+            delay_ms: self.delay_ms,
+            data: self.data.as_deref(),
+            is_unconfirmed: self.is_unconfirmed,
+        }
+    }
+
+    /// When the lock is free again if this hold expires: the expiry plus the lock-delay.
+    pub(super) fn closes_until(&self) -> UnixMillis {
+        UnixMillis(self.expires_at.0.saturating_add(self.delay_ms))
+    }
+}

@@ -1,8 +1,8 @@
 //! Locks as the objects of keys.
 
 use super::super::object::Object;
-use super::full::{Full, Hold};
-use super::holder::{Mode, marked};
+use super::full::Full;
+use super::holder::{Hold, Mode, marked};
 use super::{Lock, OWNER_INLINE_MAX, Short};
 use crate::time::UnixMillis;
 
@@ -42,11 +42,7 @@ pub fn full_mut(object: &mut Object, expires_at: UnixMillis) -> Option<&mut Full
 pub fn confirm(object: &mut Object, owner: &[u8]) {
     match object {
         Object::ShortLock(short) => short.token = short.token().to_le_bytes(),
-        Object::Lock(full) => {
-            if let Some(hold) = full.find_mut(owner) {
-                hold.is_unconfirmed = false;
-            }
-        }
+        Object::Lock(full) => full.update(owner, |hold| hold.is_unconfirmed = false),
         _ => {}
     }
 }

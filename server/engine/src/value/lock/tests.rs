@@ -50,9 +50,9 @@ fn expired_holders_leave_their_delay() {
     let mut full = Full::new(Mode::Shared, hold);
     full.add(Mode::Shared, Hold::plain(b"b", 2, until(12)));
     assert_eq!((full.ends_at(), full.next_change(NOW)), (until(15), Some(until(10))));
-    assert_eq!(full.purge(until(10)), 1);
+    assert_eq!(full.purge(until(10)).len(), 1);
     assert_eq!(full.delayed_until(until(10)), Some(until(15)));
-    assert_eq!(full.purge(until(12)), 1);
+    assert_eq!(full.purge(until(12)).len(), 1);
     assert!(full.is_empty() && !full.is_over(until(14)) && full.is_over(until(15)));
 }
 
@@ -114,5 +114,5 @@ fn a_hold_stays_unconfirmed_in_a_snapshot_and_in_the_full_form() {
     let (object, mut bytes) = (with_hold(Mode::Exclusive, hold.clone()), Vec::new());
     codec::encode(Lock::of(&object).unwrap(), until(10), DateOffset::NONE, &mut bytes);
     let (mut loaded, _) = codec::decode(&bytes, DateOffset::NONE).unwrap();
-    assert_eq!(full_mut(&mut loaded, until(10)).unwrap().holds(), [hold]);
+    assert!(full_mut(&mut loaded, until(10)).unwrap().holds().eq([&hold]));
 }
