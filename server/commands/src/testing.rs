@@ -207,5 +207,6 @@ pub(crate) fn show(reply: &Reply) -> String {
             format!("[{}]", values.join(" "))
         }
         Reply::Error(error) => format!("-{error}"),
+        Reply::Constant(constant) => show(constant.reply()),
     }
 }

@@ -5,6 +5,7 @@
 //! encoder, the Lua bridge and the deduplication table can each choose a form.
 
 use std::borrow::Cow;
+use std::sync::OnceLock;
 
 use crate::error::CommandError;
 
@@ -64,6 +65,44 @@ pub enum Reply {
     Record(Vec<(&'static str, Reply)>),
     /// `-text`: an error inside a reply (an element of EXEC's array).
     Error(Box<CommandError>),
+    /// A long reply that never changes (COMMAND).
+    Constant(&'static Constant),
+}
+
+/// A reply that is the same for as long as the process runs, and so is encoded only once.
+#[derive(Debug)]
+pub struct Constant {
+    build: fn() -> Reply,
+    /// It takes several times the memory of its encoding, so it is built only for who needs its parts.
+    reply: OnceLock<Reply>,
+    /// In RESP2 and in RESP3.
+    encodings: [OnceLock<bytes::Bytes>; 2],
+}
+
+impl Constant {
+    /// The reply that `build` returns.
+    #[must_use]
+    pub const fn new(build: fn() -> Reply) -> Self {
+        Self { build, reply: OnceLock::new(), encodings: [OnceLock::new(), OnceLock::new()] }
+    }
+
+    /// The reply with its parts.
+    #[must_use]
+    pub fn reply(&self) -> &Reply {
+        self.reply.get_or_init(self.build)
+    }
+
+    /// Its bytes in a version of RESP, 2 or 3. Only the first call for a version runs `encode`.
+    pub fn encoded(&self, version: usize, encode: impl FnOnce(&Reply) -> Vec<u8>) -> &bytes::Bytes {
+        self.encodings[version - 2]
+            .get_or_init(|| encode(&(self.build)()).into_boxed_slice().into())
+    }
+}
+
+impl PartialEq for Constant {
+    fn eq(&self, other: &Self) -> bool {
+        self.reply() == other.reply()
+    }
 }
 
 impl Reply {

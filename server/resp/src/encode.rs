@@ -108,6 +108,13 @@ fn write_other<S: Sink>(reply: &Reply, protocol: Protocol, out: &mut S) {
     let resp3 = protocol == Protocol::Resp3;
     match reply {
         Reply::Ok | Reply::Integer(_) | Reply::Bulk(_) | Reply::Nil => write(reply, protocol, out),
+        Reply::Constant(constant) => {
+            out.shared(constant.encoded(if resp3 { 3 } else { 2 }, |reply| {
+                let mut bytes = Vec::new();
+                encode_into(reply, protocol, &mut bytes);
+                bytes
+            }))
+        }
         Reply::Simple(text) => line(b'+', text.as_bytes(), out.tail()),
         Reply::NilArray => {
             out.tail().extend_from_slice(if resp3 { b"_\r\n" } else { b"*-1\r\n" });

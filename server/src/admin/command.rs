@@ -5,6 +5,7 @@ use holdfast_engine::command::{
     parse_syntax,
 };
 use holdfast_engine::handler::{Command, categories};
+use holdfast_engine::reply::Constant;
 use holdfast_engine::value::glob::Glob;
 use holdfast_engine::{CommandError, Reply};
 
@@ -88,7 +89,9 @@ fn key_spec(spec: &KeySpec) -> Reply {
 
 /// `COMMAND`: the details of all commands.
 fn command(_call: &mut Call<'_>) -> Answer {
-    Reply::Array(table().entries().iter().map(info_of).collect()).into()
+    static ALL: Constant =
+        Constant::new(|| Reply::Array(table().entries().iter().map(info_of).collect()));
+    Reply::Constant(&ALL).into()
 }
 
 /// `COMMAND COUNT`
@@ -118,14 +121,15 @@ fn info(call: &mut Call<'_>) -> Answer {
 
 /// `COMMAND DOCS [command-name [command-name ...]]`
 fn docs(call: &mut Call<'_>) -> Answer {
-    let names = &call.args[2..];
-    let entries: Vec<&CommandEntry> = if names.is_empty() {
-        table().entries().iter().collect()
-    } else {
-        names.iter().filter_map(|name| named(name)).collect()
-    };
-    Reply::Map(entries.into_iter().map(|entry| (bulk(&entry.full_name), docs_of(entry))).collect())
-        .into()
+    static ALL: Constant = Constant::new(|| docs_by_name(table().entries().iter()));
+    match &call.args[2..] {
+        [] => Reply::Constant(&ALL).into(),
+        names => docs_by_name(names.iter().filter_map(|name| named(name))).into(),
+    }
+}
+
+fn docs_by_name<'a>(entries: impl Iterator<Item = &'a CommandEntry>) -> Reply {
+    Reply::Map(entries.map(|entry| (bulk(&entry.full_name), docs_of(entry))).collect())
 }
 
 fn docs_of(entry: &CommandEntry) -> Reply {

@@ -69,6 +69,7 @@ fn put_bulks(out: &mut Vec<u8>, tag: u8, items: &BulkList) {
 pub(crate) fn put_reply(out: &mut Vec<u8>, reply: &Reply) {
     match reply {
         Reply::Ok => out.push(OK),
+        Reply::Constant(constant) => put_reply(out, constant.reply()),
         Reply::Simple(text) => put_text(out, SIMPLE, text.as_bytes()),
         Reply::Nil => out.push(NIL),
         Reply::NilArray => out.push(NIL_ARRAY),

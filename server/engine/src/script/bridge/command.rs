@@ -135,6 +135,7 @@ unsafe fn push_reply(state: *mut lua_State, reply: &Reply, resp3: bool) {
             Reply::Integer(n) => ffi::lua_pushnumber(state, *n as f64),
             Reply::Nil | Reply::NilArray => push_nil(state, resp3),
             Reply::Ok => push_field(state, c"ok", b"OK"),
+            Reply::Constant(constant) => push_reply(state, constant.reply(), resp3),
             Reply::Simple(text) => push_field(state, c"ok", text.as_bytes()),
             Reply::Error(error) => {
                 push_field(state, c"err", error.text().as_bytes());
