@@ -15,11 +15,21 @@ use crate::string::range::rewrite;
 const INVALID: CommandError =
     CommandError::known("WRONGTYPE Key is not a valid HyperLogLog string value.");
 
-/// The bytes of the HyperLogLog at a key; `None` if the key does not exist.
-fn bytes_at(view: &View<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
+/// Lends the bytes of the HyperLogLog at a key to `read`; `None` if the key does not exist.
+fn read_at<T>(
+    view: &View<'_>,
+    key: &[u8],
+    read: impl FnOnce(&[u8]) -> T,
+) -> Result<Option<T>, CommandError> {
     let Some(record) = view.get(key) else { return Ok(None) };
-    let bytes = string_bytes(record, &mut itoa::Buffer::new())?.to_vec();
-    if hll::encoding_of(&bytes).is_some() { Ok(Some(bytes)) } else { Err(INVALID) }
+    let mut digits = itoa::Buffer::new();
+    let bytes = string_bytes(record, &mut digits)?;
+    if hll::encoding_of(bytes).is_some() { Ok(Some(read(bytes))) } else { Err(INVALID) }
+}
+
+/// A copy of those bytes.
+fn bytes_at(view: &View<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
+    read_at(view, key, <[u8]>::to_vec)
 }
 
 /// Replaces the bytes of an existing HyperLogLog. The expiry stays.
@@ -99,18 +109,18 @@ fn pfcount(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     let [_, key] = args else {
         let mut registers = Box::new([0; REGISTERS]);
         for key in &args[1..] {
-            if let Some(bytes) = bytes_at(view, key)? {
-                hll::merge(&mut registers, &bytes)?;
-            }
+            read_at(view, key, |bytes| hll::merge(&mut registers, bytes))?.transpose()?;
         }
         return Ok(Reply::Integer(hll::estimate_registers(&registers) as i64));
     };
-    let Some(bytes) = bytes_at(view, key)? else { return Ok(Reply::Integer(0)) };
-    if let Some(estimate) = hll::cached(&bytes) {
-        return Ok(Reply::Integer(estimate as i64));
-    }
-    let estimate = hll::estimate(&bytes)?;
-    rewrite(view, key, bytes.len(), effects, |bytes| hll::cache(bytes, estimate))?;
+    let cached_or_new =
+        |bytes: &[u8]| hll::cached(bytes).ok_or_else(|| (hll::estimate(bytes), bytes.len()));
+    let (estimate, len) = match read_at(view, key, cached_or_new)? {
+        None => return Ok(Reply::Integer(0)),
+        Some(Ok(cached)) => return Ok(Reply::Integer(cached as i64)),
+        Some(Err((estimate, len))) => (estimate?, len),
+    };
+    rewrite(view, key, len, effects, |bytes| hll::cache(bytes, estimate))?;
     effects.changed(1);
     Ok(Reply::Integer(estimate as i64))
 }
@@ -132,10 +142,12 @@ fn pfmerge(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     let mut bytes = destination.unwrap_or_else(hll::empty);
     if dense {
         hll::make_dense(&mut bytes)?;
-    }
-    let max = sparse_len_max(view);
-    for (index, value) in registers.iter().enumerate().filter(|(_, value)| **value > 0) {
-        hll::raise(&mut bytes, (index, *value), max)?;
+        hll::set_dense_registers(&mut bytes, &registers);
+    } else {
+        let max = sparse_len_max(view);
+        for (index, value) in registers.iter().enumerate().filter(|(_, value)| **value > 0) {
+            hll::raise(&mut bytes, (index, *value), max)?;
+        }
     }
     hll::invalidate(&mut bytes);
     put(view, key, &bytes, effects)?;

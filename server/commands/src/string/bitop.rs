@@ -11,6 +11,7 @@ use holdfast_engine::keyspace::View;
 use holdfast_engine::record::{INLINE_VALUE_LEN_MAX, StringValue};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::Object;
+use holdfast_engine::value::vector::vectorised;
 
 use super::basic::{BYTES_PER_STEP, string_bytes};
 use super::bits::len_of;
@@ -82,19 +83,34 @@ impl Operation {
     /// end of the string count as zeros.
     fn apply(self, result: &mut [u8], bytes: &[u8]) {
         let (common, rest) = result.split_at_mut(bytes.len());
-        for (to, from) in common.iter_mut().zip(bytes) {
-            match self {
-                Self::And | Self::AndOr => *to &= from,
-                Self::Or | Self::One => *to |= from,
-                Self::Xor => *to ^= from,
-                Self::Not => *to = !from,
-                Self::Diff => *to = from & !*to,
-                Self::Diff1 => *to &= !from,
-            }
+        match self {
+            Self::And | Self::AndOr => combine(common, bytes, |to, from| to & from),
+            Self::Or | Self::One => combine(common, bytes, |to, from| to | from),
+            Self::Xor => combine(common, bytes, |to, from| to ^ from),
+            Self::Not => combine(common, bytes, |_, from| !from),
+            Self::Diff => combine(common, bytes, |to, from| from & !to),
+            Self::Diff1 => combine(common, bytes, |to, from| to & !from),
         }
         if matches!(self, Self::And | Self::AndOr | Self::Diff) {
             rest.fill(0);
         }
+    }
+}
+
+/// Replaces each part of `result` by what `bitwise` makes of it and of the same part of `bytes`, which is as long.
+fn combine(result: &mut [u8], bytes: &[u8], bitwise: impl Fn(u64, u64) -> u64) {
+    let (to_words, to_rest) = result.as_chunks_mut::<8>();
+    let (words, rest) = bytes.as_chunks::<8>();
+    vectorised(
+        #[inline(always)]
+        || {
+            for (to, from) in to_words.iter_mut().zip(words) {
+                *to = bitwise(u64::from_ne_bytes(*to), u64::from_ne_bytes(*from)).to_ne_bytes();
+            }
+        },
+    );
+    for (to, from) in to_rest.iter_mut().zip(rest) {
+        *to = bitwise(u64::from(*to), u64::from(*from)) as u8;
     }
 }
 
@@ -118,10 +134,15 @@ fn each_string(
 fn in_exactly_one(view: &View<'_>, keys: Args<'_>, len: usize) -> Result<Vec<u8>, CommandError> {
     let (mut seen, mut repeated) = (vec![0u8; len], vec![0u8; len]);
     each_string(view, keys, |bytes| {
-        for ((seen, repeated), from) in seen.iter_mut().zip(&mut repeated).zip(bytes) {
-            *repeated |= *seen & from;
-            *seen |= from;
-        }
+        vectorised(
+            #[inline(always)]
+            || {
+                for ((seen, repeated), from) in seen.iter_mut().zip(&mut repeated).zip(bytes) {
+                    *repeated |= *seen & from;
+                    *seen |= from;
+                }
+            },
+        );
     })?;
     Operation::Diff1.apply(&mut seen, &repeated);
     Ok(seen)
@@ -240,5 +261,40 @@ mod tests {
             ("BITOP NOT d d", "10000"),
             ("GETRANGE d 4999 5001", "\"\\x99\\xff\\xff\""),
         ]);
+    }
+
+    proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config::with_cases(2))]
+
+        #[test]
+        fn vector_code_combines_as_a_plain_loop_at_all_lengths_and_alignments(
+            to in proptest::collection::vec(proptest::num::u8::ANY, 32 + 300),
+            from in proptest::collection::vec(proptest::num::u8::ANY, 32 + 300),
+        ) {
+            use super::Operation;
+
+            for (name, operation) in super::OPERATIONS {
+                let plain = |to: u8, from: u8| match operation {
+                    Operation::And | Operation::AndOr => to & from,
+                    Operation::Or | Operation::One => to | from,
+                    Operation::Xor => to ^ from,
+                    Operation::Not => !from,
+                    Operation::Diff => from & !to,
+                    Operation::Diff1 => to & !from,
+                };
+                for start in 0..32 {
+                    for len in 0..300 {
+                        let from = &from[start * 7 % 32..][..len];
+                        let mut result = to.clone();
+                        operation.apply(&mut result[start..][..len], from);
+                        let mut expected = to.clone();
+                        for (to, from) in expected[start..].iter_mut().zip(from) {
+                            *to = plain(*to, *from);
+                        }
+                        proptest::prop_assert_eq!(result, expected, "{} of {} from {}", name, len, start);
+                    }
+                }
+            }
+        }
     }
 }

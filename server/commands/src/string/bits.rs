@@ -9,6 +9,7 @@ use holdfast_engine::keyspace::View;
 use holdfast_engine::record::Value;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::integer_text;
+use holdfast_engine::value::vector::vectorised;
 
 use super::basic::{BYTES_PER_STEP, string_bytes, string_len};
 use super::range::rewrite;
@@ -129,9 +130,29 @@ fn pieces(bytes: &[u8], bits: std::ops::Range<u64>) -> (u8, &[u8], u8) {
 
 fn ones(bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
-    let words: u64 =
-        words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
-    words + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
+    vectorised(
+        #[inline(always)]
+        || {
+            let mut count = 0;
+            for word in words {
+                count += u64::from(u64::from_ne_bytes(*word).count_ones());
+            }
+            for byte in rest {
+                count += u64::from(byte.count_ones());
+            }
+            count
+        },
+    )
+}
+
+/// The index of the first byte that is not `skipped`.
+fn first_other(bytes: &[u8], skipped: u8) -> Option<usize> {
+    /// Whole blocks are compared by `memcmp`, which chooses its own vector instructions.
+    const BLOCK_LEN: usize = 512;
+    let block = [skipped; BLOCK_LEN];
+    let blocks = bytes.as_chunks::<BLOCK_LEN>().0.iter();
+    let from = BLOCK_LEN * blocks.take_while(|other| **other == block).count();
+    Some(from + bytes[from..].iter().position(|byte| *byte != skipped)?)
 }
 
 /// `BITCOUNT key [start end [BYTE | BIT]]`: the number of set bits. O(N).
@@ -175,7 +196,7 @@ fn position(bytes: &[u8], bits: std::ops::Range<u64>, wanted: bool) -> Option<u6
         return Some(found(first, head)).filter(|at| *at < bits.end);
     }
     let middle = bytes.get(first + 1..=last)?;
-    let skipped = middle.iter().position(|byte| byte ^ flip != 0)?;
+    let skipped = first_other(middle, flip)?;
     let at = first + 1 + skipped;
     Some(found(at, bytes[at] ^ flip)).filter(|at| *at < bits.end)
 }
@@ -306,5 +327,34 @@ mod tests {
             ("GETBIT b 80", bad),
             ("STRLEN b", "10"),
         ]);
+    }
+
+    proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config::with_cases(8))]
+
+        #[test]
+        fn vector_code_counts_as_a_plain_loop_at_all_lengths_and_alignments(
+            buffer in proptest::collection::vec(proptest::num::u8::ANY, 64 + 600),
+        ) {
+            for start in 0..64 {
+                let mut expected = 0;
+                for end in start..buffer.len() {
+                    proptest::prop_assert_eq!(super::ones(&buffer[start..end]), expected);
+                    expected += (0..8).map(|bit| u64::from(buffer[end] >> bit & 1)).sum::<u64>();
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_first_other_byte_is_found_in_any_block() {
+        for skipped in [0, 0xff] {
+            let mut bytes = [skipped; 1600];
+            for at in (0..bytes.len()).rev() {
+                bytes[at] = 1;
+                assert_eq!(super::first_other(&bytes, skipped), Some(at));
+                assert_eq!(super::first_other(&bytes[..at], skipped), None);
+            }
+        }
     }
 }

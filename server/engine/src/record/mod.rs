@@ -1,6 +1,6 @@
 //! Records: a key with its value and expiry in one allocation.
 //!
-//! This module and `script::bridge` are the only ones of this crate with `unsafe` code. Every block
+//! Only this module, `script::bridge` and `value::vector` have `unsafe` code. Every block
 //! states the invariant that it relies on, and the module's interface is safe. The benefits,
 //! described in `docs/internals`: one allocation and one pointer per key, and cache misses that
 //! overlap when commands are pipelined.

@@ -6,6 +6,7 @@
 //!
 //! The estimate is Ertl's ("New cardinality estimation algorithms for HyperLogLog sketches").
 
+use super::vector::vectorised;
 use crate::error::CommandError;
 
 /// Number of registers.
@@ -131,21 +132,22 @@ pub fn dense_get(bytes: &[u8], index: usize) -> u8 {
     (u16::from_le_bytes([bytes[byte], next]) >> shift) as u8 & 63
 }
 
-/// All registers of a dense HyperLogLog.
-fn unpack(bytes: &[u8]) -> Registers {
-    let mut registers = [0; REGISTERS];
-    let (packed, _) = bytes[HEADER_LEN..].as_chunks::<6>();
-    for (eight, six) in registers.as_chunks_mut::<8>().0.iter_mut().zip(packed) {
-        let mut word = [0; 8];
-        word[..6].copy_from_slice(six);
-        // Each step moves the upper half of every field up, until each register has its own byte.
-        let word = u64::from_le_bytes(word);
-        let word = word & 0x0000_0000_00ff_ffff | (word & 0x0000_ffff_ff00_0000) << 8;
-        let word = word & 0x0000_0fff_0000_0fff | (word & 0x00ff_f000_00ff_f000) << 4;
-        let word = word & 0x003f_003f_003f_003f | (word & 0x0fc0_0fc0_0fc0_0fc0) << 2;
-        *eight = word.to_le_bytes();
-    }
-    registers
+/// [`merge`] for a dense HyperLogLog.
+fn merge_dense(registers: &mut Registers, bytes: &[u8]) {
+    let (packed, _) = bytes[HEADER_LEN..].as_chunks::<3>();
+    vectorised(
+        #[inline(always)]
+        || {
+            for (four, [low, middle, high]) in
+                registers.as_chunks_mut::<4>().0.iter_mut().zip(packed)
+            {
+                four[0] = four[0].max(low & 63);
+                four[1] = four[1].max((low >> 6 | middle << 2) & 63);
+                four[2] = four[2].max((middle >> 4 | high << 4) & 63);
+                four[3] = four[3].max(high >> 2);
+            }
+        },
+    );
 }
 
 /// Sets a register of a dense HyperLogLog.
@@ -159,6 +161,21 @@ pub fn dense_set(bytes: &mut [u8], index: usize, value: u8) {
     if let Some(next) = bytes.get_mut(byte + 1) {
         *next = high;
     }
+}
+
+/// Replaces all registers of a dense HyperLogLog.
+pub fn set_dense_registers(bytes: &mut [u8], registers: &Registers) {
+    let (packed, _) = bytes[HEADER_LEN..].as_chunks_mut::<3>();
+    vectorised(
+        #[inline(always)]
+        || {
+            for (three, four) in packed.iter_mut().zip(registers.as_chunks::<4>().0) {
+                three[0] = four[0] | four[1] << 6;
+                three[1] = four[1] >> 2 | four[2] << 4;
+                three[2] = four[2] >> 4 | four[3] << 2;
+            }
+        },
+    );
 }
 
 /// Marks the cached estimate as out of date.
@@ -243,14 +260,14 @@ fn each_run(bytes: &[u8], mut found: impl FnMut(usize, u8, usize)) -> Result<(),
 /// [`Corrupt`]
 pub fn merge(registers: &mut Registers, bytes: &[u8]) -> Result<(), Corrupt> {
     if encoding_of(bytes) == Some(Encoding::Dense) {
-        for (register, value) in registers.iter_mut().zip(&unpack(bytes)) {
-            *register = (*register).max(*value);
-        }
+        merge_dense(registers, bytes);
         return Ok(());
     }
     each_run(bytes, |index, value, count| {
-        for register in &mut registers[index..index + count] {
-            *register = value.max(*register);
+        if value > 0 {
+            for register in &mut registers[index..index + count] {
+                *register = value.max(*register);
+            }
         }
     })
 }
@@ -261,7 +278,9 @@ pub fn merge(registers: &mut Registers, bytes: &[u8]) -> Result<(), Corrupt> {
 /// [`Corrupt`]
 pub fn estimate(bytes: &[u8]) -> Result<u64, Corrupt> {
     if encoding_of(bytes) == Some(Encoding::Dense) {
-        return Ok(estimate_registers(&unpack(bytes)));
+        let mut registers = [0; REGISTERS];
+        merge_dense(&mut registers, bytes);
+        return Ok(estimate_registers(&registers));
     }
     let mut histogram = [0; 64];
     each_run(bytes, |_, value, count| histogram[usize::from(value)] += count)?;
@@ -271,9 +290,14 @@ pub fn estimate(bytes: &[u8]) -> Result<u64, Corrupt> {
 /// The estimate of registers.
 #[must_use]
 pub fn estimate_registers(registers: &Registers) -> u64 {
-    let mut histogram = [0; 64];
-    registers.iter().for_each(|value| histogram[usize::from(*value & 63)] += 1);
-    estimate_of(&histogram)
+    // Most neighbours are equal, so with one histogram each count would wait for the one before.
+    let mut histograms = [[0; 64]; 4];
+    for four in registers.as_chunks::<4>().0 {
+        for (histogram, value) in histograms.iter_mut().zip(four) {
+            histogram[usize::from(*value & 63)] += 1;
+        }
+    }
+    estimate_of(&std::array::from_fn(|value| histograms.iter().map(|counts| counts[value]).sum()))
 }
 
 /// The estimate, from the number of registers that have each value.
@@ -463,7 +487,9 @@ mod tests {
     #[test]
     fn every_bit_of_a_dense_register_is_unpacked() {
         let bytes: Vec<u8> = (0..DENSE_LEN).map(|at| murmur(&at.to_le_bytes()) as u8).collect();
-        assert!((0..REGISTERS).map(|index| dense_get(&bytes, index)).eq(unpack(&bytes)));
+        let mut unpacked = [0; REGISTERS];
+        merge_dense(&mut unpacked, &bytes);
+        assert!((0..REGISTERS).map(|index| dense_get(&bytes, index)).eq(unpacked));
     }
 
     #[test]
@@ -497,5 +523,30 @@ mod tests {
         }
         assert_eq!(encoding_of(b"HYLL"), None);
         assert_eq!(encoding_of(&[b"HYLL\x02", &[0; 20][..]].concat()), None);
+    }
+
+    #[test]
+    fn vector_code_agrees_with_plain_loops_at_every_alignment() {
+        let mut seed = 7;
+        let mut random_byte = || crate::random::next(&mut seed) as u8;
+        for offset in 0..64 {
+            let mut buffer: Vec<u8> = (0..offset + DENSE_LEN).map(|_| random_byte()).collect();
+            let bytes = &mut buffer[offset..];
+            let mut registers: Registers = std::array::from_fn(|_| random_byte() & 63);
+            let expected: Registers =
+                std::array::from_fn(|index| registers[index].max(dense_get(bytes, index)));
+            merge_dense(&mut registers, bytes);
+            assert_eq!(registers, expected);
+
+            let mut histogram = [0; 64];
+            let mut packed = bytes.to_vec();
+            for (index, value) in registers.iter().enumerate() {
+                histogram[usize::from(*value)] += 1;
+                dense_set(&mut packed, index, *value);
+            }
+            set_dense_registers(bytes, &registers);
+            assert_eq!(*bytes, *packed);
+            assert_eq!(estimate_registers(&registers), estimate_of(&histogram));
+        }
     }
 }

@@ -20,6 +20,7 @@ pub(crate) mod search;
 pub mod set;
 pub mod sorted_set;
 pub mod stream;
+pub mod vector;
 
 pub use equal::equal;
 pub use members::seed_members;

@@ -1,6 +1,6 @@
 //! The connection between Lua and Rust, on Lua's C interface.
 //!
-//! This is one of two modules of this package with `unsafe` code; the other is `record`. Each
+//! This is one of the few modules of this package with `unsafe` code. Each
 //! unsafe block states the invariant it relies on. Scripts cost half as much as through mlua's safe
 //! interface.
 //!

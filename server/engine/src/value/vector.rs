@@ -1,0 +1,22 @@
+//! Runs a loop with the widest vector instructions that this processor has.
+//!
+//! The server is built for any x86-64, which lacks AVX2 and even POPCNT. On Arm, NEON is always there.
+#![allow(unsafe_code)]
+
+/// Runs `work`, which is compiled once for each set of instructions. Only what is inlined gains, so the
+/// closure and the functions that it calls need `#[inline(always)]`.
+#[inline]
+pub fn vectorised<T>(work: impl FnOnce() -> T) -> T {
+    #[cfg(target_arch = "x86_64")]
+    if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("popcnt") {
+        // SAFETY: the processor has both features that the function enables.
+        return unsafe { with_avx2(work) };
+    }
+    work()
+}
+
+#[cfg(target_arch = "x86_64")]
+#[target_feature(enable = "avx2,popcnt")]
+fn with_avx2<T>(work: impl FnOnce() -> T) -> T {
+    work()
+}
