@@ -23,6 +23,7 @@ pub(crate) mod survey;
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::effects::Effects;
 use holdfast_engine::time::UnixMillis;
@@ -228,10 +229,14 @@ impl StateMachine {
         let (sequence, next_member) = self.applied.numbers();
         let records = self.applied.records();
         let mut next = NextPosition { id, header, now, floor: now, sequence, records, next_member };
+        let began_us = self.node.stopwatch_us();
         if let Some(bytes) = decoder.records()? {
             self.apply_records(bytes, tenure.as_deref(), &mut next)?;
         }
         let outcomes = self.apply_proposals(decoder, answers, &mut next)?;
+        self.applied
+            .replay_us
+            .fetch_add(self.node.stopwatch_us().saturating_sub(began_us), Relaxed);
         self.publish(&next, tenure.as_deref());
         Ok(outcomes)
     }

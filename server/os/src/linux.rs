@@ -14,7 +14,7 @@ use std::{fs, io};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::cpu::{Cpu, CpuTimes};
-pub use lease::is_open_only_here;
+pub use lease::{is_open_for_writing, is_open_only_here};
 pub use owner::is_tcp_peer_same_user;
 pub use tcp::{set_keepalive, tcp_delivery, tcp_input_age, tcp_silence, tcp_unacknowledged_len};
 
@@ -49,6 +49,18 @@ pub fn drop_cached_pages(file: &fs::File) {
 #[must_use]
 pub fn path_of(file: &fs::File) -> Option<PathBuf> {
     fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
+}
+
+/// The names of the other programs that work in a directory, as far as this process may look at them.
+#[must_use]
+pub fn programs_in(dir: &Path) -> Vec<String> {
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
+    let program = |process: &Path| fs::read_link(process.join("exe")).ok();
+    processes
+        .filter(|process| fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd == dir))
+        .filter(|process| program(process) != program(Path::new("/proc/self")))
+        .filter_map(|process| fs::read_to_string(process.join("comm")).ok())
+        .collect()
 }
 
 /// Nanoseconds since the boot, including the time for which the machine was suspended.

@@ -6,7 +6,7 @@ use std::net::SocketAddrV4;
 use std::ops::Range;
 use std::os::fd::RawFd;
 use std::os::unix::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -61,6 +61,18 @@ pub fn path_of(_: &File) -> Option<PathBuf> {
 #[must_use]
 pub fn is_open_only_here(_: &File) -> bool {
     false
+}
+
+/// The writers of a file are unknown.
+#[must_use]
+pub fn is_open_for_writing(_: &Path) -> bool {
+    false
+}
+
+/// Other processes are unknown.
+#[must_use]
+pub fn programs_in(_: &Path) -> Vec<String> {
+    Vec::new()
 }
 
 /// The file system alone decides where a write goes.

@@ -44,7 +44,7 @@ pub(super) fn warn_on_single_server(node: &Node, source: Source) {
             let ignored = later_aofs(node, &node.persist.location().dir);
             warn(&ignored, "this server has a journal already");
         }
-        _ => warn(&redis_aof::places(node), "the snapshot is newer"),
+        _ => warn(&redis_aof::places(node), "the snapshot is newer, or Redis is still using it"),
     }
 }
 

@@ -15,6 +15,7 @@ use holdfast_config::settings::path;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{Date, UnixMillis};
 use holdfast_resp::CommandReader;
+use holdfast_store::aside;
 use holdfast_store::journal::Location;
 use holdfast_store::load::last_change;
 use holdfast_store::rdb::{self, Expired, ReadOptions};
@@ -42,6 +43,11 @@ impl Files {
         let text = fs::read_to_string(manifest).map_err(|error| named(&error, manifest))?;
         let names = files_of(&text).map_err(|what| invalid(manifest, &what))?;
         Ok(names.iter().map(|name| self.place.join(name)).collect())
+    }
+
+    /// Fails while Redis is still writing to it.
+    pub(super) fn check_unused(&self) -> io::Result<()> {
+        aside::check_unused(self.paths().unwrap_or_default())
     }
 
     /// When it was last changed. One that is incomplete must not stop a start that does not need it.

@@ -14,18 +14,21 @@ use holdfast_config::settings::ShutdownFlags;
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
 use holdfast_engine::dump::record::Detail;
+use holdfast_engine::handler::Handler;
 use holdfast_engine::keyspace::Keyspace;
 use holdfast_raft::runtime::threads::run_long;
 use holdfast_store::journal::OnFailure;
 use holdfast_store::rdb::{Written, write_functions};
 use holdfast_store::save::{Checksum, SnapshotPath};
-use holdfast_store::{Job, JobEnd, files};
+use holdfast_store::{Job, JobEnd, files, replay_time, tenant};
 
 use super::{deleted_files, profile};
 use crate::context::next_sequence;
 use crate::node::Node;
+use crate::observe::CommandId;
 use crate::route::deliver;
 use crate::route::live::Live;
+use crate::route::table::{At, table};
 use crate::session::SnapshotContent;
 
 /// Delay before the next save after one that failed.
@@ -350,18 +353,35 @@ pub fn tick(node: &Arc<Node>) {
             return start(Job::BackgroundSave, Purpose::Persistence);
         }
     }
+    let replay_us = node.persist.replay_us(writes_us(node));
     let percentage = node.settings.auto_aof_rewrite_percentage();
+    if !node.persist.journal.is_on() || percentage == 0 || !may_rewrite {
+        return;
+    }
+    let len_min = node.settings.auto_aof_rewrite_min_size();
     let (base, log) = node.persist.journal.sizes();
     let grown = log.saturating_mul(100) / base.max(1);
-    if node.persist.journal.is_on()
-        && percentage > 0
-        && base + log > node.settings.auto_aof_rewrite_min_size()
-        && grown >= percentage
-        && may_rewrite
-    {
+    if base + log > len_min && grown >= percentage {
         tracing::info!("Starting automatic rewriting of the journal on {grown}% growth");
         start(Job::Rewrite, Purpose::Persistence);
+    } else if replay_us
+        > replay_time::allowed_us(len_min.max(base.saturating_mul(percentage) / 100))
+    {
+        let replay_ms = replay_us / 1000;
+        tracing::info!(
+            "Starting automatic rewriting of the journal, whose commands took {replay_ms} ms"
+        );
+        start(Job::Rewrite, Purpose::Persistence);
     }
+}
+
+/// The time of all writes so far. A script counts by its calls, as in the journal. A transaction counts whole,
+/// because the statistics spread its time evenly over its reads and writes.
+fn writes_us(node: &Node) -> u64 {
+    let entries = table().entries().iter().flat_map(|entry| entry.children.iter().chain([entry]));
+    let writes = entries
+        .filter(|entry| matches!(entry.row.handler, Handler::Write(_)) || entry.at == At::Exec);
+    node.observe.commands.lifetime_us(writes.map(|entry| CommandId(entry.id)))
 }
 
 /// Applies changes of the settings of this module.
@@ -486,6 +506,15 @@ pub enum DeletedJournal {
 /// Saves the data set if the flags or the `save` rules say so. Returns whether the process may end: everything is saved,
 /// or `force` is set. No change is allowed after the moment of the last snapshot.
 pub fn prepare_end(node: &Arc<Node>, flags: ShutdownFlags, journal: DeletedJournal) -> bool {
+    let may_end = save_for_end(node, flags, journal);
+    // A test harness that ends with NOSAVE expects its next server to be empty, as after a kill.
+    if may_end && !flags.nosave && node.persist.claims.holds(&node.persist.state_dir()) {
+        tenant::note_stopped(&node.persist.dir());
+    }
+    may_end
+}
+
+fn save_for_end(node: &Arc<Node>, flags: ShutdownFlags, journal: DeletedJournal) -> bool {
     let ShutdownFlags { nosave, force, .. } = flags;
     let save = flags.save || !nosave && !node.settings.save_points().is_empty();
     if node.persist.journal.failure().is_some() {

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::acl::Catalogue;
 use crate::node::{Node, random_u64};
+use crate::observe::daemon;
 use crate::route::{memory, table};
 use crate::task;
 
@@ -59,10 +60,15 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
         tracing::warn!(
             "with raft-peers no command is needed: this node sets its files aside and joins anew, once the others have a majority"
         );
+        daemon::note_started();
         restart(Files::SetAside);
     }
     started.map_err(|error| format!("Raft could not be started: {error}"))?;
     groups::start(node);
+    if node.settings.raft() {
+        // The rest may wait for members that a script starts only after this one.
+        daemon::note_started();
+    }
     tokio::runtime::Handle::current().block_on(catch_up(node));
     before_data();
     last_cut_over::keep(node);

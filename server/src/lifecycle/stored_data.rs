@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_engine::time::{DateOffset, UnixMillis};
-use holdfast_store::choice::{Conflict, Journaling, Source, choose};
+use holdfast_store::aside;
+use holdfast_store::choice::{Conflict, Journal, Journaling, Source, choose};
 use holdfast_store::load::Survey;
 use holdfast_store::sharing::keeps_data;
 
@@ -37,6 +38,22 @@ fn refusal(node: &Node, other: Source, redis: Option<&redis_aof::Files>) -> io::
     ))
 }
 
+/// Redis reads the manifest in `appendonlydir` even with `appendonly no`, and does not start on ours. So no journal
+/// that nobody has asked for may begin in the directory of a Redis that is running.
+fn check_beside_redis(node: &Node, survey: &Survey) -> io::Result<()> {
+    let dir = node.persist.dir();
+    let begins_unasked =
+        journaling(node) == Journaling::Default && survey.found.journal == Journal::Missing;
+    if !begins_unasked || !aside::is_redis_in(&dir) {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "Redis is running in {}, and would not start again beside this server's journal. To take its \
+         data over, stop it first. To run beside it, name another directory with --dir",
+        dir.display()
+    )))
+}
+
 fn dump_digest(node: &Node, now: UnixMillis) -> io::Result<u64> {
     tracing::info!("the snapshot is compared with the other data in this directory");
     let staged = node.replica.engine.stage();
@@ -50,9 +67,16 @@ fn dump_digest(node: &Node, now: UnixMillis) -> io::Result<u64> {
 /// If a file is damaged, or it cannot be told which is the newest. The text says what to do.
 pub(crate) fn load(node: &Arc<Node>) -> io::Result<()> {
     let (persist, engine) = (&node.persist, &node.replica.engine);
-    let redis = redis_aof::find(node);
+    let mut redis = redis_aof::find(node);
+    if keeps_data(&node.settings) {
+        redis.iter().try_for_each(redis_aof::Files::check_unused)?;
+    } else if !node.settings.raft() {
+        // A cache may run beside Redis, whose data is not its own.
+        redis.take_if(|files| files.check_unused().is_err());
+    }
     let redis_changed = redis.as_ref().map(redis_aof::Files::last_change).transpose()?;
     let survey = persist.survey(engine, redis_changed)?;
+    check_beside_redis(node, &survey)?;
     import::forget(node);
     let choice = choose(survey.found, journaling(node));
     let source = choice.unwrap_or_else(|Conflict(other)| other);
@@ -89,6 +113,11 @@ pub(crate) fn load(node: &Arc<Node>) -> io::Result<()> {
         persist.record_limits(engine);
         if source == Source::Empty && node.date_offset() != DateOffset::NONE {
             persist.record_date_offset(node.date_offset());
+        }
+        if !node.settings.raft()
+            && let Err(error) = persist.retire_dump(engine, source)
+        {
+            tracing::warn!("the snapshot is not kept up to date, so do not back it up: {error}");
         }
     } else if let Some(changed) = redis_changed {
         outlast_second(changed);

@@ -1,10 +1,13 @@
 //! `daemonize yes`: goes on in the background.
 //!
 //! The process starts its own program once more, with the same arguments and without a terminal,
-//! and ends. Threads do not survive a fork, so this happens before any is started.
+//! and ends once that has started. Until then the server's standard error is a pipe to it, so that
+//! it can tell why a start has failed.
 
-use std::io;
+use std::io::{self, BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_config::Settings;
 
@@ -12,13 +15,18 @@ use super::supervise;
 
 /// Set in the environment of the process in the background.
 const IN_BACKGROUND: &str = "HOLDFAST_IN_BACKGROUND";
+/// The byte in the pipe that follows the errors of a start that has succeeded.
+const STARTED: u8 = 0;
+
+/// Whether the process in the foreground is waiting for this one.
+static IS_AWAITED: AtomicBool = AtomicBool::new(false);
 
 /// Moves the server to the background if `daemonize` says so. Returns whether that has happened, so
 /// that this process must end. A service manager that expects a notification keeps the process in
 /// the foreground, as in Redis.
 ///
 /// # Errors
-/// When the program cannot be started again.
+/// When the server in the background ends before it has started. The text has its errors.
 pub fn detach(settings: &Settings) -> io::Result<bool> {
     if !settings.daemonize() || supervise::manager(settings) != "no" {
         return Ok(false);
@@ -26,6 +34,7 @@ pub fn detach(settings: &Settings) -> io::Result<bool> {
     if std::env::var_os(IN_BACKGROUND).is_some() {
         // Fails only if the process leads a session already, which is what it is for.
         let _ = rustix::process::setsid();
+        IS_AWAITED.store(true, Relaxed);
         return Ok(false);
     }
     if std::env::args_os().skip(1).any(|arg| arg == "-") {
@@ -35,12 +44,34 @@ pub fn detach(settings: &Settings) -> io::Result<bool> {
              have: write it to a file, or pass --daemonize no",
         ));
     }
-    Command::new(std::env::current_exe()?)
+    let (errors, pipe) = io::pipe()?;
+    let mut server = Command::new(std::env::current_exe()?)
         .args(std::env::args_os().skip(1))
         .env(IN_BACKGROUND, "1")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
-        .stderr(Stdio::null())
+        .stderr(pipe)
         .spawn()?;
-    Ok(true)
+    let mut told = Vec::new();
+    BufReader::new(errors).read_until(STARTED, &mut told)?;
+    if told.ends_with(&[STARTED]) {
+        return Ok(true);
+    }
+    let (status, told) = (server.wait()?, String::from_utf8_lossy(&told));
+    Err(io::Error::other(format!("it has ended with {status}\n{}", told.trim_end())))
+}
+
+/// Passes an error of the log to the process in the foreground, if that is waiting.
+pub(super) fn tell_error(text: &str) {
+    if IS_AWAITED.load(Relaxed) {
+        // Somebody may have interrupted that process, which is no reason to end this one.
+        let _ = writeln!(io::stderr(), "{}", text.replace(char::from(STARTED), " "));
+    }
+}
+
+/// Lets the process in the foreground end with success, if that is waiting.
+pub fn note_started() {
+    if IS_AWAITED.swap(false, Relaxed) {
+        let _ = io::stderr().write_all(&[STARTED]);
+    }
 }

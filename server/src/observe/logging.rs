@@ -26,6 +26,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{Registry, reload};
 
+use super::daemon;
 use super::syslog::Syslog;
 
 /// `21 Nov 2026 01:01:54.476`
@@ -172,6 +173,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
         let (pid, level) = (std::process::id(), *event.metadata().level());
         if let Some(syslog) = &self.syslog {
             syslog.send(level, &fields.text());
+        }
+        if level == Level::ERROR {
+            daemon::tell_error(&fields.text());
         }
         let line = match self.settings.log_format() {
             LogFormat::Text => line(pid, role, time, level, &fields),

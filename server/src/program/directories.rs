@@ -7,7 +7,7 @@ use holdfast_config::{Config, Settings};
 use holdfast_raft::peers::identity::Identity;
 use holdfast_store::claim::Claims;
 use holdfast_store::sharing::{self, DirChoice};
-use holdfast_store::tenant::Tenant;
+use holdfast_store::tenant::{self, Tenant};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::image;
@@ -100,11 +100,14 @@ fn log_place(settings: &Settings, tenant: &Tenant) {
         );
     }
     if tenant.is_guest() {
+        let dir = settings.dir();
+        let owner = tenant::owner_of(&dir)
+            .map_or("another server".into(), |names| format!("the server with {names}"));
+        let (dir, state_dir) = (dir.display(), state_dir.display());
         tracing::warn!(
-            "{} has the data of a server with another port or dbfilename, so this one keeps its own files \
-             apart, in {}. See \"Several servers in one directory\" in docs/modes.md",
-            settings.dir().display(),
-            state_dir.display()
+            "{dir} has the data of {owner}, which is not loaded. This server keeps its own files apart, in \
+             {state_dir}. To give it that data instead, delete this folder, and start with --dir and that \
+             dbfilename. See \"Several servers in one directory\" in docs/modes.md"
         );
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use holdfast_config::Config;
 use holdfast_config::settings::ShutdownFlags;
 use holdfast_store::sharing::keeps_data;
+use holdfast_store::tenant;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::directories::claim_dirs;
@@ -18,7 +19,7 @@ use crate::lifecycle::{
 use crate::net::bind::Listeners;
 use crate::net::workers::Workers;
 use crate::node::{Node, Shutdown};
-use crate::observe::{logging, supervise};
+use crate::observe::{daemon, logging, supervise};
 use crate::task;
 use crate::{backup, forming};
 
@@ -130,11 +131,12 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
         );
         return ExitCode::FAILURE;
     }
-    if keeps_data(&node.settings)
-        && let Err(error) = node.persist.claims.tenant().note_owner(&node.persist.dir())
-    {
-        tracing::error!("{error}");
-        return ExitCode::FAILURE;
+    if keeps_data(&node.settings) {
+        tenant::note_running(&node.persist.dir());
+        if let Err(error) = node.persist.claims.tenant().note_owner(&node.persist.dir()) {
+            tracing::error!("{error}");
+            return ExitCode::FAILURE;
+        }
     }
     // Before clients are served, because a replica refuses their writes.
     crate::replicaof::start(&node);
@@ -155,6 +157,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
         if count == 1 { "" } else { "s" }
     );
     supervise::notify(&node.settings, "READY=1");
+    daemon::note_started();
     loop {
         let Some(flags) = ends.next().await else { break };
         node.backlog.skips_wait.store(flags.now, Relaxed);

@@ -1,4 +1,5 @@
-//! Keeps files that this server has not loaded, before its own take their names.
+//! Spares the files of others: leaves those of a running Redis alone, and keeps those that this server has not loaded
+//! before its own take their names.
 
 use std::fs::{self, File};
 use std::io;
@@ -7,6 +8,28 @@ use std::path::{Path, PathBuf};
 
 use super::files;
 use super::journal::Location;
+
+/// Refuses the files of Redis's append-only file while Redis, which takes no lock, still writes to one.
+///
+/// # Errors
+/// If it does. The text says what to do.
+pub fn check_unused(paths: impl IntoIterator<Item = PathBuf>) -> io::Result<()> {
+    let Some(path) = paths.into_iter().find(|path| holdfast_os::is_open_for_writing(path)) else {
+        return Ok(());
+    };
+    Err(io::Error::other(format!(
+        "another process, probably Redis, is writing to {}. Nothing was changed. To take its data \
+         over, stop it first. To run beside it, name another directory with --dir",
+        path.display()
+    )))
+}
+
+/// Whether Redis or Valkey is running on this directory, which it makes its working directory.
+#[must_use]
+pub fn is_redis_in(dir: &Path) -> bool {
+    let is_redis = |name: &String| matches!(name.trim_end(), "redis-server" | "valkey-server");
+    holdfast_os::programs_in(dir).iter().any(is_redis)
+}
 
 /// `path` with `.ending`, and with a number if that exists.
 pub(crate) fn free_name(path: &Path, ending: &str) -> PathBuf {
@@ -25,9 +48,14 @@ pub(crate) fn free_name(path: &Path, ending: &str) -> PathBuf {
 
 /// Renames a file, so that nothing loads or overwrites it.
 pub(crate) fn rename(path: &Path) -> io::Result<()> {
+    rename_because(path, "was never loaded")
+}
+
+/// As [`rename`], with another reason for the log.
+pub(crate) fn rename_because(path: &Path, reason: &str) -> io::Result<()> {
     let kept = free_name(path, "set-aside");
     fs::rename(path, &kept).map_err(files::naming(path))?;
-    tracing::warn!("{} was never loaded, and is kept as {}", path.display(), kept.display());
+    tracing::warn!("{} {reason}, and is kept as {}", path.display(), kept.display());
     Ok(())
 }
 

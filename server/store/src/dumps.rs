@@ -226,6 +226,11 @@ impl KnownFiles {
         self.journal_dir = None;
     }
 
+    /// If one comes back, somebody wants to restore it.
+    pub(crate) fn forget_dumps(&mut self) {
+        self.dumps.clear();
+    }
+
     pub(crate) fn has_dump(&self, name: &Path) -> bool {
         self.dumps.iter().any(|dump| dump.name == name && dump.relation != Relation::Ignored)
     }

@@ -5,14 +5,16 @@
 //! - [`journal`]: every change, in execution order, synced as `appendfsync` demands.
 //! - [`save`]: writes a snapshot to a file. [`rewrite`]: replaces the journal with a snapshot.
 //! - [`choice`]: which of these files a start loads. [`load`]: loads them. [`files`]: replaces a file atomically.
+//! - [`replay_time`]: when the time of its commands makes a log too long.
 //! - [`claim`]: locks a data directory against other processes. [`sharing`]: lets several servers use one.
+//! - [`aside`]: spares the files of others.
 //! - [`clock`]: the server clock, which never jumps.
 //! - [`durations`]: how long syncs take, for metrics.
 //! - [`quarantine`]: refuses locks after a restart while forgotten ones may still be held.
 //!
 //! [`Persist`] is the state that they share. Nothing here depends on sessions or sockets.
 
-mod aside;
+pub mod aside;
 pub mod choice;
 pub mod claim;
 pub mod clock;
@@ -23,6 +25,7 @@ pub mod load;
 mod persist;
 pub mod quarantine;
 pub mod rdb;
+pub mod replay_time;
 pub mod rewrite;
 pub mod save;
 pub mod sharing;

@@ -162,13 +162,18 @@ impl Persist {
         }
     }
 
-    /// The second in which the dump says that it was made.
-    fn dump_time(&self, engine: &Engine) -> Option<SystemTime> {
+    /// The value of one of the AUX fields at the head of the dump.
+    fn dump_field(&self, engine: &Engine, field: &[u8]) -> Option<Vec<u8>> {
         let file = File::open(self.rdb_path()).ok()?;
         let options = ReadOptions::new(UnixMillis(0), Expired::Kept);
         let head =
             rdb::read_picked(engine.stage().keyspace(), file, options, &mut |_, _| Pick::Stop);
-        let (_, seconds) = head.ok()?.aux.into_iter().find(|(name, _)| name == b"ctime")?;
+        head.ok()?.aux.into_iter().find(|(name, _)| name == field).map(|(_, value)| value)
+    }
+
+    /// The second in which the dump says that it was made.
+    fn dump_time(&self, engine: &Engine) -> Option<SystemTime> {
+        let seconds = self.dump_field(engine, b"ctime")?;
         UNIX_EPOCH.checked_add(Duration::from_secs(str::from_utf8(&seconds).ok()?.parse().ok()?))
     }
 
@@ -202,6 +207,30 @@ impl Persist {
         Ok(survey.dump.is_some() && relation == Relation::Ignored)
     }
 
+    /// Renames a dump that no rule will refresh, because a script that copies it would back up old data for ever.
+    /// One that somebody has saved beside this journal is a backup itself, and stays. Call it once the journal has
+    /// the data of `source`.
+    ///
+    /// # Errors
+    /// If it cannot be renamed.
+    pub fn retire_dump(&self, engine: &Engine, source: Source) -> io::Result<()> {
+        let path = self.rdb_path();
+        if !self.settings.save_points().is_empty() || !path.is_file() {
+            return Ok(());
+        }
+        let is_backup = source == Source::Journal
+            && self.has_used_dump()
+            && self.dump_field(engine, b"holdfast-ver").is_some();
+        // A running Redis does not keep its dump open, but needs it at its next start.
+        if is_backup || aside::is_redis_in(&files::dir_of(&path)) {
+            return Ok(());
+        }
+        aside::rename_because(&path, "would go stale, because the journal gets all changes")?;
+        let mut known = self.known.lock();
+        known.forget_dumps();
+        known.write_list(&self.location())
+    }
+
     /// Records that the Raft log has taken the data over, so that a journal here does not come back.
     pub fn retire_files(&self) {
         *self.known.lock() = KnownFiles::default();
@@ -229,8 +258,16 @@ impl Persist {
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "there is no journal"))?;
         let mut teller = Progress::new(self, journal::total_len(&location, &manifest)?);
         let truncate = self.settings.aof_load_truncated();
-        let replayed =
-            journal::replay(engine, &location, manifest, truncate, |told| teller.tell(told))?;
+        let base = manifest.base.map(|number| location.dir.join(location.names.base(number)));
+        let base_len = base.map(fs::metadata).transpose()?.map_or(0, |base| base.len());
+        let mut logs_began = began;
+        let replayed = journal::replay(engine, &location, manifest, truncate, |told| {
+            if told.done <= base_len {
+                logs_began = Instant::now();
+            }
+            teller.tell(told);
+        })?;
+        self.replay_time.lock().estimate_us = logs_began.elapsed().as_micros() as u64;
         self.replayed_whole.store(!replayed.tail.is_torn(), Release);
         self.note_load(replayed.keys, 0);
         tracing::info!(

@@ -20,6 +20,7 @@ use super::durations::Durations;
 use super::journal::{CLOCK, DATE_OFFSET};
 use super::journal::{Journal, Location, Names, Policy};
 use super::limits::{append_limits, append_setting};
+use super::replay_time::ReplayTime;
 use super::sharing;
 
 /// A job that writes a snapshot. At most one runs at a time.
@@ -188,6 +189,7 @@ pub struct Persist {
     /// How often FLUSHALL has run.
     pub flushes: AtomicU64,
     pub(super) report: Mutex<Report>,
+    pub(super) replay_time: Mutex<ReplayTime>,
     /// Whether a journal was replayed at the start to its last byte.
     pub(super) replayed_whole: AtomicBool,
     pub(super) lock: Mutex<Option<Held>>,
@@ -229,6 +231,7 @@ impl Persist {
                 rewrites: 0,
                 last_load: (0, 0),
             }),
+            replay_time: Mutex::default(),
             lock: Mutex::new(None),
             known: Mutex::default(),
             is_log_unlisted: AtomicBool::new(false),
@@ -379,8 +382,18 @@ impl Persist {
                 };
                 report.last_rewrite_took_s = took_s;
                 report.rewrites += u64::from(ok);
+                if ok {
+                    self.replay_time.lock().estimate_us = 0;
+                }
             }
         }
+    }
+
+    /// About how long the replay of the journal's logs would take, now that all writes of this process have taken
+    /// `writes_us`. Call it several times a second, but not during a rewrite, whose new log has the writes of that time.
+    pub fn replay_us(&self, writes_us: u64) -> u64 {
+        let position = self.journal.appended();
+        self.replay_time.lock().update(writes_us, position)
     }
 
     /// Records the result of the last load.

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Host;
 
-use super::aside::KeptJournal;
+use super::aside::{self, KeptJournal};
 use super::journal::{Location, LogFile, Manifest, OnFailure, Origin};
 use super::limits::append_limits;
 use super::persist::{Held, Persist};
@@ -133,6 +133,9 @@ impl Persist {
     ) -> io::Result<Written> {
         self.claim_dir()?;
         let location = self.location();
+        if location.is_of_redis() {
+            aside::check_unused(location.files()?.iter().map(|name| location.dir.join(name)))?;
+        }
         files::create_dir(&location.dir)?;
         self.claim(&location)?;
         let old = Manifest::read(&location.dir, &location.names);

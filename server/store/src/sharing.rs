@@ -2,11 +2,14 @@
 //!
 //! The first server that keeps data there owns the directory, and notes its port and its `dbfilename`. Any other
 //! is a guest, whose journal and small files are in a folder `DBFILENAME.d`. A guest with the owner's
-//! `dbfilename` first adds its port to that name.
+//! `dbfilename` first adds its port to that name. Once the owner has stopped in order, a server that differs only
+//! in its port takes over, as in Redis.
 //!
 //! Invariant: a server that has served from a folder finds it again, in any mode and whoever else is running.
 
+use std::fs::File;
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use holdfast_config::settings::path;
@@ -15,7 +18,9 @@ use holdfast_config::{Config, Settings};
 use super::claim::{Claims, DATA_LOCK, is_inner_locked};
 use super::journal::{Location, Names};
 use super::quarantine::Quarantine;
-use super::tenant::{OWNER_FILE, Tenant, dump_line, folder_of, port_line, port_of, read};
+use super::tenant::{
+    OWNER_FILE, RUNNING_FILE, Tenant, dump_line, folder_of, port_line, port_of, read,
+};
 
 /// A server writes its names into the lock file just after it has locked that.
 const NAMING_TIME: Duration = Duration::from_millis(100);
@@ -71,10 +76,13 @@ pub fn settle(config: &Config, choice: DirChoice) -> io::Result<Claims> {
         && !asks_for_journal
         && names_another(&read(&dir, OWNER_FILE), &dump_line(settings));
     let mut folder = own_folder().filter(|_| is_taken || has_folder(&settings.dbfilename()));
-    let owner = read(&dir.join(folder.clone().unwrap_or_default()), OWNER_FILE);
-    if may_add_port
-        && choice == DirChoice::WorkingDirectory
-        && names_another(&owner, &port_line(settings))
+    let place = dir.join(folder.clone().unwrap_or_default());
+    let is_cache = !settings.raft() && !keeps_data(settings);
+    let stays_with_other_port = choice == DirChoice::WorkingDirectory
+        && names_another(&read(&place, OWNER_FILE), &port_line(settings))
+        && (is_cache || place.join(RUNNING_FILE).exists());
+    if may_add_port && stays_with_other_port
+        || is_cache && has_other_users_journal(settings, &place)
     {
         add_port();
         folder = own_folder();
@@ -83,7 +91,7 @@ pub fn settle(config: &Config, choice: DirChoice) -> io::Result<Claims> {
     loop {
         let claims = Claims::of(Tenant::new(settings, folder.clone()));
         let state_dir = claims.tenant().state_dir(&dir);
-        if !settings.raft() && !keeps_data(settings) && !Quarantine::was_used(&state_dir) {
+        if is_cache && !Quarantine::was_used(&state_dir) {
             return Ok(claims);
         }
         let busy = match claims.take(&state_dir) {
@@ -111,11 +119,22 @@ pub fn settle(config: &Config, choice: DirChoice) -> io::Result<Claims> {
     }
 }
 
+fn journal_in(settings: &Settings, dir: &Path) -> Location {
+    let names = Names::new(&settings.appendfilename());
+    Location { dir: dir.join(path(&settings.appenddirname())), names }
+}
+
+/// Whether `dir` has a journal that this user may not read.
+fn has_other_users_journal(settings: &Settings, dir: &Path) -> bool {
+    let Location { dir, names } = journal_in(settings, dir);
+    File::open(dir.join(names.manifest()))
+        .is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+}
+
 /// Whether `dir` has a journal or an append-only file of Redis by this server's names, which no other server is
 /// using. A guest would not find it.
 fn has_own_journal(settings: &Settings) -> bool {
-    let names = Names::new(&settings.appendfilename());
-    let location = Location { dir: settings.dir().join(path(&settings.appenddirname())), names };
+    let location = journal_in(settings, &settings.dir());
     let has_manifest = location.dir.join(location.names.manifest()).exists();
     has_manifest && !is_inner_locked(&location.dir)
         || settings.dir().join(path(&settings.appendfilename())).is_file()

@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 use super::files;
 
 pub(crate) const OWNER_FILE: &str = "holdfast-owner";
+/// It exists from when a server serves until it stops in order.
+pub(crate) const RUNNING_FILE: &str = "holdfast-running";
 const OWNER_HEAD: &str = "holdfast-owner 1\n";
 /// A test harness may take a directory over with another port each time.
 const EARLIER_NAMES_MAX: usize = 64;
@@ -37,6 +39,26 @@ pub(crate) fn folder_of(dbfilename: &[u8]) -> PathBuf {
 
 pub(crate) fn read(dir: &Path, name: &str) -> String {
     fs::read_to_string(dir.join(name)).unwrap_or_default()
+}
+
+/// The port and the `dbfilename` of the last server that has owned `dir`, for the log.
+#[must_use]
+pub fn owner_of(dir: &Path) -> Option<String> {
+    let text = read(dir, OWNER_FILE);
+    let last = |name| text.lines().rfind(|line| line.starts_with(name));
+    Some(format!("{} and {}", last("port ")?, last("dbfilename ")?))
+}
+
+/// Keeps the data in `state_dir` from servers on other ports, even if this one is killed.
+pub fn note_running(state_dir: &Path) {
+    // Without the file they only find the data, so a full disk need not stop the start.
+    let _ = files::create(&state_dir.join(RUNNING_FILE));
+}
+
+/// Leaves the data in `state_dir` to the next server, whatever its port.
+pub fn note_stopped(state_dir: &Path) {
+    // If this fails, the stop counts as a kill.
+    let _ = fs::remove_file(state_dir.join(RUNNING_FILE)).and_then(|()| files::sync_dir(state_dir));
 }
 
 /// The place of a server in its `dir`.

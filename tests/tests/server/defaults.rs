@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use holdfast_tests::client::Client;
-use holdfast_tests::process::Process;
-use holdfast_tests::server::{Kind, Server, free_port};
+use holdfast_tests::process::{Process, signal};
+use holdfast_tests::server::{Kind, Server, free_port, is_available};
 use holdfast_tests::slow_disk;
 use holdfast_tests::wait::wait_until;
 
@@ -129,13 +129,37 @@ fn servers_on_different_ports_share_a_directory() {
         let dir = Process::new("the working directory");
         assert_apart(dir.dir(), [args; 3]);
         if !args.contains(&"--dir") {
-            for later in [args, &["--save", ""]] {
-                assert_eq!(
-                    Bare::spawn(dir.dir(), later).client().line("DBSIZE").int(),
-                    0,
-                    "{later:?}"
-                );
+            let cache = Bare::spawn(dir.dir(), &["--save", ""]);
+            assert_eq!(cache.client().line("DBSIZE").int(), 0, "{args:?}");
+        }
+    }
+}
+
+#[test]
+fn the_data_follows_to_another_port_only_after_an_orderly_stop() {
+    for args in [&[][..], &["--appendonly", "no"], &["--dbfilename", "test.rdb"]] {
+        for end in ["KILL", "SHUTDOWN NOSAVE"] {
+            let dir = Process::new("the working directory");
+            let mut first = Bare::spawn(dir.dir(), args);
+            assert!(first.client().line("SET report worker-1 NX PX 600000").is_ok());
+            assert_eq!(first.process.stop(), Some(0));
+
+            let mut second = Bare::spawn(dir.dir(), args);
+            assert!(second.client().line("SET report worker-2 NX PX 600000").is_nil(), "{args:?}");
+            second.client().send(&["SHUTDOWN"]).unwrap();
+            wait_until("it ends", || !second.process.is_alive());
+
+            let mut third = Bare::spawn(dir.dir(), args);
+            assert_eq!(third.client().line("GET report").text(), "worker-1", "{args:?}");
+            match end {
+                "KILL" => third.process.kill(),
+                _ => third.client().send(&["SHUTDOWN", "NOSAVE"]).unwrap(),
             }
+            wait_until("it ends", || !third.process.is_alive());
+
+            let fourth = Bare::spawn(dir.dir(), args);
+            assert_eq!(fourth.client().line("DBSIZE").int(), 0, "{args:?} {end}");
+            fourth.process.wait_logged(&format!("the data of the server with port {}", third.port));
         }
     }
 }
@@ -195,18 +219,42 @@ fn a_rewritten_configuration_finds_the_same_data() {
 }
 
 #[test]
+fn a_redis_that_runs_in_the_working_directory_can_start_again() {
+    if !is_available(Kind::Oracle) {
+        return;
+    }
+    for args in [["--appendonly", "yes"], ["--save", "3600 1"]] {
+        let mut redis = Server::start(Kind::Oracle, &args);
+        assert!(redis.client().line("SET k v").is_ok() && redis.client().line("SAVE").is_ok());
+        let mut ours = Bare::spawn(redis.dir(), &[]);
+        ours.process.wait_logged("stop it first");
+        wait_until("it ends", || !ours.process.is_alive());
+        redis.start_again(&args).unwrap();
+        assert_eq!(redis.client().line("GET k").text(), "v");
+        assert_eq!(redis.stop(), Some(0));
+        assert_eq!(ours.start_again().line("GET k").text(), "v");
+    }
+}
+
+/// The command for a server that the modes of files bind.
+fn without_rights(working_dir: &Path, port: u16) -> Command {
+    // Root ignores the modes of files unless it gives up that right.
+    let prefix: &[&str] = match rustix::process::geteuid().is_root() {
+        true => &["setpriv", "--bounding-set", "-dac_override,-dac_read_search"],
+        false => &["env"],
+    };
+    let mut command = Command::new(prefix[0]);
+    command.args(&prefix[1..]).arg(Kind::Ours.binary().unwrap()).current_dir(working_dir);
+    command.args(["--port", &port.to_string(), "--bind", "127.0.0.1"]);
+    command
+}
+
+#[test]
 fn a_directory_that_cannot_be_written_stops_the_start_and_both_remedies_are_named() {
     let dir = Process::new("the working directory");
     fs::set_permissions(dir.dir(), fs::Permissions::from_mode(0o555)).unwrap();
-    // Root ignores the modes of files unless it gives up that right.
-    let prefix: &[&str] = match rustix::process::geteuid().is_root() {
-        true => &["setpriv", "--bounding-set", "-dac_override"],
-        false => &["env"],
-    };
     let mut server = Process::new("a server without rights");
-    let mut command = Command::new(prefix[0]);
-    command.args(&prefix[1..]).arg(Kind::Ours.binary().unwrap()).current_dir(dir.dir());
-    command.args(["--port", &free_port().to_string(), "--bind", "127.0.0.1"]);
+    let mut command = without_rights(dir.dir(), free_port());
     server.spawn(&mut command);
     wait_until("it ends", || !server.is_alive());
     let log = server.log();
@@ -216,4 +264,65 @@ fn a_directory_that_cannot_be_written_stops_the_start_and_both_remedies_are_name
     );
     server.spawn(command.args(["--save", ""]));
     server.wait_logged("Ready to accept");
+}
+
+#[test]
+fn a_cache_starts_beside_the_files_of_another_user() {
+    let dir = Process::new("the working directory");
+    let mut owner = Bare::spawn(dir.dir(), &[]);
+    for line in ["SET k v", "LOCK.ACQUIRE lock owner 1", "SAVE"] {
+        assert!(!owner.client().line(line).is_any_error(), "{line}");
+    }
+    assert_eq!(owner.process.stop(), Some(0));
+    let set_modes = |mode| {
+        for entry in fs::read_dir(dir.dir()).unwrap() {
+            fs::set_permissions(entry.unwrap().path(), fs::Permissions::from_mode(mode)).unwrap();
+        }
+    };
+    set_modes(0);
+    for args in [&["--save", ""][..], &["--save", "", "--dir", "."]] {
+        let mut command = without_rights(dir.dir(), owner.port);
+        command.args(args);
+        let mut cache = Bare { process: Process::new("a cache"), command, port: owner.port };
+        assert!(cache.start_again().line("SET k other NX").is_ok(), "{args:?}");
+        assert_eq!(cache.process.stop(), Some(0));
+    }
+    set_modes(0o700);
+    assert_eq!(owner.start_again().line("GET k").text(), "v");
+}
+
+#[test]
+fn a_start_in_the_background_fails_with_its_reason_or_ends_once_the_server_is_ready() {
+    let dir = Process::new("the working directory");
+    let port = free_port();
+    let start = |args: &[&str]| {
+        without_rights(dir.dir(), port).args(["--daemonize", "yes"]).args(args).output().unwrap()
+    };
+    let assert_fails = |args: &[&str], reason| {
+        let output = start(args);
+        let told = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && told.contains(reason), "{args:?}: {output:?}");
+    };
+    fs::set_permissions(dir.dir(), fs::Permissions::from_mode(0o555)).unwrap();
+    assert_fails(&[], "Name a writable directory");
+    assert_fails(&["--save", "", "--logfile", "server.log"], "Can't open the log file");
+    fs::set_permissions(dir.dir(), fs::Permissions::from_mode(0o700)).unwrap();
+    fs::write(dir.dir().join("damaged.rdb"), "REDIS0009").unwrap();
+    assert_fails(&["--dbfilename", "damaged.rdb"], "damaged.rdb cannot be loaded");
+
+    // A member does not wait for the others.
+    let raft_port = free_port();
+    let peers = [raft_port, free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    let member =
+        ["--raft", "yes", "--raft-port", &raft_port.to_string(), "--raft-peers", &peers.join(" ")];
+    for args in [&[][..], &member] {
+        let output = start(args);
+        assert!(output.status.success(), "{output:?}");
+        let mut client = Client::connect(([127, 0, 0, 1], port).into()).unwrap();
+        let pid = client.info("server", "process_id");
+        let second = start(&["--save", ""]);
+        signal(pid.parse().unwrap(), "KILL");
+        assert!(!second.status.success(), "the port is taken: {second:?}");
+        wait_until("it has ended", || Client::connect(([127, 0, 0, 1], port).into()).is_err());
+    }
 }

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use holdfast_tests::client::encode;
 use holdfast_tests::process::Process;
@@ -228,6 +229,101 @@ fn files_with_the_same_data_are_no_conflict() {
     run(&server, &["SREM s m7", "LOCK.ACQUIRE lock owner 600000", "SAVE"]);
     shell(&server, "rm appendonlydir/*.dumps; touch -d '1 hour' appendonlydir/*");
     assert_eq!(n_after_start(&mut server, RULES), "1");
+}
+
+#[test]
+fn the_files_of_a_running_redis_stay_as_they_are() {
+    if !is_available(Kind::Oracle) {
+        return;
+    }
+    let list = "cksum dump.rdb appendonlydir/*";
+    let mut redis = Server::start(Kind::Oracle, JOURNAL);
+    run(&redis, &["SET n 1", "SAVE", "SET n 2"]);
+    let before = shell(&redis, list);
+    let dir = redis.dir().to_str().unwrap().to_owned();
+    let mut ours = stopped();
+    for mode in [JOURNAL, RULES] {
+        let log = ours.start_again(&[mode, &["--dir", &dir]].concat()).unwrap_err();
+        assert!(log.contains("probably Redis, is writing") && log.contains("--dir"), "{log}");
+    }
+    ours.start_again(&["--dir", &dir]).unwrap();
+    assert!(ours.client().line("CONFIG SET appendonly yes").text().contains("probably Redis"));
+    run(&ours, &["BGREWRITEAOF"]);
+    assert_eq!(shell(&redis, list), before);
+    assert_eq!(n_after_start(&mut redis, JOURNAL), "2");
+
+    redis.crash();
+    assert_eq!(n_after_start(&mut ours, &["--appendonly", "yes", "--dir", &dir]), "2");
+}
+
+#[test]
+fn the_dump_of_a_running_redis_keeps_its_name_until_that_has_stopped() {
+    if !is_available(Kind::Oracle) {
+        return;
+    }
+    let mut redis = Server::start(Kind::Oracle, RULES);
+    run(&redis, &["SET n 1", "SAVE"]);
+    let dir = redis.dir().to_str().unwrap().to_owned();
+    let args = ["--appendonly", "yes", "--dir", &dir];
+    let mut ours = Server::start(Kind::Ours, &args);
+    run(&ours, &["SET n 2"]);
+    shell(&redis, "test -f dump.rdb");
+    redis.crash();
+    assert_eq!(n_after_start(&mut ours, &args), "2");
+    shell(&redis, "test ! -e dump.rdb; test -f dump.rdb.set-aside");
+}
+
+#[test]
+fn a_dump_that_no_rule_refreshes_loses_its_name_unless_it_was_saved_beside_the_journal() {
+    let mut server = Server::start(Kind::Ours, RULES);
+    run(&server, &["SET n 1", "SAVE"]);
+    assert_eq!(n_after_start(&mut server, BOTH), "1");
+    server.crash();
+    shell(&server, "cp dump.rdb before; rm -r appendonlydir");
+    assert_eq!(n_after_start(&mut server, JOURNAL), "1");
+    shell(&server, "test ! -e dump.rdb; cmp before dump.rdb.set-aside");
+    run(&server, &["SET n 2"]);
+    server.crash();
+    shell(&server, "mv dump.rdb.set-aside dump.rdb");
+    assert!(refused(&mut server, JOURNAL).contains(UNDECIDED));
+    shell(&server, "rm dump.rdb");
+    assert_eq!(n_after_start(&mut server, JOURNAL), "2");
+    run(&server, &["SAVE", "SET n 3"]);
+    assert_eq!(n_after_start(&mut server, JOURNAL), "3");
+    shell(&server, "test -f dump.rdb; test ! -e dump.rdb.set-aside");
+
+    let mut server = Server::start(Kind::Ours, &[]);
+    run(&server, &["SET n 1", "SAVE"]);
+    write_aof(&server, "appendonlydir", &[&["SET", "n", "2"]]);
+    assert_eq!(n_after_start(&mut server, JOURNAL), "2");
+    shell(&server, "test ! -e dump.rdb; test -f dump.rdb.set-aside");
+}
+
+#[test]
+fn slow_commands_cause_a_rewrite_by_their_time_also_after_a_restart() {
+    const FILL: &str = "for i = 1, 5000 do redis.call('zadd', KEYS[1], i, KEYS[1] .. i) end";
+    const IN_SCRIPT: &str = "EVAL redis.call('zunionstore','u',2,'a','b') 0";
+    let mut server = Server::start(Kind::Ours, JOURNAL);
+    let mut client = server.client();
+    for key in ["a", "b"] {
+        assert!(client.cmd(&["EVAL", FILL, "1", key]).is_nil());
+    }
+    wait_until("the journal is rewritten", || {
+        for line in ["ZUNIONSTORE u 2 a b", IN_SCRIPT].repeat(10) {
+            assert!(!client.line(line).is_any_error(), "{line}");
+        }
+        client.info("persistence", "aof_rewrites") != "0"
+    });
+
+    // No run of the server is long enough by itself.
+    wait_until("the journal is rewritten again", || {
+        server.start_again(JOURNAL).unwrap();
+        let (mut client, began) = (server.client(), Instant::now());
+        while began.elapsed() < Duration::from_secs(1) {
+            assert_eq!(client.line("ZUNIONSTORE u 2 a b").int(), 10_000);
+        }
+        server.log().contains("whose commands took")
+    });
 }
 
 #[test]

@@ -5,12 +5,14 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use holdfast_blocking::{Attempt, Key, Progress, Queues, Waiter, WaiterOrigin};
 use holdfast_engine::Reply;
 use holdfast_engine::effects::Wait;
+use holdfast_engine::handler::Handler;
 use holdfast_raft::runtime::tasks;
 use tokio::sync::RwLockReadGuard;
 use tokio::time::{sleep, timeout};
@@ -29,6 +31,7 @@ use crate::entry::batch::{DecodedBatch, Item, Proposal};
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::{Ticket, Tickets};
 use crate::host::Environment;
+use crate::machine::command_host::SCRIPT_CALLS_NS;
 use crate::protocol::requests::Origin;
 use crate::state::access::{WriteAccess, WriteBarrier};
 use crate::state::applied::Applied;
@@ -115,6 +118,7 @@ impl Leader {
         let ran = self.run_ahead(batch.ticket, |ahead| {
             ahead.run(batch, rejections.as_slice(), &|ready| self.serve(ready))
         })?;
+        self.count_replay_time(&ran, batch);
         let gate = self.gate(&ran, batch, origin);
 
         let count = batch.items.len();
@@ -162,6 +166,24 @@ impl Leader {
             SpeculativeExecution::new((env, applied, &self.snapshots), (tenure, batch), foreign);
         work(&mut ahead);
         Ok(ahead.end())
+    }
+
+    /// Adds the time that a restart would need for a batch that has just run. That repeats only the calls of a script.
+    fn count_replay_time(&self, ran: &SpeculativeResult, batch: &DecodedBatch<'_>) {
+        let calls_us = SCRIPT_CALLS_NS.take() / 1000;
+        if ran.records.is_empty() {
+            return;
+        }
+        let is_write = |item: &Item<'_>| {
+            item.row(self.env.engine().table())
+                .is_some_and(|row| matches!(row.handler, Handler::Write(_)))
+        };
+        let times = batch.items.iter().zip(&ran.outcomes).map(|(item, outcome)| match outcome {
+            Outcome::Reply { took_us, .. } if *took_us > 0 && is_write(item) => *took_us,
+            Outcome::Transaction(Some((_, took_us))) => *took_us,
+            _ => 0,
+        });
+        self.applied.replay_us.fetch_add(calls_us + times.sum::<u64>(), Relaxed);
     }
 
     /// What a batch that has just run must wait for.

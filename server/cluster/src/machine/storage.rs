@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use futures_util::{Stream, TryStreamExt};
@@ -36,6 +37,7 @@ impl StateMachine {
     fn capture(&self) -> Builder {
         // Called between two entries, so that engine and position match.
         let position = self.applied.position();
+        self.applied.replay_us.store(0, Relaxed);
         let mut shared = self.shared.clone();
         shared.group = Saved::of(self.node.engine().keyspace(), &self.applied.ledger());
         self.snapshots.capture(Arc::clone(&self.node), position, (&self.applied.once(), &shared))
@@ -69,6 +71,7 @@ impl StateMachine {
         let mut effects = replaced.map_err(|error| io::Error::other(error.to_string()))?;
         (*self.applied.once(), self.shared, self.prepared) = (once, shared, None);
         self.limit_changes.clear();
+        self.applied.replay_us.store(0, Relaxed);
         self.applied.comparisons.note_replaced();
         *self.applied.ledger() = ledger.unwrap_or_default();
         self.shared.apply_settings_to(&self.node);

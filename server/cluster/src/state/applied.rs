@@ -129,6 +129,8 @@ pub struct Applied {
     pub(crate) reloads: AtomicU64,
     /// How many replies have waited for a commit here, although their commands changed nothing.
     pub(crate) unchanged_waits: AtomicU64,
+    /// How long the changes since the last snapshot have taken to run or to apply. A restart would repeat them.
+    pub(crate) replay_us: AtomicU64,
     /// Whether this process has applied changes, or loaded a snapshot, from before there were records.
     pub(crate) has_older_data: AtomicBool,
     /// The last entry of the last snapshot that was installed, and when. Its messages are unknown here.
@@ -165,6 +167,7 @@ impl Default for Applied {
             comparisons: Comparisons::default(),
             reloads: AtomicU64::default(),
             unchanged_waits: AtomicU64::default(),
+            replay_us: AtomicU64::default(),
             has_older_data: AtomicBool::default(),
             installed: Mutex::default(),
             is_restarting: AtomicBool::default(),

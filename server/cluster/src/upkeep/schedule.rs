@@ -4,11 +4,14 @@
 //! All members see the same log, so each shortens its first interval by its rank. That spreads their snapshots over
 //! every later interval too. If restarts bring two of them together again, the later one waits.
 //!
-//! Lone writes add few bytes to the log, but much time to a restart, so their number calls for a snapshot too. The log
-//! is not purged after such a one: an absent member, and a backup whose store is away, find as much of it as ever.
+//! Lone writes and slow commands add few bytes to the log, but much time to a restart, so their number and their time
+//! call for a snapshot too. The log is not purged after such a one: an absent member, and a backup whose store is away,
+//! find as much of it as ever.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use holdfast_store::replay_time;
 use tokio::time::timeout;
 
 use crate::protocol::requests::IsSaving;
@@ -88,13 +91,23 @@ impl Schedule {
             return Some(Purpose::Compaction);
         }
         let applied = replica.applied();
+        if applied.is_restarting() {
+            return None;
+        }
+        let allowed_us = replay_time::allowed_us(interval);
+        let due_at = allowed_us + part_by_rank(allowed_us / WAIT_PARTS, running);
+        if is_turn(replica, applied.replay_us.load(Relaxed).saturating_sub(due_at), allowed_us)
+            .await
+        {
+            return Some(Purpose::Restart);
+        }
         // Both counts must begin at the same snapshot, or else pipelines would pass for lone writes.
         let (saved_index, saved_records) = running.snapshots.current_end();
         let since = saved_index.max(self.seen_snapshot).max(self.began_at);
         let entries = applied.next_index().saturating_sub(since);
         let records = applied.records().saturating_sub(saved_records);
         let interval = interval_entries(replica.peers().options().snapshot_log_len, snapshot_len);
-        if entries <= interval || records >= BATCHED_RECORDS * entries || applied.is_restarting() {
+        if entries <= interval || records >= BATCHED_RECORDS * entries {
             return None;
         }
         let due_at = interval + part_by_rank(interval / WAIT_PARTS, running);

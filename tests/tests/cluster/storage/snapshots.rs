@@ -158,3 +158,21 @@ fn members_reload_their_data_while_others_write() {
     println!("{reloads} reloads on each member");
     cluster.assert_alike();
 }
+
+#[test]
+fn slow_commands_cause_a_snapshot_by_their_time_on_the_leader_and_on_a_follower() {
+    const FILL: &str = "for i = 1, 20000 do redis.call('zadd', KEYS[1], i, KEYS[1] .. i) end";
+    let mut cluster = Cluster::new(2, &[]);
+    let mut client = cluster.client();
+    for key in ["a", "b"] {
+        assert!(client.cmd(&["EVAL", FILL, "1", key]).is_nil());
+    }
+    for line in ["ZUNIONSTORE u 2 a b", "EVAL return(redis.call('zunionstore','u',2,'a','b')) 0"] {
+        let before = client.info("raft", "raft_applied_index").parse::<u64>().unwrap();
+        wait_until("both have a snapshot", || {
+            assert_eq!(client.line(line).int(), 40_000);
+            cluster.nodes.iter().all(|node| node.number("raft_snapshot_index") > before)
+        });
+    }
+    cluster.assert_alike();
+}
