@@ -13,7 +13,7 @@ mod sync;
 
 pub(crate) use clock::{BootInstant, sleep_until};
 pub(crate) use error::{Error, NodeCause, NodeFailure};
-pub(crate) use guarantee::Guarantee;
+pub(crate) use guarantee::{Guarantee, Risk};
 pub(crate) use lease::{RENEW_DIVISOR, TTL_MAX, Ttl, quorum, semaphore_quorum};
 pub(crate) use owner::{Owner, random_fraction};
 pub(crate) use stats::{Counters, Event, Stats, report_wait};

@@ -22,7 +22,7 @@ mod redlock;
 mod waiting;
 
 pub use base::error::{Error, NodeCause, NodeFailure};
-pub use base::guarantee::Guarantee;
+pub use base::guarantee::{Guarantee, Risk};
 pub use base::owner::Owner;
 pub use base::stats::Stats;
 pub use client::RedLock;

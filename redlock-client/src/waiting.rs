@@ -15,6 +15,7 @@ pub(crate) mod queueing;
 pub(crate) mod retry;
 pub(crate) mod retrying;
 pub(crate) mod rivals;
+pub(crate) mod runoff;
 pub(crate) mod silence;
 pub(crate) mod ticket;
 pub(crate) mod turn;

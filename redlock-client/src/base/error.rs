@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::base::guarantee::Guarantee;
+use crate::base::guarantee::{Guarantee, Risk};
 
 /// Why a lock was not acquired, extended or released.
 ///
@@ -13,7 +13,8 @@ pub enum Error {
     /// No quorum, because other owners hold the resource on too many nodes.
     #[error(
         "the lock is held by another owner on {held} node(s) ({granted} granted, {quorum} needed): \
-         retry later, or allow more retries"
+         retry later, or allow more retries{}",
+        unanimity(.failures)
     )]
     Contended {
         /// Number of nodes that granted the lock. The client releases it there.
@@ -22,6 +23,9 @@ pub enum Error {
         held: usize,
         /// Number of grants needed.
         quorum: usize,
+        /// Empty unless a majority has granted, but does not count. It then has the nodes that do not
+        /// count, and those that have not granted.
+        failures: Vec<NodeFailure>,
     },
     /// No quorum, because too many nodes did not answer or refused.
     #[error("only {answered} node(s) did what was asked, {quorum} are needed{}", advice(.failures))]
@@ -49,15 +53,18 @@ pub enum Error {
         "the lock is no longer held: stop touching the resource; to go on, acquire the lock again"
     )]
     Lost,
-    /// Nodes may have lost their locks in a restart, and do not count until every lost lock must have
+    /// Nodes may have lost their locks in a restart or a failover, and do not count until every lost lock must have
     /// expired. Either they refuse, or they are younger than the TTL and another node does not answer.
     #[error(
-        "nodes that may have lost their locks in a restart do not count for another {retry_after:?}: \
-         retry then, and check that all nodes answer"
+        "nodes that may have lost their locks do not count for another {retry_after:?}: retry then{}{}",
+        advice(.failures),
+        youth_remedy(.failures)
     )]
     Quarantined {
         /// Time until a quorum is possible again.
         retry_after: Duration,
+        /// The nodes that do not count, and those that have failed.
+        failures: Vec<NodeFailure>,
     },
     /// The nodes cannot do what the lock asks for, so trying again does not help. For example,
     /// shared locks and semaphores need Holdfast servers, and all users of a semaphore must name
@@ -75,7 +82,8 @@ pub enum Error {
         wanted: Guarantee,
         /// The strongest one that the nodes can give.
         best: Guarantee,
-        /// The nodes that cannot give what was asked for.
+        /// The nodes that cannot give what was asked for. If `best` is [`Guarantee::BestEffort`],
+        /// each is followed by its [`Risk`].
         nodes: Vec<String>,
     },
     /// The TTL is outside the accepted range.
@@ -119,11 +127,31 @@ fn list(entries: &[impl ToString]) -> String {
 fn remedy(best: Guarantee) -> &'static str {
     match best {
         Guarantee::BestEffort => {
-            "; they can drop a held lock, in a failover or unless maxmemory-policy is noeviction: to \
-             accept that, add .best_effort() to the builder (Python: best_effort=True, Node.js: \
-             bestEffort: true, holdfast-lock: --best-effort)"
+            "; or, to accept that a lock can have two holders, add .best_effort() to the builder \
+             (Python: best_effort=True, Node.js: bestEffort: true, holdfast-lock: --best-effort)"
         }
         _ => "",
+    }
+}
+
+/// Why a majority of grants was not enough, and what ends the wait, as the end of a sentence.
+fn unanimity(failures: &[NodeFailure]) -> String {
+    if failures.is_empty() {
+        return String::new();
+    }
+    format!(
+        "{}; the wait ends when that owner's lock is released or expires, or when enough other nodes \
+         count. If a server has only loaded that lock from an old snapshot, break_lock or DEL removes it",
+        advice(failures)
+    )
+}
+
+/// What else ends the wait for young nodes, as the end of a sentence.
+fn youth_remedy(failures: &[NodeFailure]) -> &'static str {
+    if failures.iter().any(|failure| matches!(failure.cause, NodeCause::Young(_))) {
+        "; young nodes count at once if all nodes grant, so the wait also ends when the others are back"
+    } else {
+        ""
     }
 }
 
@@ -136,6 +164,9 @@ fn advice(failures: &[NodeFailure]) -> String {
     if failures.iter().any(|failure| failure.cause == NodeCause::Timeout) {
         advice += "; if they are only slow or far away, raise node_timeout (nodeTimeout, \
                    --node-timeout), and keep the TTL above twice that";
+    }
+    if failures.iter().any(|failure| matches!(failure.cause, NodeCause::Forgetful(_))) {
+        advice += remedy(Guarantee::BestEffort);
     }
     advice
 }
@@ -187,6 +218,18 @@ pub enum NodeCause {
     /// The node is in quarantine after a restart, for this much longer.
     #[error("in quarantine for {0:?}")]
     Quarantined(Duration),
+    /// Another owner has the lock on this node.
+    #[error("has the lock for another owner")]
+    Held,
+    /// The node has granted, but may have lost locks that last this much longer.
+    #[error("is too young to count for another {0:?}")]
+    Young(Duration),
+    /// A replica has taken over, and may lack locks that last this much longer.
+    #[error("has taken over in a failover, and does not count for another {0:?}")]
+    FailedOver(Duration),
+    /// The node has granted, but can drop a held lock.
+    #[error("{0}")]
+    Forgetful(Risk),
 }
 
 #[cfg(test)]

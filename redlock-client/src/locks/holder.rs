@@ -93,14 +93,15 @@ impl RedLock {
     }
 
     /// Takes the lock on `key` away from all its holders, on every node. Returns whether there were
-    /// any. A key that is neither a native lock nor a string stays.
+    /// any. A key that is neither a native lock nor a string with a TTL stays.
     ///
     /// For operators, when a holder hangs and cannot be stopped. The holder finds out at its next
     /// renewal, and may go on until then. **Only a resource that checks
     /// [fencing tokens](crate::fence) is safe from it.**
     ///
     /// A request that arrives late spares later holders, provided that the user may either run WATCH,
-    /// MULTI and EXEC, or release the lock. The user must be allowed to see it.
+    /// MULTI and EXEC, or release the lock. The user must be allowed to see it, which
+    /// for a string takes GET and PTTL.
     /// The call opens one more connection to each node.
     ///
     /// # Errors

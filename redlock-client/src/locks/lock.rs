@@ -64,7 +64,6 @@ pub struct Lock {
     /// Whether the caller asked for two modes at once.
     ambiguous: bool,
     require: Guarantee,
-    at_least: Duration,
     max_hold: Option<Duration>,
 }
 
@@ -73,16 +72,7 @@ impl Lock {
         let retry = client.waiters.retry;
         let require = client.require;
         let wanted = Wanted { keys, ..Wanted::default() };
-        Self {
-            client,
-            wanted,
-            ttl,
-            retry,
-            ambiguous: false,
-            require,
-            at_least: Duration::ZERO,
-            max_hold: None,
-        }
+        Self { client, wanted, ttl, retry, ambiguous: false, require, max_hold: None }
     }
 
     /// Makes this a shared lock. Any number of readers can hold it at the same time. A writer,
@@ -145,11 +135,12 @@ impl Lock {
     /// reaches no majority, loses the lock after its TTL. A failed attempt is released at once.
     ///
     /// Unless a [`retry`](Self::retry) policy or a deadline is given, the others give up after a
-    /// quarter of `time`, and after 1 s at most.
+    /// quarter of `time`, and after 1 s at most. If the votes are split then, so that nobody has the
+    /// lock, they go on for up to half of `time`, and 10 s at most.
     ///
     /// A [`delay`](Self::delay) follows this expiry too. A session cannot keep such a lock.
     pub fn at_least(mut self, time: Duration) -> Self {
-        self.at_least = time;
+        self.wanted.at_least = time;
         self
     }
 
@@ -344,8 +335,8 @@ impl Lock {
     fn policy(&self) -> Retry {
         match self.retry {
             Some(chosen) => chosen,
-            None if self.at_least.is_zero() => Retry::default(),
-            None => Retry::within(self.at_least),
+            None if self.wanted.at_least.is_zero() => Retry::default(),
+            None => Retry::within(self.wanted.at_least),
         }
     }
 
@@ -369,7 +360,8 @@ impl Lock {
         let mut undecided = CountCancelled(Some(&self.client));
         let acquired = acquire(&call, retry).instrument(span).await;
         undecided.0 = None;
-        let guard = acquired.map(|(grant, holding)| Guard::new(grant, holding, self.at_least))?;
+        let guard =
+            acquired.map(|(grant, holding)| Guard::new(grant, holding, self.wanted.at_least))?;
         report_wait(call.began.elapsed());
         Ok(guard)
     }
@@ -392,10 +384,10 @@ impl Lock {
                     .to_owned(),
             ));
         }
-        if self.at_least > TTL_MAX {
+        if self.wanted.at_least > TTL_MAX {
             return Err(Error::Config(format!(
                 "a shortest hold of {:?}: use at most {TTL_MAX:?}",
-                self.at_least
+                self.wanted.at_least
             )));
         }
         if self.require == Guarantee::Linearizable && !self.client.nodes.is_cluster() {

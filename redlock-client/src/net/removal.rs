@@ -20,11 +20,11 @@ use crate::net::transport::Closing;
 /// What a node has at the key.
 #[derive(Clone, PartialEq, Debug)]
 enum Found {
-    /// No key, or one of a type that no lock has.
+    /// No key, or one that is no lock.
     Nothing,
     /// A native lock with these owners.
     Holders(Vec<Bytes>),
-    /// A string, as `SET NX` makes it.
+    /// A string, with a TTL, as `SET NX PX` makes it.
     Value(Bytes),
     /// A native lock of which only the delay is left.
     Delay,
@@ -105,10 +105,20 @@ impl<'a> Removal<'a> {
                 }
                 Reply::Error(text)
                     if text.starts_with("WRONGTYPE") || text.contains("nknown command") => {}
+                Reply::Text(_) if !self.has_ttl().await? => return Ok(Found::Nothing),
                 reply => return Found::of(reply),
             }
         }
         found
+    }
+
+    /// Whether the key expires. A string that does not is data.
+    async fn has_ttl(&mut self) -> Result<bool, Cause> {
+        let key = self.key.clone();
+        match self.ask(&[b"PTTL", &key]).await? {
+            Reply::Int(left_ms) => Ok(left_ms >= 0),
+            other => Err(failure(other)),
+        }
     }
 
     /// Removes what was found.

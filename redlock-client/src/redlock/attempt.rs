@@ -52,7 +52,7 @@ impl Attempt {
     ) -> Result<Self, Error> {
         let nodes = held.nodes();
         let mut ballot = Ballot::new(&nodes.dialects(), held.claim().quorum(), terms.require)
-            .with_standings(nodes.standings(terms.ttl));
+            .with_standings(nodes.standings(held.claim().span));
         if ballot.step() == Step::Failed {
             nodes.recheck_forgetful();
             return Err(ballot.error(&nodes.labels()));
@@ -128,7 +128,7 @@ impl Attempt {
 
     fn record(&mut self, node: usize, outcome: Outcome) {
         // The answer may come from a server that has restarted since the attempt began.
-        self.ballot.set_standing(node, self.held.nodes().standing(node, self.held.ttl()));
+        self.ballot.set_standing(node, self.held.nodes().standing(node, self.held.claim().span));
         self.ballot.record(node, outcome);
     }
 
@@ -162,7 +162,11 @@ impl Attempt {
                 claim.unmark_sent(node);
             }
         }
-        self.ballot.error(&self.held.nodes().labels())
+        let error = self.ballot.error(&self.held.nodes().labels());
+        if self.ballot.has_doubtful_quorum() {
+            self.held.nodes().recheck_forgetful();
+        }
+        error
     }
 
     /// Queues the releases, and waits for no answer.

@@ -11,9 +11,7 @@
 //! Nodes without tokens (Redis, Valkey) count only for a plain RedLock, which is a lease without a
 //! token. Before either, the grants must [exclude](super::standing) every other holder.
 
-use std::time::Duration;
-
-use crate::base::{Error, Guarantee, quorum};
+use crate::base::{Error, Guarantee, NodeCause, NodeFailure, quorum};
 use crate::net::protocol::{Answer, Cause, Dialect, Outcome};
 use crate::redlock::round::Tally;
 use crate::redlock::standing::{Standing, is_exclusive};
@@ -99,7 +97,7 @@ impl Ballot {
     }
 
     /// Whether a quorum has granted, but too few of its nodes count.
-    fn has_doubtful_quorum(&self) -> bool {
+    pub(crate) fn has_doubtful_quorum(&self) -> bool {
         !self.is_exclusive && self.tally.done() >= self.tally.quorum()
     }
 
@@ -133,6 +131,8 @@ impl Ballot {
             _ => Phase::None,
         };
         self.tally.record(node, outcome);
+        let quorum = self.tally.quorum();
+        self.is_exclusive |= is_exclusive(&self.standings, |node| self.holds(node), quorum);
     }
 
     /// Counts the nodes that have not answered as failed.
@@ -161,7 +161,6 @@ impl Ballot {
     /// Decides the next step from all answers so far. Marks the nodes that it names as asked.
     pub(crate) fn step(&mut self) -> Step {
         let quorum = self.tally.quorum();
-        self.is_exclusive |= is_exclusive(&self.standings, |node| self.holds(node), quorum);
         if self.is_exclusive || self.require == Guarantee::BestEffort {
             return self.step_towards_token();
         }
@@ -230,8 +229,7 @@ impl Ballot {
         let mixed = self.plain.contains(&true);
         if lease_will_do && mixed {
             let counts = |node: &usize| {
-                self.require == Guarantee::BestEffort
-                    || self.standings[*node] != Standing::Forgetful
+                self.require == Guarantee::BestEffort || self.standings[*node].can_count()
             };
             let nodes = || (0..self.phases.len()).filter(counts);
             let held = nodes().filter(|node| self.holds(*node)).count();
@@ -262,48 +260,59 @@ impl Ballot {
         if self.require == Guarantee::BestEffort {
             return self.tally.acquire_error(labels);
         }
-        if !is_exclusive(&self.standings, |_| true, self.tally.quorum()) {
-            let nodes = labels.iter().zip(&self.standings);
-            let forgetful = nodes.filter(|(_, standing)| **standing == Standing::Forgetful);
+        let quorum = self.tally.quorum();
+        if self.standings.iter().filter_map(|standing| standing.wait()).count() < quorum {
+            let risk = |(label, standing): (&&str, &Standing)| match standing {
+                Standing::Forgetful(risk) => Some(format!("{label}: {risk}")),
+                _ => None,
+            };
             return Error::GuaranteeUnavailable {
                 wanted: self.require,
                 best: Guarantee::BestEffort,
-                nodes: forgetful.map(|(label, _)| (*label).to_owned()).collect(),
+                nodes: labels.iter().zip(&self.standings).filter_map(risk).collect(),
             };
         }
-        if self.has_doubtful_quorum() {
+        if self.has_doubtful_quorum() || !is_exclusive(&self.standings, |_| true, quorum) {
             return self.doubt_error(labels);
         }
         self.tally.acquire_error(labels)
     }
 
-    /// Explains why a quorum of grants was not enough.
+    /// Explains why the grants of a quorum are not enough, and names every node that is in the way.
     fn doubt_error(&self, labels: &[&str]) -> Error {
-        let outcomes = self.tally.outcomes();
-        // A refusal stands if time was up before the node answered again.
-        let has_refused = |node: &usize| {
-            let is_repeated = self.repeats[*node] > 0 && !self.holds(*node);
-            is_repeated || outcomes[*node] == Some(Ok(Answer::Foreign))
-        };
-        let held = (0..outcomes.len()).filter(has_refused).count();
+        let mut failures = Vec::new();
+        // When each node that has granted, or still may, will count.
+        let mut waits = Vec::new();
+        for (node, outcome) in self.tally.outcomes().iter().enumerate() {
+            let standing = self.standings[node];
+            let cause = match outcome {
+                // A refusal stands if time was up before the node answered again.
+                _ if self.repeats[node] > 0 && !self.holds(node) => Some(NodeCause::Held),
+                Some(Ok(Answer::Foreign)) => Some(NodeCause::Held),
+                Some(Err(cause)) => Some(cause.to_public()),
+                Some(Ok(Answer::Quarantined(left))) => {
+                    waits.extend(standing.wait().map(|wait| wait.max(*left)));
+                    Some(NodeCause::Quarantined(*left))
+                }
+                _ => {
+                    waits.extend(standing.wait());
+                    standing.objection()
+                }
+            };
+            let node = labels[node].to_owned();
+            failures.extend(cause.map(|cause| NodeFailure { node, cause, is_final: false }));
+        }
+        let held = failures.iter().filter(|failure| failure.cause == NodeCause::Held).count();
+        let quorum = self.tally.quorum();
         if held > 0 {
-            return Error::Contended { granted: self.tally.done(), held, quorum: outcomes.len() };
+            let granted = self.tally.done();
+            return Error::Contended { granted, held, quorum: labels.len(), failures };
         }
-        let mut tally = self.tally.clone();
-        for node in (0..outcomes.len()).filter(|node| self.holds(*node)) {
-            match self.standings[node] {
-                Standing::Reliable => {}
-                Standing::Young(left) => {
-                    let left_ms = u64::try_from(left.as_millis() + 1).unwrap_or(u64::MAX);
-                    tally.record(node, Ok(Answer::Quarantined(Duration::from_millis(left_ms))));
-                }
-                Standing::Forgetful => {
-                    let why = "it can drop a held lock, and counts only with best_effort";
-                    tally.record(node, Err(Cause::Refused(why.to_owned())));
-                }
-            }
+        waits.sort_unstable();
+        match waits.get(quorum - 1) {
+            Some(&retry_after) => Error::Quarantined { retry_after, failures },
+            None => Error::Unreachable { answered: waits.len(), quorum, failures },
         }
-        tally.acquire_error(labels)
     }
 
     /// The tokens under which nodes now hold the lock.
@@ -331,6 +340,8 @@ impl Ballot {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const OK: Outcome = Ok(Answer::Done);
@@ -438,14 +449,17 @@ mod tests {
         }
         assert_eq!(after(&mut three, &[(2, HELD)]), Step::Failed);
         let error = three.error(&["a", "b", "c"]);
-        assert!(matches!(error, Error::Contended { granted: 2, held: 1, quorum: 3 }), "{error}");
+        assert!(
+            matches!(error, Error::Contended { granted: 2, held: 1, quorum: 3, .. }),
+            "{error}"
+        );
         let mut three = restarted();
         assert_eq!(after(&mut three, &[(2, HELD), (2, DOWN)]), Step::Failed);
         assert!(matches!(three.error(&["a", "b", "c"]), Error::Contended { .. }));
         let mut three = restarted();
         assert_eq!(after(&mut three, &[(2, DOWN)]), Step::Failed);
         let error = three.error(&["a", "b", "c"]);
-        let Error::Quarantined { retry_after } = error else { panic!("{error}") };
+        let Error::Quarantined { retry_after, .. } = error else { panic!("{error}") };
         assert_eq!(retry_after.as_millis(), 900);
     }
 

@@ -326,33 +326,37 @@ impl Nodes {
         self.list[0].config().is_classic
     }
 
-    /// What a grant for `ttl` is worth now. A node that has never answered may turn out reliable.
-    pub(crate) fn standing(&self, node: usize, ttl: Ttl) -> Standing {
+    /// What a grant is worth now, for a lock with this [span](Claim::span). A node that has never
+    /// answered may turn out reliable.
+    pub(crate) fn standing(&self, node: usize, span: Duration) -> Standing {
         let Some(known) = self.list[node].config().retention.get() else {
             return Standing::Reliable;
         };
-        let left = ttl.as_duration().saturating_sub(known.age(BootInstant::now()));
-        match left {
-            _ if known.may_drop => Standing::Forgetful,
-            Duration::ZERO => Standing::Reliable,
-            _ => Standing::Young(left),
+        let now = BootInstant::now();
+        let left = |age: Duration| span.checked_sub(age).filter(|left| !left.is_zero());
+        if let Some(risk) = known.risk {
+            Standing::Forgetful(risk)
+        } else if let Some(left) = known.failed_over_at.and_then(|at| left(now.since(at))) {
+            Standing::FailedOver(left)
+        } else {
+            left(known.age(now)).map_or(Standing::Reliable, Standing::Young)
         }
     }
 
-    pub(crate) fn standings(&self, ttl: Ttl) -> Vec<Standing> {
-        (0..self.count()).map(|node| self.standing(node, ttl)).collect()
+    pub(crate) fn standings(&self, span: Duration) -> Vec<Standing> {
+        (0..self.count()).map(|node| self.standing(node, span)).collect()
     }
 
     /// How many nodes must grant a lock: its `quorum`, or all while too few are reliable.
-    pub(crate) fn needed(&self, quorum: usize, ttl: Ttl) -> usize {
-        let is_reliable = |node: &usize| self.standing(*node, ttl) == Standing::Reliable;
+    pub(crate) fn needed(&self, quorum: usize, span: Duration) -> usize {
+        let is_reliable = |node: &usize| self.standing(*node, span) == Standing::Reliable;
         if (0..self.count()).filter(is_reliable).count() < quorum { self.count() } else { quorum }
     }
 
     /// Reads the settings of the forgetful nodes again, which an operator may have changed.
     pub(crate) fn recheck_forgetful(&self) {
         let is_due = |known: Known| {
-            known.may_drop && BootInstant::now().since(known.seen_at) > RECHECK_INTERVAL
+            known.risk.is_some() && BootInstant::now().since(known.seen_at) > RECHECK_INTERVAL
         };
         for (place, node) in self.list.iter().enumerate() {
             if node.config().retention.get().is_some_and(is_due) {

@@ -142,7 +142,13 @@ impl Tally {
             return self.unreachable(labels);
         }
         if held > 0 && nodes - failed - quarantined.len() >= self.quorum() {
-            return Error::Contended { granted: self.done(), held, quorum: self.quorum() };
+            let failures = Vec::new();
+            return Error::Contended {
+                granted: self.done(),
+                held,
+                quorum: self.quorum(),
+                failures,
+            };
         }
         if quarantined.is_empty() {
             return self.unreachable(labels);
@@ -152,7 +158,7 @@ impl Tally {
         let mut sorted = quarantined;
         sorted.sort_unstable();
         let index = needed.clamp(1, sorted.len()) - 1;
-        Error::Quarantined { retry_after: sorted[index] }
+        Error::Quarantined { retry_after: sorted[index], failures: self.failures(labels) }
     }
 
     /// The nodes that cannot do what was asked, now or later.
@@ -176,9 +182,14 @@ impl Tally {
 
     /// The error for a round without a quorum. It has the cause for each node that failed.
     pub(crate) fn unreachable(&self, labels: &[&str]) -> Error {
+        let is_report = |o: &&Outcome| matches!(o, Ok(Answer::Seen(_) | Answer::Arrived(_)));
+        let answered = self.done() + self.outcomes.iter().flatten().filter(is_report).count();
+        Error::Unreachable { answered, quorum: self.quorum(), failures: self.failures(labels) }
+    }
+
+    fn failures(&self, labels: &[&str]) -> Vec<NodeFailure> {
         let is_final = self.outcomes.len() - self.denied() < self.quorum;
-        let failures = self
-            .outcomes
+        self.outcomes
             .iter()
             .zip(labels)
             .filter_map(|(outcome, label)| {
@@ -192,10 +203,7 @@ impl Tally {
                 };
                 Some(NodeFailure { node: (*label).to_owned(), cause, is_final })
             })
-            .collect();
-        let is_report = |o: &&Outcome| matches!(o, Ok(Answer::Seen(_) | Answer::Arrived(_)));
-        let answered = self.done() + self.outcomes.iter().flatten().filter(is_report).count();
-        Error::Unreachable { answered, quorum: self.quorum(), failures }
+            .collect()
     }
 }
 
@@ -334,7 +342,7 @@ mod tests {
     fn quarantine_tells_when_a_quorum_can_be_had() {
         let retry_after =
             |outcomes: &[Outcome]| match tally(outcomes, 0).acquire_error(&["a", "b", "c"]) {
-                Error::Quarantined { retry_after } => retry_after.as_millis(),
+                Error::Quarantined { retry_after, .. } => retry_after.as_millis(),
                 other => panic!("{other}"),
             };
         assert_eq!(retry_after(&[OK, quarantined(900), quarantined(400)]), 400);

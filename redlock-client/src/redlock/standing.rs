@@ -6,14 +6,47 @@
 
 use std::time::Duration;
 
+use crate::base::{NodeCause, Risk};
+
 /// What the grant of a node is worth.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Standing {
     Reliable,
     /// Locks that it has lost in a restart may be held for this much longer.
     Young(Duration),
-    /// It can drop a held lock at any time, in a failover or by eviction.
-    Forgetful,
+    /// Locks that it has lost in a failover may be held for this much longer. Unlike a young node,
+    /// it is known to have replaced one that had locks, so not even all grants make up for it.
+    FailedOver(Duration),
+    /// It can drop a held lock at any time.
+    Forgetful(Risk),
+}
+
+impl Standing {
+    /// Whether its grant counts if all nodes grant.
+    pub(crate) fn can_count(self) -> bool {
+        matches!(self, Self::Reliable | Self::Young(_))
+    }
+
+    /// The time until its grant counts by itself, in whole milliseconds; `None` if never.
+    pub(crate) fn wait(self) -> Option<Duration> {
+        match self {
+            Self::Reliable => Some(Duration::ZERO),
+            Self::Young(left) | Self::FailedOver(left) => {
+                Some(Duration::from_millis(u64::try_from(left.as_millis() + 1).unwrap_or(u64::MAX)))
+            }
+            Self::Forgetful(_) => None,
+        }
+    }
+
+    /// Why its grant does not count by itself.
+    pub(crate) fn objection(self) -> Option<NodeCause> {
+        match self {
+            Self::Reliable => None,
+            Self::Young(_) => self.wait().map(NodeCause::Young),
+            Self::FailedOver(_) => self.wait().map(NodeCause::FailedOver),
+            Self::Forgetful(risk) => Some(NodeCause::Forgetful(risk)),
+        }
+    }
 }
 
 /// Whether the grants of these nodes exclude every other holder.
@@ -26,7 +59,7 @@ pub(crate) fn is_exclusive(
     let counts = |node: &usize| match standings[*node] {
         Standing::Reliable => has_granted(*node),
         Standing::Young(_) => is_unanimous,
-        Standing::Forgetful => false,
+        Standing::FailedOver(_) | Standing::Forgetful(_) => false,
     };
     (0..standings.len()).filter(counts).count() >= quorum
 }
@@ -54,7 +87,7 @@ mod tests {
             let standing = |letter| match letter {
                 'r' | 'R' => Standing::Reliable,
                 'y' | 'Y' => Standing::Young(Duration::MAX),
-                _ => Standing::Forgetful,
+                _ => Standing::Forgetful(Risk::Eviction),
             };
             let standings: Vec<_> = letters.chars().map(standing).collect();
             let has_granted = |node: usize| letters.as_bytes()[node].is_ascii_uppercase();

@@ -16,6 +16,7 @@ use crate::waiting::local_queue::Holding;
 use crate::waiting::queueing::Queueing;
 use crate::waiting::retry::Retry;
 use crate::waiting::retrying::Retrying;
+use crate::waiting::runoff::run_off;
 use crate::waiting::turn::NoTurn;
 
 /// The lock, and what shows the other tasks of this client that it is held.
@@ -26,9 +27,21 @@ type Acquired = (Grant, Option<Holding>);
 /// # Cancel safety
 /// Dropping the future leaves all queues and releases what nodes have granted.
 pub(crate) async fn acquire(call: &Call<'_>, retry: Retry) -> Result<Acquired, Error> {
-    let nodes = call.nodes;
     let mut contender = Contender::new(call, retry.patience());
-    let check_at = check_at(&contender);
+    match contend_and_check(&mut contender, retry).await {
+        Err(error) if !retry.runoff().is_zero() => {
+            // Boxed, so that the futures of all other acquisitions stay small.
+            Ok((Box::pin(run_off(&mut contender, retry.runoff(), error)).await?, None))
+        }
+        result => result,
+    }
+}
+
+/// Contends for the lock. If that ends in vain, tells silent nodes from another owner.
+async fn contend_and_check(contender: &mut Contender<'_>, retry: Retry) -> Result<Acquired, Error> {
+    let call = contender.call;
+    let nodes = call.nodes;
+    let check_at = check_at(contender);
     let mut check = None;
     let checking = async {
         if let Some(check_at) = check_at {
@@ -39,7 +52,7 @@ pub(crate) async fn acquire(call: &Call<'_>, retry: Retry) -> Result<Acquired, E
     };
     let result = tokio::select! {
         biased;
-        result = contend(&mut contender, retry) => result,
+        result = contend(contender, retry) => result,
         result = checking => result,
     };
     let Some(check) = check.filter(|_| matches!(result, Err(Error::Contended { .. }))) else {

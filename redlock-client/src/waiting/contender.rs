@@ -21,6 +21,8 @@ pub(crate) struct Wanted {
     pub(crate) mode: Mode,
     pub(crate) data: Option<Bytes>,
     pub(crate) delay: Option<Duration>,
+    /// The shortest hold.
+    pub(crate) at_least: Duration,
     pub(crate) warn: Option<Warn>,
 }
 
@@ -50,8 +52,14 @@ impl Call<'_> {
     pub(crate) fn needed(&self) -> usize {
         match self.terms.require {
             Guarantee::BestEffort => self.quorum(),
-            _ => self.nodes.needed(self.quorum(), self.terms.ttl),
+            _ => self.nodes.needed(self.quorum(), self.span()),
         }
+    }
+
+    /// See [`Claim::span`].
+    fn span(&self) -> Duration {
+        let hold = self.terms.ttl.as_duration().max(self.wanted.at_least);
+        hold.saturating_add(self.wanted.delay.unwrap_or_default())
     }
 
     /// Creates a claim with a new owner token.
@@ -62,6 +70,7 @@ impl Call<'_> {
             self.nodes.is_cluster() && !self.nodes.is_classic() && self.wanted.keys.len() > 1;
         claim.set_data(self.wanted.data.clone());
         claim.delay = self.wanted.delay;
+        claim.span = self.span();
         claim.refused = queue.map(LocalQueue::refused);
         Ok(claim)
     }

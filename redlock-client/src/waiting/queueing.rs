@@ -135,6 +135,12 @@ impl Queueing {
                 Ok(grant) => Ok(grant),
                 Err(unconfirmed) => contender.attempt(unconfirmed, None).await,
             };
+            if let Err(why @ Error::Contended { failures, .. }) = &taken
+                && !failures.is_empty()
+            {
+                // Only an attempt finds out which nodes do not count.
+                queue.explain(why.clone());
+            }
             match taken {
                 Ok(grant) => return Ok(grant),
                 Err(Error::Contended { .. }) => call.nodes.counters.count(Event::split),
@@ -151,6 +157,11 @@ impl Queueing {
     pub(crate) fn hand_over(self, call: &Call<'_>) -> Option<Holding> {
         let first = self.first.filter(|_| call.wanted.is_exclusive())?;
         let quorum = call.quorum();
-        Some(first.holds(Error::Contended { granted: 0, held: quorum, quorum }))
+        Some(first.holds(Error::Contended {
+            granted: 0,
+            held: quorum,
+            quorum,
+            failures: Vec::new(),
+        }))
     }
 }

@@ -14,6 +14,9 @@ const ATTEMPT_TIME: Duration = Duration::from_millis(1);
 /// A lock with a shortest hold is asked for again so many times, for a quarter of that hold.
 const HOLD_RETRIES: u32 = 5;
 const HOLD_DIVISOR: u32 = 4;
+/// Split votes are repeated for half of that hold, but no longer than this. A lock that only a
+/// minority of the nodes remembers looks like a split vote that never ends.
+const RUNOFF_MAX: Duration = Duration::from_secs(10);
 /// The default delay, which is also the longest within a shortest hold.
 const DELAY_USUAL: Duration = Duration::from_millis(200);
 
@@ -29,17 +32,19 @@ pub struct Retry {
     /// `None`: unlimited.
     retries_max: Option<u32>,
     delay: Duration,
+    /// For how long after the call split votes are repeated, although the retries are used up.
+    runoff: Duration,
 }
 
 impl Retry {
     /// One attempt only.
     pub const fn none() -> Self {
-        Self { retries_max: Some(0), delay: DELAY_DEFAULT }
+        Self { retries_max: Some(0), delay: DELAY_DEFAULT, runoff: Duration::ZERO }
     }
 
     /// Up to `retries_max` further attempts, `delay` apart on average.
     pub const fn jittered(retries_max: u32, delay: Duration) -> Self {
-        Self { retries_max: Some(retries_max), delay }
+        Self { retries_max: Some(retries_max), delay, runoff: Duration::ZERO }
     }
 
     /// Unlimited attempts, `delay` apart on average.
@@ -47,13 +52,18 @@ impl Retry {
     /// Meant for [`Lock::acquire_before`](crate::Lock::acquire_before), or for an `acquire` that
     /// the caller bounds otherwise: by itself it waits for as long as another owner holds the lock.
     pub const fn forever(delay: Duration) -> Self {
-        Self { retries_max: None, delay }
+        Self { retries_max: None, delay, runoff: Duration::ZERO }
     }
 
     /// The default for a lock with this shortest hold. It settles a split vote, but ends long before
     /// the hold does. Otherwise the loser would run the job too.
     pub(crate) fn within(hold: Duration) -> Self {
-        Self::jittered(HOLD_RETRIES, DELAY_USUAL.min(hold / HOLD_DIVISOR / HOLD_RETRIES))
+        let delay = DELAY_USUAL.min(hold / HOLD_DIVISOR / HOLD_RETRIES);
+        Self { runoff: RUNOFF_MAX.min(hold / 2), ..Self::jittered(HOLD_RETRIES, delay) }
+    }
+
+    pub(crate) fn runoff(self) -> Duration {
+        self.runoff
     }
 
     /// Whether another attempt may follow after `retries` retries.

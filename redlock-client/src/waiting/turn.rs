@@ -132,7 +132,7 @@ pub(crate) async fn wait_for_turn(
     let mut settled_by: Option<Instant> = None;
     loop {
         let now = Instant::now();
-        let standings = nodes.standings(patience.ttl);
+        let standings = nodes.standings(claim.span);
         let is_enough = is_exclusive(&standings, |node| granted[node], quorum);
         if is_enough || settled_by.is_some_and(|by| by <= now) {
             let is_covered = |node: usize| {

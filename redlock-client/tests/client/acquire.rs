@@ -176,7 +176,9 @@ async fn quarantined_nodes_are_told_apart() {
     nodes[1].always(Act::Error("QUARANTINE 4000 restarted without its locks"));
     let redlock = patient(&nodes).build().unwrap();
     match redlock.lock("k", LONG).try_acquire().await {
-        Err(Error::Quarantined { retry_after }) => assert_eq!(retry_after, Duration::from_secs(4)),
+        Err(Error::Quarantined { retry_after, .. }) => {
+            assert_eq!(retry_after, Duration::from_secs(4))
+        }
         other => panic!("{other:?}"),
     }
     all_clear(&nodes).await;

@@ -10,7 +10,7 @@ use crate::common::server::{Server, binaries, defaults, operate, ours};
 async fn a_lock_is_broken_although_memory_is_full() {
     for (name, binary) in binaries() {
         let servers = Server::many(&binary, 1).await;
-        operate(&servers[0], "SET k owner").await;
+        operate(&servers[0], "SET k owner PX 600000").await;
         operate(&servers[0], "CONFIG SET maxmemory 1").await;
         let redlock = defaults(&servers).node_timeout(BOUND).build().unwrap();
         assert!(redlock.break_lock("k").await.unwrap(), "{name}");
@@ -31,6 +31,19 @@ async fn a_lock_is_broken_on_a_distant_server_too() {
     let breaking = tokio::spawn(async move { redlock.break_lock("k").await });
     assert!(breaking.await.unwrap().unwrap());
     assert!(!servers[2].holds("k").await);
+}
+
+#[tokio::test]
+async fn a_string_without_a_ttl_is_not_broken() {
+    for (name, binary) in binaries() {
+        let servers = Server::many(&binary, 1).await;
+        operate(&servers[0], "SET balance 100").await;
+        for builder in [defaults(&servers), defaults(&servers).classic()] {
+            let redlock = builder.node_timeout(BOUND).build().unwrap();
+            assert!(!redlock.break_lock("balance").await.unwrap(), "{name}");
+            assert!(servers[0].holds("balance").await, "{name}");
+        }
+    }
 }
 
 #[tokio::test]

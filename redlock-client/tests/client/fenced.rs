@@ -154,7 +154,7 @@ async fn quarantine_is_told_apart() {
     let redlock = patient(&nodes).build().unwrap();
     let error = redlock.lock("k", LONG).try_acquire().await.unwrap_err();
     assert!(
-        matches!(error, Error::Quarantined { retry_after } if retry_after.as_millis() == 1500),
+        matches!(error, Error::Quarantined { retry_after, .. } if retry_after.as_millis() == 1500),
         "{error}"
     );
     all_clear(&nodes).await;

@@ -1,20 +1,52 @@
 //! Servers that may have lost their locks in a restart, and servers that can drop them.
 
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::time::Duration;
 
-use redlock_client::{Builder, Error, Guarantee, RedLock, Retry};
+use redlock_client::{Builder, Error, Guarantee, RedLock, Retry, Risk};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::common::fake::{Act, FakeNode};
+use crate::common::relay::Relay;
 use crate::common::server::{Server, binaries, defaults, everywhere, operate, our_binary, ours};
-use crate::common::{BOUND, LONG, eventually_async, patient};
+use crate::common::{BOUND, LONG, eventually_async};
 
 /// Long enough for a busy machine, and short enough to wait for.
 const TTL: Duration = Duration::from_secs(4);
 
 fn client(builder: Builder) -> RedLock {
     builder.node_timeout(Duration::from_secs(2)).build().unwrap()
+}
+
+/// Settings for a user that [`add_user`] has made.
+fn as_user(servers: &[Server]) -> Builder {
+    RedLock::builder().nodes(servers.iter().map(|it| it.url().replace("//", "//locker:secret@")))
+}
+
+async fn add_user(server: &Server, rules: &str) {
+    operate(server, &format!("ACL SETUSER locker on >secret ~* {rules}")).await;
+}
+
+/// Checks that a lock is refused for good, with the node, the cause and both remedies.
+async fn assert_refused(builder: Builder, server: &Server, risk: Risk) {
+    let error = client(builder).lock("refused", LONG).acquire_for(BOUND).await.unwrap_err();
+    assert!(matches!(error, Error::GuaranteeUnavailable { .. }), "{error}");
+    let text = error.to_string();
+    assert!(text.contains(&format!("{}: {risk}", server.port)), "{text}");
+    assert!(text.contains(".best_effort()"), "{text}");
+}
+
+/// Starts a replica, and waits until `master` lists it.
+async fn replica_of(master: &Server, binary: &Path, args: &[&str]) -> Server {
+    let port = master.port.to_string();
+    let replica =
+        Server::start(binary, &[args, &["--replicaof", "127.0.0.1", &port]].concat()).await;
+    let listed = format!("port={},", replica.port);
+    let is_listed = async || master.call("INFO replication").await.contains(&listed);
+    eventually_async("the replica is attached", is_listed).await;
+    replica
 }
 
 async fn restart_empty(server: &mut Server) {
@@ -55,11 +87,18 @@ async fn young_servers_without_the_third_say_how_long_they_do_not_count() {
         servers[2].kill();
         let redlock = client(defaults(&servers));
         let error = redlock.lock("k", LONG).try_acquire().await.unwrap_err();
-        let Error::Quarantined { retry_after } = error else { panic!("{name}: {error}") };
+        let Error::Quarantined { retry_after, .. } = error else { panic!("{name}: {error}") };
+        let text = error.to_string();
+        assert!(text.contains(&format!("{}: cannot connect", servers[2].url())), "{text}");
+        assert!(text.contains(&format!("{}: is too young", servers[0].url())), "{text}");
+        assert!(text.contains("when the others are back"), "{text}");
         assert!(retry_after > LONG - BOUND && error.is_transient(), "{name}: {error}");
 
         let guard = redlock.lock("k", TTL).acquire_for(BOUND).await.unwrap();
         assert!(guard.guarantee() >= Guarantee::Lease, "{name}");
+        // The servers are older than the TTL by now, but may have lost a lock that was kept longer.
+        let job = redlock.lock("job", TTL).at_least(LONG).try_acquire().await;
+        assert!(matches!(job, Err(Error::Quarantined { .. })), "{name}: {job:?}");
         let accepting = client(defaults(&servers).best_effort());
         let guard = accepting.lock("other", LONG).try_acquire().await.unwrap();
         assert_eq!(guard.guarantee(), Guarantee::BestEffort, "{name}");
@@ -120,20 +159,102 @@ async fn holdfast_has_the_age_of_its_directory_for_a_user_who_may_only_lock() {
 }
 
 #[tokio::test]
-async fn without_info_the_client_counts_from_its_own_connection() {
-    let nodes = FakeNode::many(3).await;
-    for node in &nodes {
-        node.rule(|name| if name == "INFO" { Act::Error("NOPERM no") } else { Act::Obey });
+async fn a_lock_that_one_of_the_young_servers_remembers_is_explained() {
+    for (name, binary) in binaries() {
+        let servers = Server::young(&binary, 3).await;
+        operate(&servers[2], "SET k released PX 600000").await;
+        let lock = client(defaults(&servers)).lock("k", LONG);
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(matches!(error, Error::Contended { .. }), "{name}: {error}");
+        let named = format!("{}: has the lock for another owner", servers[2].url());
+        let text = error.to_string();
+        assert!(text.contains(&named) && text.contains("the wait ends when"), "{text}");
+        let after_wait = async || lock.acquire().await.unwrap_err().to_string().contains(&named);
+        eventually_async("a wait ends with that error too", after_wait).await;
     }
-    nodes[2].stop();
-    let lock = patient(&nodes).build().unwrap().lock("k", TTL / 4);
-    for _ in 0..2 {
-        let began = Instant::now();
-        lock.acquire_for(BOUND).await.unwrap().release().await.unwrap();
-        assert!(began.elapsed() >= TTL / 4);
-        // The server behind the next connection may be a new one.
-        nodes[0].stop();
-        nodes[0].restart().await;
+}
+
+#[tokio::test]
+async fn a_server_that_tells_no_age_is_best_effort() {
+    for (_, binary) in binaries().into_iter().filter(|(_, binary)| *binary != our_binary()) {
+        let mut servers = Server::many(&binary, 3).await;
+        for server in &servers {
+            add_user(server, "+@all -@dangerous").await;
+        }
+        assert_refused(as_user(&servers[..1]), &servers[0], Risk::UnknownAge).await;
+        servers[2].kill();
+        assert_refused(as_user(&servers), &servers[1], Risk::UnknownAge).await;
+        let guard =
+            client(as_user(&servers).best_effort()).lock("k", LONG).acquire().await.unwrap();
+        assert_eq!(guard.guarantee(), Guarantee::BestEffort);
+    }
+}
+
+#[tokio::test]
+async fn holdfast_tells_its_risks_to_a_user_without_info() {
+    let servers = ours(1).await;
+    add_user(&servers[0], "+@all -@dangerous").await;
+    let guard = client(as_user(&servers).classic()).lock("k", LONG).acquire().await.unwrap();
+    assert_eq!(guard.guarantee(), Guarantee::Lease);
+    operate(&servers[0], "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru").await;
+    assert_refused(as_user(&servers).classic(), &servers[0], Risk::Eviction).await;
+
+    add_user(&servers[0], "-@all +@lock").await;
+    let _replica = replica_of(&servers[0], &our_binary(), &[]).await;
+    assert_refused(as_user(&servers), &servers[0], Risk::Replica).await;
+}
+
+#[tokio::test]
+async fn a_replica_that_can_take_over_stops_new_clients_but_no_running_one() {
+    for (name, binary) in binaries() {
+        let servers = Server::many(&binary, 1).await;
+        let running = client(defaults(&servers));
+        let mut held = running.lock("held", LONG).acquire().await.unwrap();
+
+        // These are the target of a migration, and a backup tool.
+        let _copy = replica_of(&servers[0], &our_binary(), &["--replica-priority", "0"]).await;
+        let mut backup = TcpStream::connect(("127.0.0.1", servers[0].port)).await.unwrap();
+        backup.write_all(b"SYNC\r\n").await.unwrap();
+        let has_both = async || servers[0].call("INFO replication").await.contains("slave1:");
+        eventually_async("the backup has begun", has_both).await;
+        let guard = client(defaults(&servers)).lock("new", LONG).acquire().await.unwrap();
+        assert!(guard.guarantee() >= Guarantee::Lease, "{name}");
+
+        let mut replica = replica_of(&servers[0], &binary, &[]).await;
+        assert_refused(defaults(&servers), &servers[0], Risk::Replica).await;
+        let late = client(defaults(&servers)).lock("late", LONG);
+        late.try_acquire().await.unwrap_err();
+
+        operate(&servers[0], "CLIENT KILL TYPE normal").await;
+        eventually_async("it renews", async || held.extend(LONG).await.is_ok()).await;
+        let guard = running.lock("next", LONG).try_acquire().await.unwrap();
+        assert!(guard.guarantee() >= Guarantee::Lease, "{name}");
+
+        replica.kill();
+        eventually_async("the client notices", async || late.try_acquire().await.is_ok()).await;
+    }
+}
+
+#[tokio::test]
+async fn a_running_client_waits_out_the_locks_that_a_failover_has_lost() {
+    for (name, binary) in binaries().into_iter().filter(|(_, binary)| *binary != our_binary()) {
+        let mut old = Server::start(&binary, &["--repl-diskless-sync-delay", "0"]).await;
+        let address = Relay::start(old.port, Duration::ZERO).await;
+        let redlock = client(RedLock::builder().node(address.url()));
+        redlock.ready().await.unwrap();
+        let new = replica_of(&old, &binary, &[]).await;
+        let is_up = async || new.call("INFO replication").await.contains("link_status:up");
+        eventually_async("it is replicated", is_up).await;
+        operate(&new, "REPLICAOF NO ONE").await;
+        let _first = redlock.lock("k", LONG).try_acquire().await.unwrap();
+        address.move_to(new.port);
+        old.kill();
+        eventually_async("it reconnects", async || redlock.holder("k").await.is_ok()).await;
+        let error = redlock.lock("k", LONG).try_acquire().await.unwrap_err();
+        assert!(matches!(error, Error::Quarantined { .. }), "{name}: {error}");
+        assert!(error.to_string().contains("failover"), "{error}");
+        let guard = redlock.lock("short", TTL / 4).acquire_for(BOUND).await.unwrap();
+        assert_eq!(guard.guarantee(), Guarantee::Lease, "{name}");
     }
 }
 

@@ -106,9 +106,10 @@ async fn every_user_who_may_see_and_delete_a_lock_can_break_it_and_no_other() {
         ("+@all", true, true),
         ("+del +@lock", true, false),
         ("+del +@lock +@fast", true, true),
-        ("+del +watch +multi +lock.info +get", true, true),
+        ("+del +watch +multi +lock.info +get +pttl", true, true),
         ("+del +lock.info", true, false),
-        ("+del +get", false, true),
+        ("+del +get +pttl", false, true),
+        ("+del +get", false, false),
         ("+del", false, false),
     ] {
         operate(&server, &format!("ACL SETUSER operator reset on >secret ~* {rules}")).await;
@@ -116,7 +117,7 @@ async fn every_user_who_may_see_and_delete_a_lock_can_break_it_and_no_other() {
         for commands in [
             &["LOCK.ACQUIRE k a 600000 SHARED", "LOCK.ACQUIRE k b 600000 SHARED"][..],
             &["LOCK.ACQUIRE k a 1 DELAY 600000"],
-            &["SET k a NX"],
+            &["SET k a NX PX 600000"],
         ] {
             for command in commands {
                 operate(&server, command).await;

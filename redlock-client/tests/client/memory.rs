@@ -63,3 +63,17 @@ async fn a_lock_in_memory_expires_and_can_be_taken_away() {
     assert!(matches!(held.release().await, Err(Error::Lost)));
     eventually("the loss is counted", || redlock.stats().lost == 2).await;
 }
+
+#[tokio::test]
+async fn a_delay_follows_an_expiry_but_not_a_release() {
+    let redlock = client();
+    let next = redlock.lock("k", LONG);
+    next.clone().delay(LONG).acquire().await.unwrap().release().await.unwrap();
+    let _expiring =
+        redlock.lock("k", Duration::from_millis(50)).delay(LONG).acquire().await.unwrap();
+    let has_expired = async || redlock.holder("k").await.unwrap().is_none();
+    crate::common::eventually_async("it has expired", has_expired).await;
+    assert!(matches!(next.try_acquire().await, Err(Error::Contended { .. })));
+    assert!(redlock.break_lock("k").await.unwrap());
+    next.try_acquire().await.unwrap().release().await.unwrap();
+}

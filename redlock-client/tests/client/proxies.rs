@@ -22,7 +22,7 @@ async fn a_lock_follows_its_address_to_the_new_master() {
     let old = Server::start(&redis, &["--repl-diskless-sync-delay", "0"]).await;
     let new = Server::start(&redis, &["--replicaof", "127.0.0.1", &old.port.to_string()]).await;
     let address = Relay::start(old.port, Duration::ZERO).await;
-    let redlock = RedLock::builder().node(address.url()).build().unwrap();
+    let redlock = RedLock::builder().node(address.url()).best_effort().build().unwrap();
     let mut guard = redlock.lock("k", LONG).acquire().await.unwrap();
     eventually_async("it is replicated", async || new.holds("k").await).await;
     operate(&old, "FAILOVER").await;
@@ -107,7 +107,13 @@ async fn locks_exclude_one_another_behind_twemproxy_with_two_shards() {
     eventually_async("it listens", async || TcpStream::connect(("127.0.0.1", port)).await.is_ok())
         .await;
 
-    let client = |path| RedLock::builder().node(format!("redis://127.0.0.1:{port}{path}")).build();
+    let builder = |path| RedLock::builder().node(format!("redis://127.0.0.1:{port}{path}"));
+    // The proxy would keep its connections while the servers restart.
+    let error = builder("").build().unwrap().lock("a", LONG).acquire().await.unwrap_err();
+    assert!(matches!(error, Error::GuaranteeUnavailable { .. }), "{error}");
+    assert!(error.to_string().contains("instead of a proxy"), "{error}");
+
+    let client = |path| builder(path).best_effort().build();
     let (redlock, rival) = (client("").unwrap(), client("").unwrap());
     let mut both = redlock.lock_many(["a", "b"], LONG).try_acquire().await.unwrap();
     assert_ne!(shards[0].holds("a").await, shards[0].holds("b").await, "one key on each shard");

@@ -102,6 +102,22 @@ async fn without_a_wait_of_its_own_the_loser_gives_up_before_the_hold_ends() {
 }
 
 #[tokio::test]
+async fn a_split_vote_is_no_reason_to_give_up() {
+    for (name, binary) in binaries() {
+        let servers = Server::young(&binary, 3).await;
+        // These are the shares of rivals that will lose too, but later than the usual wait ends.
+        for (server, rival) in servers.iter().zip(["a", "b", "b"]) {
+            server.call(&format!("SET job {rival} PX 2000")).await;
+        }
+        let job = || defaults(&servers).node_timeout(BOUND).build().unwrap().lock("job", TTL);
+        let winner = job().at_least(HOLD).acquire().await;
+        assert!(winner.is_ok(), "{name}: {winner:?}");
+        let loser = job().at_least(Duration::from_secs(1)).acquire().await;
+        assert!(matches!(loser, Err(Error::Contended { .. })), "{name}: {loser:?}");
+    }
+}
+
+#[tokio::test]
 async fn failed_lost_and_late_locks_are_released_at_once() {
     for (_, binary) in binaries() {
         let servers = Server::many(&binary, 2).await;

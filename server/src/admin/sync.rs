@@ -62,7 +62,8 @@ fn named(call: &Call<'_>) -> Named {
     let copier = &call.session.copier;
     let seen = call.session.client.addr.rsplit_once(':').map_or("", |(host, _)| host);
     let host = if copier.host.is_empty() { seen } else { &copier.host };
-    Named { host: host.trim_matches(['[', ']']).to_owned(), port: copier.port }
+    let is_copy = call.session.client.names().name == Named::COPY;
+    Named { host: host.trim_matches(['[', ']']).to_owned(), port: copier.port, is_copy }
 }
 
 /// The error for replicas while this server does not have the data of its own source. It also ends

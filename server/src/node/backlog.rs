@@ -27,6 +27,20 @@ pub struct Named {
     pub host: String,
     /// The port at which it serves clients.
     pub port: u16,
+    /// Whether its connection has the name [`Named::COPY`].
+    pub is_copy: bool,
+}
+
+impl Named {
+    /// The name that a replica gives its connection if it declines every failover. The lock libraries
+    /// look for it in CLIENT LIST, so that they go on locking at the source of a migration.
+    pub const COPY: &[u8] = b"holdfast-copy";
+
+    /// Whether it could replace this server in a failover. A backup tool names no port.
+    #[must_use]
+    pub fn can_take_over(&self) -> bool {
+        self.port != 0 && !self.is_copy
+    }
 }
 
 /// A replica that is being fed.

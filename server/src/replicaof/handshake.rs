@@ -2,6 +2,7 @@
 
 use super::wire::{Failure, Wire};
 use crate::node::Node;
+use crate::node::backlog::Named;
 use crate::outbound::without_arguments;
 
 /// The command with which a replica tells its source about itself.
@@ -58,12 +59,14 @@ pub(super) fn log_in(node: &Node, wire: &mut Wire) -> Result<(), Failure> {
         // Without this, Valkey 9 refuses to send hashes whose fields expire.
         &[REPLCONF, b"version", b"9.0.0"],
     ];
-    for command in about {
+    let name: &[&[u8]] = &[b"CLIENT", b"SETNAME", Named::COPY];
+    let is_copy = node.replica.log_time().is_some() || node.settings.replica_priority() == 0;
+    for command in about.into_iter().chain(is_copy.then_some(name)) {
         wire.send(command)?;
         let answer = wire.line()?;
         if !answer.starts_with('+') {
             // As in Redis, this is no reason to give up: old sources know fewer options.
-            tracing::debug!("the source does not understand an option of REPLCONF: {answer}");
+            tracing::debug!("the source does not understand a part of the handshake: {answer}");
         }
     }
     Ok(())

@@ -125,6 +125,12 @@ async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> 
     if !knows_dialect {
         link.dialect = probe_dialect(link).await.map_err(Failure::Closed)?;
     }
+    if link.report.has_unknown_replicas() {
+        let clients = link.ask(&[b"CLIENT", b"LIST", b"TYPE", b"replica"]).await;
+        if let Reply::Text(clients) = clients.map_err(Failure::Closed)? {
+            link.report.read_replicas(&String::from_utf8_lossy(&clients));
+        }
+    }
     Ok(())
 }
 
@@ -191,10 +197,11 @@ fn greeting(address: &Address, questions: Questions, out: &mut BytesMut) -> Vec<
         encode(out, &[b"SELECT", address.database.to_string().as_bytes()]);
     }
     if questions == Questions::DialectAndIdentity {
-        names.extend(["COMMAND", "INFO", "INFO", "RAFT.CLUSTER"]);
+        names.extend(["COMMAND", "INFO", "INFO", "INFO", "RAFT.CLUSTER"]);
         encode(out, &[b"COMMAND", b"INFO", b"LOCK.ACQUIRE"]);
         encode(out, &[b"INFO", b"server"]);
         encode(out, &[b"INFO", b"memory"]);
+        encode(out, &[b"INFO", b"replication"]);
         // Holdfast answers this to every user.
         encode(out, &[b"RAFT.CLUSTER", b"IDENTIFY"]);
     }

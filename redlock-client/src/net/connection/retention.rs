@@ -1,42 +1,90 @@
 //! Whether a node keeps its locks: for how long it has lost none, and whether it can drop one.
 //!
-//! Invariant: an age is never greater than the true one. What a server does not say counts as zero, so
-//! the client then counts from its own connection.
+//! Invariant: an age is never greater than the true one, and comes from the server. A proxy keeps
+//! the client's connection while the servers behind it restart.
 
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::base::{BootInstant, locked};
-use crate::net::address::{Identity, NodeKind, ServerId};
+use crate::base::{BootInstant, Risk, locked};
+use crate::net::address::{Identity, NodeKind, RaftState, ServerId};
 use crate::net::protocol::Dialect;
+
+/// How CLIENT LIST shows a Holdfast replica that declines every failover, as during a migration.
+const COPY: &str = " name=holdfast-copy ";
 
 /// What a server has said in the handshake.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Report {
-    uptime: Duration,
+    uptime: Option<Duration>,
     native_age: Option<Duration>,
     classic_age: Option<Duration>,
-    has_memory_limit: bool,
-    has_eviction_policy: bool,
+    has_memory_limit: Option<bool>,
+    has_eviction_policy: Option<bool>,
+    /// The replicas in INFO that serve clients. A backup tool names no port.
+    listed_replicas: usize,
+    /// The replicas that can take over, if the server has counted them itself.
+    failover_replicas: Option<usize>,
+    is_replica: bool,
+    /// Whether it continues the history of another master.
+    has_taken_over: bool,
 }
 
 impl Report {
     /// Reads further lines of INFO or RAFT.CLUSTER IDENTIFY.
     pub(crate) fn read(&mut self, info: &str) {
         for (name, value) in info.lines().filter_map(|line| line.split_once(':')) {
-            let number = || value.parse::<u64>().unwrap_or(0);
+            let number = || value.parse::<u64>().ok();
             match name {
                 // It is the difference of two whole seconds, and so up to a second too great.
                 "uptime_in_seconds" => {
-                    self.uptime = Duration::from_secs(number().saturating_sub(1))
+                    self.uptime = number().map(|s| Duration::from_secs(s.saturating_sub(1)));
                 }
-                "native_locks_age_ms" => self.native_age = Some(Duration::from_millis(number())),
-                "classic_locks_age_ms" => self.classic_age = Some(Duration::from_millis(number())),
-                "maxmemory" => self.has_memory_limit = number() > 0,
-                "maxmemory_policy" => self.has_eviction_policy = value != "noeviction",
+                "native_locks_age_ms" => self.native_age = number().map(Duration::from_millis),
+                "classic_locks_age_ms" => self.classic_age = number().map(Duration::from_millis),
+                "maxmemory" => self.has_memory_limit = number().map(|bytes| bytes > 0),
+                "maxmemory_policy" => self.has_eviction_policy = Some(value != "noeviction"),
+                "failover_replicas" => self.failover_replicas = value.parse().ok(),
+                "role" => self.is_replica = value != "master",
+                "second_repl_offset" => self.has_taken_over = number().is_some(),
+                _ if name.starts_with("slave") && value.starts_with("ip=") => {
+                    self.listed_replicas += usize::from(!value.contains(",port=0,"));
+                }
                 _ => {}
             }
         }
+    }
+
+    /// Whether only CLIENT LIST can tell which replicas can take over.
+    pub(crate) fn has_unknown_replicas(&self) -> bool {
+        self.failover_replicas.is_none() && self.listed_replicas > 0
+    }
+
+    /// Reads the reply to `CLIENT LIST TYPE replica`.
+    pub(crate) fn read_replicas(&mut self, clients: &str) {
+        let copies = clients.lines().filter(|line| line.contains(COPY)).count();
+        self.failover_replicas = Some(self.listed_replicas.saturating_sub(copies));
+    }
+
+    fn age(&self, dialect: Dialect) -> Option<Duration> {
+        match dialect {
+            Dialect::Native => self.native_age.or(self.uptime),
+            Dialect::Plain => self.classic_age.or(self.uptime),
+        }
+    }
+
+    /// Why the server could drop a lock by itself.
+    fn own_risk(&self, dialect: Dialect) -> Option<Risk> {
+        match (dialect, self.has_memory_limit, self.has_eviction_policy) {
+            _ if self.age(dialect).is_none() => Some(Risk::UnknownAge),
+            (Dialect::Native, ..) | (_, Some(false), _) | (.., Some(false)) => None,
+            (_, Some(true), Some(true)) => Some(Risk::Eviction),
+            _ => Some(Risk::UnknownEviction),
+        }
+    }
+
+    fn has_replicas(&self) -> bool {
+        self.failover_replicas.unwrap_or(self.listed_replicas) > 0
     }
 }
 
@@ -46,11 +94,16 @@ pub(crate) struct Retention(Mutex<Option<Known>>);
 
 #[derive(Clone, Copy)]
 pub(crate) struct Known {
-    server: Option<ServerId>,
+    /// The server process, unless it was a replica.
+    master: Option<ServerId>,
     age: Duration,
     pub(crate) seen_at: BootInstant,
-    /// Whether a failover or an eviction can remove a held lock.
-    pub(crate) may_drop: bool,
+    /// When the client found that a replica had taken the place of the server that it knew.
+    pub(crate) failed_over_at: Option<BootInstant>,
+    /// Why it can drop a held lock at any time.
+    pub(crate) risk: Option<Risk>,
+    /// Whether this process had a replica whenever the client has asked.
+    is_replicated: bool,
 }
 
 impl Known {
@@ -62,6 +115,9 @@ impl Known {
 
 impl Retention {
     /// Records the server of a new main connection, before any request is written to it.
+    ///
+    /// A replica that attaches to a server which the client has known without one is no risk yet:
+    /// migrations and backups do that for a while. If it does take over, the client notices.
     pub(crate) fn note(
         &self,
         kind: NodeKind,
@@ -69,20 +125,26 @@ impl Retention {
         identity: Identity,
         report: Report,
     ) {
-        let (told, may_evict) = match dialect {
-            Dialect::Native => (report.native_age, false),
-            Dialect::Plain => {
-                (report.classic_age, report.has_memory_limit && report.has_eviction_policy)
-            }
-        };
-        // A Raft cluster can answer as Sentinels or a Redis Cluster do, but loses no write.
-        let may_drop = may_evict || kind.may_forget() && identity.cluster.is_none();
-        let (now, server) = (BootInstant::now(), identity.server);
+        let now = BootInstant::now();
+        let master = identity.server.filter(|_| !report.is_replica);
         let mut known = locked(&self.0);
-        let same_process = known.filter(|earlier| server.is_some() && earlier.server == server);
-        let counted = same_process.map(|earlier| earlier.age(now)).unwrap_or_default();
-        let age = told.unwrap_or(report.uptime).max(counted);
-        *known = Some(Known { server, age, seen_at: now, may_drop });
+        let same_process = known.filter(|earlier| master.is_some() && earlier.master == master);
+        // A Raft cluster can answer as Sentinels, a Redis Cluster or a master do, but loses no write.
+        let is_raft = identity.cluster.is_some() && identity.state != Some(RaftState::Off);
+        let is_replicated =
+            report.has_replicas() && same_process.is_none_or(|earlier| earlier.is_replicated);
+        let risk = match report.own_risk(dialect) {
+            own if is_raft => own,
+            _ if kind.may_forget() => Some(Risk::Failover),
+            own => own.or(is_replicated.then_some(Risk::Replica)),
+        };
+        let failed_over_at = match same_process {
+            Some(earlier) => earlier.failed_over_at,
+            None => (known.is_some() && report.has_taken_over && !is_raft).then_some(now),
+        };
+        let counted = same_process.map(|earlier| earlier.age(now));
+        let age = report.age(dialect).max(counted).unwrap_or_default();
+        *known = Some(Known { master, age, seen_at: now, failed_over_at, risk, is_replicated });
     }
 
     /// `None` until the node has answered.

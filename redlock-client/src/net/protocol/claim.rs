@@ -64,6 +64,9 @@ pub(crate) struct Claim {
     data: Mutex<Option<Bytes>>,
     /// For how long the nodes refuse other owners after this one has lost the lock.
     pub(crate) delay: Option<Duration>,
+    /// For how long such a lock can keep others out without a renewal. A node that may have lost
+    /// locks more recently than this does not count.
+    pub(crate) span: Duration,
     /// The parties that have arrived at a latch.
     pub(crate) parties: Vec<Bytes>,
     /// Set when a node refuses this claim because of another owner.
@@ -127,6 +130,7 @@ impl Claim {
             is_gathered: false,
             data: Mutex::new(None),
             delay: None,
+            span: Duration::ZERO,
             parties: Vec::new(),
             refused: None,
             kept_until: OnceLock::new(),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Mutex;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
@@ -20,6 +20,8 @@ struct Holder {
     until: BootInstant,
     /// The session's lease that decides instead of `until`; 0 if there is none.
     lease: u64,
+    /// For how long others stay out if it expires.
+    delay: Duration,
     data: Option<Bytes>,
     since: SystemTime,
 }
@@ -28,6 +30,8 @@ struct Holder {
 struct Table {
     /// The holders of each lock, in the order of their tokens.
     locks: HashMap<Bytes, Vec<Holder>>,
+    /// Until when each lock is closed, because a holder with a delay has expired.
+    delayed: HashMap<Bytes, BootInstant>,
     /// When each session's lease ends.
     leases: HashMap<u64, BootInstant>,
     /// The parties that have arrived at each latch.
@@ -44,7 +48,8 @@ impl Memory {
     pub(crate) fn remove(&self, key: &Bytes) -> bool {
         let mut table = locked(&self.0);
         table.expire(BootInstant::now());
-        table.locks.remove(key).is_some()
+        let was_delayed = table.delayed.remove(key).is_some();
+        table.locks.remove(key).is_some() || was_delayed
     }
 
     /// Carries out the request, which must be live.
@@ -94,14 +99,24 @@ impl Memory {
 
 impl Table {
     fn expire(&mut self, now: BootInstant) {
-        self.leases.retain(|_, until| *until > now);
-        self.locks.retain(|_, holders| {
-            holders.retain(|holder| match holder.lease {
-                0 => holder.until > now,
-                lease => self.leases.contains_key(&lease),
+        self.locks.retain(|key, holders| {
+            holders.retain(|holder| {
+                let end = match holder.lease {
+                    0 => Some(holder.until),
+                    lease => self.leases.get(&lease).copied(),
+                };
+                // A lease that is revoked releases its locks, so no delay follows.
+                let Some(end) = end else { return false };
+                if end <= now {
+                    let closed_until = self.delayed.entry(key.clone()).or_insert(end);
+                    *closed_until = end.after(holder.delay).max(*closed_until);
+                }
+                end > now
             });
             !holders.is_empty()
         });
+        self.leases.retain(|_, until| *until > now);
+        self.delayed.retain(|_, until| *until > now);
     }
 
     /// Gives, renews or ends a session's lease.
@@ -151,7 +166,9 @@ impl Table {
     /// Grants all keys of the claim under one token, or none.
     fn acquire(&mut self, claim: &Claim, until: BootInstant) -> Outcome {
         for key in &claim.keys {
-            if !is_free(self.holders(key), claim)? {
+            let is_holder = self.holders(key).iter().any(|holder| holder.owner == claim.owner);
+            let is_closed = self.delayed.contains_key(key) && !is_holder;
+            if is_closed || !is_free(self.holders(key), claim)? {
                 return Ok(Answer::Foreign);
             }
         }
@@ -168,7 +185,8 @@ impl Table {
         for key in &claim.keys {
             let holders = self.locks.entry(key.clone()).or_default();
             let (owner, mode, data) = (claim.owner.clone(), claim.mode, claim.data());
-            let holder = Holder { owner, mode, token, until, lease: 0, data, since };
+            let delay = claim.delay.unwrap_or_default();
+            let holder = Holder { owner, mode, token, until, lease: 0, delay, data, since };
             match holders.iter_mut().find(|holder| holder.owner == claim.owner) {
                 Some(before) => *before = holder,
                 None => holders.push(holder),

@@ -76,7 +76,7 @@ impl FakeNode {
                 native: false,
                 counter: 0,
                 tokens: HashMap::new(),
-                info: format!("run_id:{port:x}\r\nuptime_in_seconds:{YEAR_S}\r\n"),
+                info: format!("run_id:{port:x}\r\nuptime_in_seconds:{YEAR_S}\r\nmaxmemory:0\r\n"),
                 unblocked: HashSet::new(),
             })),
             tasks: Mutex::new(None),

@@ -12,14 +12,15 @@ use holdfast_engine::handler::Command;
 use crate::node::{Node, steady_us};
 use crate::route::{Answer, At, Call, ServerCommand};
 
-/// `RAFT.CLUSTER IDENTIFY`: `raft_state`, and after a login `run_id`, `raft_cluster_id` and the ages,
-/// in the format of INFO.
+/// `RAFT.CLUSTER IDENTIFY`: `raft_state`, and after a login `run_id`, `raft_cluster_id`, the ages and
+/// the risks, in the format of INFO.
 fn identify(call: &mut Call<'_>) -> Answer {
     let raft = call.node.replica.raft();
     let mut text = format!("raft_state:{}\r\n", raft.map_or("off", |raft| state_of(raft)));
     if call.session.authenticated || !call.node.acl.asks_password() {
         text += &format!("run_id:{}\r\n", call.node.run_id);
         text += &ages(call.node);
+        text += &risks(call.node);
         if let Some(raft) = raft.filter(|raft| raft.running().is_some()) {
             text += &format!("raft_cluster_id:{:016x}\r\n", raft.monitor.status().cluster);
         }
@@ -37,6 +38,18 @@ fn ages(node: &Node) -> String {
     };
     let ms = |age: Duration| i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
     format!("native_locks_age_ms:{}\r\nclassic_locks_age_ms:{}\r\n", ms(native), ms(classic))
+}
+
+/// What else could make the node lose a lock: the eviction of classic keys, and a failover.
+fn risks(node: &Node) -> String {
+    let (limit, policy) = (node.settings.maxmemory(), node.settings.maxmemory_policy().name());
+    let fed = node.backlog.status().map_or(Vec::new(), |status| status.replicas);
+    // A cluster fails over only to its members, which have every lock.
+    let replicas = match node.replica.raft() {
+        Some(_) => 0,
+        None => fed.iter().filter(|replica| replica.named.can_take_over()).count(),
+    };
+    format!("maxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\nfailover_replicas:{replicas}\r\n")
 }
 
 /// Only a node that is `serving` is sure to know the cluster's users.
