@@ -31,9 +31,14 @@ pub enum Buffer {
     Marks,
     /// The Lua interpreters between scripts, with compiled code and garbage.
     Lua,
+    /// Messages and invalidations that wait for the disk, or for clients to read them.
+    Messages,
     /// What running scripts have allocated so far.
     RunningScripts,
 }
+
+/// What [`Buffer::Messages`] takes beyond this counts toward `maxmemory`, because the number of clients has no such bound.
+pub const MESSAGES_BYTES_MAX: u64 = 64 << 20;
 
 const KINDS: usize = Buffer::RunningScripts as usize + 1;
 
@@ -87,7 +92,8 @@ impl Buffer {
 /// The size of all buffers together.
 #[must_use]
 pub fn total() -> u64 {
-    BYTES.iter().map(|bytes| bytes.load(Relaxed) as u64).sum()
+    let sizes = BYTES.each_ref().map(|bytes| bytes.load(Relaxed) as u64);
+    sizes.iter().sum::<u64>() - sizes[Buffer::Messages as usize].saturating_sub(MESSAGES_BYTES_MAX)
 }
 
 /// One owner's part of a buffer. It ends when this is dropped.

@@ -275,6 +275,8 @@ settings! {
         tracking_table_max_keys: usize = "tracking-table-max-keys",
         /// Bytes, 0 for no limit.
         maxmemory: u64 = "maxmemory",
+        /// Bytes, or a percentage of `maxmemory` if negative; 0 for no limit.
+        maxmemory_clients: i64 = "maxmemory-clients",
         /// What to evict.
         maxmemory_policy: EvictionPolicy = "maxmemory-policy",
         /// What to evict of `evictable-keys` under `noeviction`.
@@ -611,6 +613,19 @@ impl Settings {
             EvictionPolicy::NoEviction => self.evictable_keys_policy(),
             policy => policy,
         }
+    }
+
+    /// The bytes that all clients together may use, if `maxmemory-clients` sets a limit.
+    #[inline]
+    #[must_use]
+    pub fn clients_bytes_max(&self) -> Option<usize> {
+        /// As in Redis, so that a mistaken limit still lets an operator in.
+        const BYTES_MIN: u64 = 128 << 10;
+        let bytes = match self.maxmemory_clients() {
+            percent @ ..0 => self.maxmemory().saturating_mul(percent.unsigned_abs()) / 100,
+            bytes => bytes.unsigned_abs(),
+        };
+        (bytes > 0).then(|| usize::try_from(bytes.max(BYTES_MIN)).unwrap_or(usize::MAX))
     }
 
     /// The keys to which eviction is limited.

@@ -58,7 +58,8 @@ impl Value {
             // Bounds in the table keep numbers within 64 bits, signed or not.
             Self::Number(n) => *n as u64,
             Self::Word(n) => *n as u64,
-            Self::Percent(n) => u64::from(*n),
+            // It is negative, so that it differs from a size.
+            Self::Percent(n) => u64::from(*n).wrapping_neg(),
             Self::Events(flags) => u64::from(flags.bits()),
             _ => 0,
         }

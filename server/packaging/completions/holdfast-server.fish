@@ -63,6 +63,7 @@ complete --command holdfast-server --long-option maxclients --require-parameter 
 complete --command holdfast-server --long-option client-query-buffer-limit --require-parameter --description 'Maximum bytes of unparsed input per client'
 complete --command holdfast-server --long-option client-output-buffer-limit --require-parameter --description 'Limits for clients that do not read their replies'
 complete --command holdfast-server --long-option proto-max-bulk-len --require-parameter --description 'Maximum bytes of one argument, and so of a string value'
+complete --command holdfast-server --long-option maxmemory-clients --require-parameter --description 'Limit on the buffers of all clients together'
 complete --command holdfast-server --long-option notify-keyspace-events --require-parameter --description 'Keyspace events to publish, such as KEA'
 complete --command holdfast-server --long-option tracking-table-max-keys --require-parameter --description 'Maximum number of keys that CLIENT TRACKING remembers, 0 for no limit'
 complete --command holdfast-server --long-option aclfile --require-parameter --description 'File of '\''user'\'' lines that ACL LOAD reads and ACL SAVE writes'

@@ -14,10 +14,10 @@ _holdfast_server_options() {
         --disable-thp --shutdown-on-sigint --shutdown-on-sigterm --shutdown-timeout \
         --enable-protected-configs --enable-debug-command --requirepass --maxclients \
         --client-query-buffer-limit --client-output-buffer-limit --proto-max-bulk-len \
-        --notify-keyspace-events --tracking-table-max-keys --aclfile --acl-pubsub-default \
-        --acllog-max-len --maxmemory --maxmemory-policy --evictable-keys --evictable-keys-policy \
-        --maxmemory-samples --maxmemory-eviction-tenacity --lfu-log-factor --lfu-decay-time \
-        --active-expire-effort --hz --busy-reply-threshold --busy-reply-scope \
+        --maxmemory-clients --notify-keyspace-events --tracking-table-max-keys --aclfile \
+        --acl-pubsub-default --acllog-max-len --maxmemory --maxmemory-policy --evictable-keys \
+        --evictable-keys-policy --maxmemory-samples --maxmemory-eviction-tenacity --lfu-log-factor \
+        --lfu-decay-time --active-expire-effort --hz --busy-reply-threshold --busy-reply-scope \
         --lua-instruction-limit --lua-memory-limit --lock-quarantine --lock-quarantine-scope \
         --lock-token-floor --hash-max-listpack-entries --hash-max-listpack-value \
         --list-max-listpack-size --set-max-intset-entries --set-max-listpack-entries \

@@ -92,8 +92,31 @@ impl Output {
     /// Begins a new buffer if much of this one is unsent. One that holds many long replies is copied as it grows, and is
     /// not freed as they are sent.
     pub fn close_long_tail(&mut self) {
-        if self.tail.len() - self.written > TAIL_LEN_AIM {
+        if self.tail_len() > TAIL_LEN_AIM {
             self.close_tail();
+        }
+    }
+
+    /// The number of unsent bytes in the buffer that short replies are appended to.
+    #[inline]
+    #[must_use]
+    pub fn tail_len(&self) -> usize {
+        self.tail.len() - self.written
+    }
+
+    /// The bytes that this buffer has allocated beyond those.
+    #[inline]
+    #[must_use]
+    pub fn spare_len(&self) -> usize {
+        self.tail.capacity() - self.tail_len()
+    }
+
+    /// Moves its unsent bytes to the chunk that `copy` makes of them.
+    pub fn move_tail(&mut self, copy: impl FnOnce(&[u8]) -> Bytes) {
+        if self.tail_len() > 0 {
+            let chunk = copy(&self.tail[self.written..]);
+            self.reset_tail();
+            self.push_shared(chunk);
         }
     }
 

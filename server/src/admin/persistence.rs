@@ -148,7 +148,7 @@ fn waitaof(call: &mut Call<'_>) -> Answer {
     }
     // All writes of this client are before the journal's current end.
     let position = journal.appended();
-    let target = Target { position, stage: Stage::Durable, owed: position };
+    let target = Target { position, stage: Stage::Durable };
     let durable = journal.is_on() && journal.has_reached(target);
     let enough = replicas == 0 && i64::from(durable) >= local;
     if enough || call.in_transaction {

@@ -72,7 +72,8 @@ pub(super) fn open(node: &Arc<Node>) -> io::Result<()> {
     }
     let journal = &node.persist.journal;
     if is_synced(&node.settings) && journal.is_on() {
-        while keyspace.has_feeds() && journal.target(ANY_RECORD, 0).is_some() {
+        while keyspace.has_feeds() && journal.target(ANY_RECORD).is_some() && !journal.is_failing()
+        {
             std::thread::sleep(STEP);
         }
         if journal.failure().is_none() {

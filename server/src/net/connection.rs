@@ -4,11 +4,14 @@
 //! `waits` has the commands that wait, `feed` serves replicas, and `io` reads and writes. `confirm` holds back the
 //! confirmations of subscriptions. `presence` decides what becomes of the commands of a client that leaves, from its
 //! `signs`. `departure` carries that out, and `ending` closes the socket. `jobs` decides when a popped job is delivered.
+//! `disk` runs commands while the journal is behind or fails, and `eviction` closes clients to free memory.
 
 mod cluster;
 mod confirm;
 mod departure;
+mod disk;
 mod ending;
+pub(super) mod eviction;
 mod feed;
 mod io;
 mod jobs;

@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::balance::Balance;
+use super::connection::eviction::limit_clients;
 use super::excess::Excess;
 use super::workers::Workers;
 use crate::admin::sentinel;
@@ -106,6 +107,10 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
             maintain_files(&node, &deletions);
             tidy(&node);
             node.clients.measure_buffers();
+            if node.settings.clients_bytes_max().is_some() {
+                // The limit may be new, and idle clients do not count themselves.
+                node.clients.all().iter().for_each(|client| limit_clients(&node, client));
+            }
             clock::correct_dates(&node);
             clock::record_expiries(&node, &mut expired);
             clock_watch.look(&node);

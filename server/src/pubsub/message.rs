@@ -3,8 +3,9 @@
 use std::sync::OnceLock;
 
 use bytes::Bytes;
+use holdfast_alloc::buffers::Buffer;
 use holdfast_engine::Reply;
-use holdfast_resp::{Protocol, encode_into};
+use holdfast_resp::{Protocol, SHARED_LEN_MIN, encode_into};
 
 use super::name::Name;
 
@@ -110,10 +111,28 @@ impl PushMessage {
             Protocol::Resp2 => (&self.resp2, self.reply_resp2.as_ref().unwrap_or(&self.reply)),
             Protocol::Resp3 => (&self.resp3, &self.reply),
         };
-        cell.get_or_init(|| {
-            let mut bytes = Vec::new();
-            encode_into(reply, protocol, &mut bytes);
-            bytes.into()
-        })
+        cell.get_or_init(|| encode_push(reply, protocol))
     }
+}
+
+/// Encodes a push. A long one is shared by the outputs of its receivers, and is a part of [`Buffer::Messages`] until the
+/// last of them has sent it.
+#[must_use]
+pub fn encode_push(reply: &Reply, protocol: Protocol) -> Bytes {
+    /// More than the header and the line end of an item.
+    const FRAME_LEN_MAX: usize = 24;
+    let len_of = |item: &Reply| match item {
+        Reply::Bulk(bytes) => FRAME_LEN_MAX + bytes.len(),
+        _ => FRAME_LEN_MAX,
+    };
+    // Otherwise the line end after a long payload would double the capacity.
+    let mut bytes = Vec::with_capacity(match reply {
+        Reply::Push(items) => items.iter().map(len_of).sum(),
+        _ => 0,
+    });
+    encode_into(reply, protocol, &mut bytes);
+    if bytes.len() < SHARED_LEN_MIN {
+        return bytes.into();
+    }
+    Bytes::from_owner(Buffer::Messages.vec(|| bytes))
 }

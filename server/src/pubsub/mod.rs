@@ -15,7 +15,7 @@ mod subscriptions;
 mod topic;
 
 pub use confirmations::Confirmations;
-pub use message::{Carrier, PushMessage};
+pub use message::{Carrier, PushMessage, encode_push};
 pub use name::Name;
 pub use registry::Registry;
 pub use subscriptions::{Left, Subscriptions};

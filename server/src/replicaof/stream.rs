@@ -27,6 +27,8 @@ use crate::session::Sender;
 const ACK_EVERY: Duration = Duration::from_secs(1);
 /// Commands to apply before REPLICAOF can end the replication.
 const COMMANDS_PER_TURN: usize = 1024;
+/// For how long changes wait at a time while the journal is behind.
+const DISK_PAUSE: Duration = Duration::from_millis(2);
 /// Maximum difference between the clocks of two servers.
 const CLOCKS_DIFFER_MAX_MS: i64 = 60_000;
 
@@ -197,6 +199,11 @@ impl Stream {
         if let Some(error) = node.refusal(Sender::Source) {
             // The disk fails, for example. The position stays, so nothing is lost.
             return Err(Failure::Lost(format!("changes are refused here: {error}")));
+        }
+        if node.persist.journal.is_congested() {
+            // The source keeps the changes meanwhile, and still gets acknowledgements.
+            std::thread::sleep(DISK_PAUSE);
+            return Ok(false);
         }
         self.applier.begin(node, self.time);
         let mut all = Ok(false);

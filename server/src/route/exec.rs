@@ -314,7 +314,7 @@ pub fn run(
         .now_or_never()
         .unwrap_or_else(|| Reply::error(Refusal::Unknown.into()));
     scratch.tally.changes(&mut scratch.effects);
-    deliver::deliver(node, &mut scratch.effects, tracked);
+    deliver::deliver_after(node, &mut scratch.effects, tracked, session.seen.max(scratch.seen));
     scratch.tally.flush(node);
     reply
 }

@@ -145,9 +145,9 @@ fn goes_straight_to_engine(node: &Node, session: &Session, entry: &CommandEntry)
 #[inline(always)]
 fn send_reply(node: &Node, session: &Session, reply: &Reply, out: &mut Output) {
     send(node, session, reply, out);
-    if session.client.has_pushes() {
-        // A message that the command itself caused comes right after its reply.
-        session.client.take_pushes(|bytes| out.push(&bytes));
+    // A message that the command itself caused comes right after its reply. But no reply waits with one for a full disk.
+    if session.client.has_pushes() && !node.persist.journal.is_failing() {
+        session.client.take_pushes(out);
     }
 }
 
@@ -160,8 +160,15 @@ fn answer_and_send(
     scratch: &mut Scratch,
     out: &mut Output,
 ) -> Flow {
+    let was_listener = session.is_listener();
     match answer(node, session, entry, args, scratch) {
-        Answer::Reply(reply) => send_reply(node, session, &reply, out),
+        Answer::Reply(reply) => {
+            if was_listener && !session.is_listener() {
+                // After RESET, a client would take a message for the reply to its next command.
+                session.client.take_pushes(out);
+            }
+            send_reply(node, session, &reply, out);
+        }
         Answer::Attributed(attributes, reply) => {
             encode_attributes(&attributes, session.protocol, out);
             send(node, session, &reply, out);
@@ -173,7 +180,7 @@ fn answer_and_send(
         }
         Answer::Subscribed(confirmations) => confirm(node, session, &confirmations, out),
         Answer::Unsubscribed(confirmations) => {
-            session.client.take_pushes(|bytes| out.push(&bytes));
+            session.client.take_pushes(out);
             confirm(node, session, &confirmations, out);
         }
         Answer::Wait(waiting) => return Flow::Wait(Box::new(waiting)),
@@ -385,8 +392,9 @@ fn run_in_engine(
     let live = Live::new(node).by(caller).tracked(tracked).sent_by(session.sender);
     node.replica.engine.run_then((row, args), context, &live, effects, |reply, lookups, effects| {
         tally.lookups(lookups.hits, lookups.misses);
-        // An error may have a cause beyond the keys, such as the memory that other changes take.
-        *seen = if reply.is_error() { ANY_RECORD } else { live.last_record(&lookups).max(*seen) };
+        // An error may have a cause beyond the keys, such as the memory that other changes take. But a full disk must not hold it back.
+        let may_show_more = reply.is_error() && !node.persist.journal.is_failing();
+        *seen = if may_show_more { ANY_RECORD } else { live.last_record(&lookups).max(*seen) };
         if lookups.overdue {
             deliver::expire_met(node, session.db, row, args, effects);
         }

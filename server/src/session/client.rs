@@ -1,6 +1,5 @@
 //! What other tasks see of a client and do to it.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, AtomicUsize};
@@ -9,12 +8,14 @@ use std::task::Context;
 use atomic_waker::AtomicWaker;
 use bytes::Bytes;
 use holdfast_engine::Reply;
-use holdfast_resp::{Protocol, encode_into};
+use holdfast_resp::{Output, Protocol};
+use holdfast_store::journal::Journal;
 use parking_lot::Mutex;
 
 use super::counts::Counts;
+use super::outbox::{Outbox, Overflow};
 use crate::acl::{Login, Users};
-use crate::pubsub::{PushMessage, PushSink};
+use crate::pubsub::{PushMessage, PushSink, encode_push};
 
 /// How a client is to be disconnected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +65,7 @@ pub struct Shown {
     pub query_buffer_len: AtomicUsize,
     pub query_buffer_free: AtomicUsize,
     pub output_len: AtomicUsize,
+    pub output_free: AtomicUsize,
     /// Time of the last command, monotonic microseconds.
     pub last_used_us: AtomicU64,
     /// Id of the last command's row, plus one.
@@ -97,15 +99,6 @@ pub struct Names {
     pub lib_ver: Vec<u8>,
 }
 
-/// Messages that wait to be sent to a client, outside the order of its replies.
-#[derive(Debug, Default)]
-struct Outbox {
-    chunks: VecDeque<Bytes>,
-    len_bytes: usize,
-    /// New messages are dropped: the connection has ended, or the limit was exceeded.
-    closed: bool,
-}
-
 /// A connected client, shared with other tasks.
 #[derive(Debug)]
 pub struct Client {
@@ -126,8 +119,8 @@ pub struct Client {
     names: Mutex<Names>,
     /// The name of its user, none for `default`, and how it has logged in.
     user: Mutex<(Option<Arc<[u8]>>, Login)>,
-    outbox: Mutex<Outbox>,
-    outbox_used: AtomicBool,
+    /// The messages that wait to be sent to it.
+    pub outbox: Outbox,
     /// Whether its messages must wait for the reply of the command that is being run for it.
     holds_pushes: AtomicBool,
     killed: AtomicU8,
@@ -139,8 +132,6 @@ pub struct Client {
     changes_users: AtomicBool,
     unblock: Mutex<Option<Unblock>>,
     protocol_is_3: AtomicBool,
-    /// Limit on the bytes of waiting messages; 0 for none. From client-output-buffer-limit pubsub.
-    pub push_limit_bytes: AtomicUsize,
     waker: AtomicWaker,
     /// `None` unless it is in a registry.
     share: Mutex<Option<Share>>,
@@ -177,8 +168,7 @@ impl Client {
             shown: Shown::default(),
             names: Mutex::default(),
             user: Mutex::default(),
-            outbox: Mutex::default(),
-            outbox_used: AtomicBool::new(false),
+            outbox: Outbox::default(),
             holds_pushes: AtomicBool::new(false),
             killed: AtomicU8::new(0),
             to_release: AtomicBool::new(false),
@@ -187,7 +177,6 @@ impl Client {
             changes_users: AtomicBool::new(false),
             unblock: Mutex::new(None),
             protocol_is_3: AtomicBool::new(false),
-            push_limit_bytes: AtomicUsize::new(0),
             waker: AtomicWaker::new(),
             share: Mutex::new(None),
         };
@@ -210,7 +199,7 @@ impl Client {
     }
 
     /// Must follow each change of a state that is counted.
-    pub(super) fn recount(&self) {
+    pub(crate) fn recount(&self) {
         let mut share = self.share.lock();
         let Some(Share { totals, counted }) = &mut *share else { return };
         let (waits, watched_keys) = (self.waits(), self.shown.watches.load(Relaxed));
@@ -223,6 +212,7 @@ impl Client {
                 subscribers: (self.shown.subscriptions() > 0).into(),
                 watching: (watched_keys > 0).into(),
                 watched_keys,
+                memory: self.memory(),
             },
         };
         totals.replace(&std::mem::replace(counted, counts), &counts);
@@ -235,6 +225,7 @@ impl Client {
         shown.query_buffer_len.load(Relaxed)
             + shown.query_buffer_free.load(Relaxed)
             + shown.output_len.load(Relaxed)
+            + shown.output_free.load(Relaxed)
             + self.pushes_len()
             + shown.multi_mem.load(Relaxed)
             + size_of::<Self>()
@@ -348,33 +339,22 @@ impl Client {
         self.waker.wake();
     }
 
-    /// Queues encoded bytes to be sent outside the order of replies. Disconnects the client if the
-    /// waiting bytes exceed its limit.
-    pub fn push_bytes(&self, bytes: Bytes) {
-        let mut outbox = self.outbox.lock();
-        if outbox.closed {
-            return;
+    /// Queues an encoded message, which may tell of the records that this thread has announced.
+    fn push_bytes(&self, bytes: Bytes) {
+        self.push_after(bytes, Journal::announced());
+    }
+
+    /// Disconnects the client if its messages exceed their limit.
+    fn push_after(&self, bytes: Bytes, position: u64) {
+        match self.outbox.push(bytes, position) {
+            Ok(()) => self.waker.wake(),
+            Err(Overflow) => self.kill(Kill::Now),
         }
-        outbox.len_bytes += bytes.len();
-        let limit = self.push_limit_bytes.load(Relaxed);
-        if limit > 0 && outbox.len_bytes > limit {
-            outbox.closed = true;
-            outbox.chunks.clear();
-            drop(outbox);
-            self.kill(Kill::Now);
-            return;
-        }
-        outbox.chunks.push_back(bytes);
-        self.outbox_used.store(true, Release);
-        drop(outbox);
-        self.waker.wake();
     }
 
     /// Queues a reply to be sent outside the order of replies (MONITOR's lines).
     pub fn push_reply(&self, reply: &Reply) {
-        let mut out = Vec::new();
-        encode_into(reply, self.protocol(), &mut out);
-        self.push_bytes(out.into());
+        self.push_after(encode_push(reply, self.protocol()), 0);
     }
 
     /// Queues an invalidation. A RESP2 client gets it only if the tracking client redirects to it
@@ -401,30 +381,25 @@ impl Client {
         self.shown.sub.load(Relaxed) + self.shown.psub.load(Relaxed) > 0
     }
 
-    /// Takes the messages that wait.
-    pub fn take_pushes(&self, mut each: impl FnMut(Bytes)) {
-        if !self.has_pushes() {
-            return;
-        }
-        let mut outbox = self.outbox.lock();
-        self.outbox_used.store(false, Release);
-        outbox.len_bytes = 0;
-        for chunk in outbox.chunks.drain(..) {
-            each(chunk);
+    /// Moves all messages to `output`, which must then wait for [`Outbox::taken_position`].
+    #[inline]
+    pub fn take_pushes(&self, output: &mut Output) {
+        if self.has_pushes() {
+            self.outbox.take(u64::MAX, output);
         }
     }
 
     /// Bytes of messages that wait.
     #[must_use]
     pub fn pushes_len(&self) -> usize {
-        self.outbox.lock().len_bytes
+        self.outbox.queued_len()
     }
 
     /// Whether messages wait to be sent now.
     #[inline]
     #[must_use]
     pub fn has_pushes(&self) -> bool {
-        self.outbox_used.load(Acquire) && !self.holds_pushes.load(Acquire)
+        self.outbox.has_messages() && !self.holds_pushes.load(Acquire)
     }
 
     /// Holds messages back, or sends them on. In a cluster the command of a blocked client may
@@ -433,13 +408,6 @@ impl Client {
         if self.holds_pushes.swap(hold, AcqRel) && !hold {
             self.waker.wake();
         }
-    }
-
-    /// Drops all waiting messages and all later ones.
-    pub fn close_outbox(&self) {
-        let mut outbox = self.outbox.lock();
-        outbox.closed = true;
-        outbox.chunks.clear();
     }
 
     /// Marks it as blocked. Drops an earlier result that came too late.

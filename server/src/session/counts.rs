@@ -18,12 +18,14 @@ pub struct Counts<T = usize> {
     pub watching: T,
     /// The keys that these watch.
     pub watched_keys: T,
+    /// The bytes that the clients use. It is current only while `maxmemory-clients` is set.
+    pub memory: T,
 }
 
 impl<T> Counts<T> {
-    fn each(&self) -> [&T; 6] {
-        let Self { connected, waiting, timed, subscribers, watching, watched_keys } = self;
-        [connected, waiting, timed, subscribers, watching, watched_keys]
+    fn each(&self) -> [&T; 7] {
+        let Self { connected, waiting, timed, subscribers, watching, watched_keys, memory } = self;
+        [connected, waiting, timed, subscribers, watching, watched_keys, memory]
     }
 }
 
@@ -38,9 +40,9 @@ impl Counts<AtomicUsize> {
     }
 
     pub(super) fn load(&self) -> Counts {
-        let [connected, waiting, timed, subscribers, watching, watched_keys] =
+        let [connected, waiting, timed, subscribers, watching, watched_keys, memory] =
             self.each().map(|total| total.load(Relaxed));
-        Counts { connected, waiting, timed, subscribers, watching, watched_keys }
+        Counts { connected, waiting, timed, subscribers, watching, watched_keys, memory }
     }
 }
 

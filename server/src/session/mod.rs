@@ -6,6 +6,7 @@
 pub mod client;
 pub mod counts;
 pub mod ids;
+pub mod outbox;
 pub mod registry;
 pub mod relay;
 pub mod tracking;
@@ -264,6 +265,13 @@ impl Session {
     #[must_use]
     pub fn is_subscriber(&self) -> bool {
         !self.subscriptions.is_empty()
+    }
+
+    /// Whether it gets messages, invalidations or the lines of MONITOR.
+    #[inline]
+    #[must_use]
+    pub fn is_listener(&self) -> bool {
+        self.is_subscriber() || self.tracking.is_some() || self.monitor
     }
 
     /// Whether only the subscriber commands are allowed: with a subscription in RESP2.

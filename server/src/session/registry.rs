@@ -1,5 +1,6 @@
 //! The connected clients, by id.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -21,6 +22,8 @@ pub struct Registry {
     last_id: AtomicU64,
     counts: Arc<Counts<AtomicUsize>>,
     buffers: Mutex<Buffers>,
+    /// Locked while a thread evicts clients.
+    eviction: Mutex<()>,
 }
 
 impl Registry {
@@ -66,6 +69,31 @@ impl Registry {
             all.output_max = all.output_max.max(client.shown.output_len.load(Relaxed));
         });
         *self.buffers.lock() = all;
+    }
+
+    /// Disconnects the clients that use the most memory, until all together use at most `bytes_max`. Returns how many.
+    pub fn evict(&self, bytes_max: usize) -> u64 {
+        let is_over = || self.counts.memory.load(Relaxed) > bytes_max;
+        let Some(_eviction) = is_over().then(|| self.eviction.try_lock()).flatten() else {
+            return 0;
+        };
+        let mut clients = self.all();
+        clients.iter().for_each(|client| client.recount());
+        clients.retain(|client| {
+            !client.shown.no_evict.load(Relaxed) && !client.shown.replica.load(Relaxed)
+        });
+        clients.sort_by_cached_key(|client| Reverse(client.memory()));
+        let mut count = 0;
+        for client in clients.iter().take_while(|_| is_over()) {
+            let (id, bytes) = (client.id, client.memory());
+            tracing::warn!(
+                client = id,
+                "client closed by 'maxmemory-clients': it uses {bytes} bytes"
+            );
+            client.kill(Kill::Now);
+            count += 1;
+        }
+        count
     }
 
     /// Number of clients.

@@ -5,6 +5,7 @@
 mod acl;
 mod admin_port;
 mod checklist;
+mod client_eviction;
 mod container;
 mod dates;
 mod defaults;

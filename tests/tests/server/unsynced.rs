@@ -1,4 +1,4 @@
-//! While a sync is held up, nobody learns of its changes, and whoever looks at other keys is answered.
+//! While a sync is held up or the disk is full, nobody learns of the changes that wait, and whoever looks at other keys is answered.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -7,7 +7,7 @@ use holdfast_tests::client::{Client, Received, encode};
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::slow_disk;
-use holdfast_tests::wait::{TIME_LIMIT, wait_until};
+use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
 use holdfast_tests::wire::Protocol;
 
 /// Long enough for a wrong reply to arrive. On a slow machine the tests only get weaker.
@@ -51,6 +51,19 @@ impl Subject {
         let client = self.send(lines);
         wait_until("the change is written", || std::fs::read(&log).unwrap() != before);
         client
+    }
+
+    /// Runs changes that the disk has no room for. `None` if this machine cannot limit files.
+    fn overfill(&self, lines: &str) -> Option<Client> {
+        // The limit must leave room for the server's log.
+        self.server.client().cmd(&["SET", "padding", &"x".repeat(100_000)]);
+        self.server.limit_files("50000").then(|| {
+            let client = self.send(lines);
+            self.server.wait_logged("Error writing to the journal");
+            let mut other = self.server.client();
+            wait_until("it fails", || other.info("persistence", "aof_last_write_status") == "err");
+            client
+        })
     }
 
     /// None of the clients may hear anything before the sync ends, and each must afterwards.
@@ -165,4 +178,175 @@ fn no_message_invalidation_or_job_tells_of_a_change_before_its_sync() {
         clients.push((change, subject.hold_up(change)));
         subject.assert_wait(clients);
     }
+}
+
+#[test]
+fn a_full_disk_hides_the_changes_that_it_lacks_and_nothing_else() {
+    let subject = Subject::start();
+    subject.run("MSET order unpaid other v");
+    let mut concerned = subject.run("SUBSCRIBE __keyspace@0__:order");
+    let mut unconcerned = subject.run("SUBSCRIBE news");
+    let mut tracking = subject.server.client();
+    tracking.hello(Protocol::Resp3);
+    assert!(tracking.line("CLIENT TRACKING on").is_ok());
+    tracking.line("GET order");
+    let Some(_writer) = subject.overfill("SET order paid") else { return };
+    let mut reader = subject.server.client();
+    for look in [
+        "GET order",
+        "MGET other order",
+        "LLEN order",
+        "SCAN 0",
+        "MEMORY USAGE order",
+        "EVAL return(redis.call('get','order')) 0",
+        "SET other w",
+    ] {
+        assert!(reader.line(look).is_error("MISCONF"), "{look}");
+    }
+    assert!(reader.line("MULTI").is_ok());
+    assert_eq!(reader.line("GET order").text(), "QUEUED");
+    assert!(reader.line("EXEC").is_error("MISCONF"));
+    let mut pipeline = subject.send("GET other; GET order; LLEN other; PING");
+    assert_eq!(pipeline.read().text(), "v");
+    assert!(pipeline.read().is_error("MISCONF"));
+    assert!(pipeline.read().is_error("WRONGTYPE"));
+    assert_eq!(pipeline.read().text(), "PONG");
+    subject.run("INFO; CONFIG SET maxclients 100; CLIENT LIST; XREAD BLOCK 1 STREAMS absent $");
+    subject.run("PUBLISH news first; MULTI; PUBLISH news second; EXEC");
+    assert_eq!(unconcerned.read().texts()[2], "first");
+    assert_eq!(unconcerned.read().texts()[2], "second");
+    assert_eq!(concerned.line("PING").texts()[0], "pong");
+    assert_eq!(tracking.line("GET other").text(), "v");
+    for client in [&mut concerned, &mut tracking] {
+        assert!(matches!(client.receive(SILENCE), Received::Nothing));
+    }
+    assert!(subject.server.limit_files("unlimited"));
+    assert_eq!(concerned.read().texts()[2], "set");
+    assert_eq!(tracking.read().elements()[0].text(), "invalidate");
+    wait_until("the change is shown", || reader.line("GET order").text() == "paid");
+}
+
+#[test]
+fn a_flush_that_a_full_disk_lacks_hides_all_keys_but_not_the_server() {
+    let subject = Subject::start();
+    subject.run("SET k v");
+    let Some(_writer) = subject.overfill("FLUSHDB") else { return };
+    assert!(subject.server.client().line("GET k").is_error("MISCONF"));
+    subject.run("PING; SELECT 1; INFO");
+}
+
+#[test]
+fn a_replica_gets_no_change_that_a_full_disk_lacks() {
+    let subject = Subject::start();
+    subject.run("SET order unpaid");
+    let port = subject.server.addr().port().to_string();
+    let replica = Server::start(Kind::Ours, &["--replicaof", "127.0.0.1", &port]);
+    let shows = |value| replica.client().line("GET order").text() == value;
+    wait_until("the replica has the data", || shows("unpaid"));
+    let Some(_writer) = subject.overfill("SET order paid") else { return };
+    assert!(!is_true_within(SILENCE, || shows("paid")));
+    assert!(subject.server.limit_files("unlimited"));
+    wait_until("the replica has the change", || shows("paid"));
+}
+
+#[test]
+fn reset_follows_the_messages_before_it_and_their_syncs() {
+    let subject = Subject::start();
+    let mut subscriber = subject.run("SUBSCRIBE channel");
+    let mut monitor = subject.run("MONITOR");
+    let mut wait_until_run = |word| while !monitor.read().text().contains(word) {};
+    let mut first = subject.hold_up("SET k 1; PUBLISH channel first");
+    wait_until_run("first");
+    std::thread::sleep(SILENCE);
+    let mut second = subject.send("SET k 2; PUBLISH channel second");
+    wait_until_run("second");
+    subscriber.send(&["RESET"]).unwrap();
+    // The first sync has taken longer than this by now. So it ends, and the second one is held up instead.
+    std::thread::sleep(2 * SILENCE);
+    slow_disk::set_delay(subject.disk.dir(), 300);
+    assert!(first.read().is_ok());
+    slow_disk::stall(subject.disk.dir());
+    let mut heard = Vec::new();
+    while let Received::Reply(reply) = subscriber.receive(SILENCE) {
+        heard.push(reply);
+    }
+    if heard.len() > 1 {
+        assert!(matches!(second.receive(TIME_LIMIT), Received::Reply(_)), "unsynced: {heard:?}");
+    }
+    slow_disk::set_delay(subject.disk.dir(), 0);
+    heard.resize_with(3, || subscriber.read());
+    assert_eq!(heard[0].texts()[2], "first");
+    assert_eq!(heard[1].texts()[2], "second");
+    assert_eq!(heard[2].text(), "RESET");
+}
+
+#[test]
+fn messages_that_wait_for_a_sync_count_towards_no_limit_of_their_reader() {
+    let subject = Subject::start();
+    let mut subscribers = [subject.run("SUBSCRIBE channel"), subject.run("SUBSCRIBE channel")];
+    let mut monitor = subject.run("MONITOR");
+    let _writer = subject.hold_up("SET k v; PUBLISH channel first");
+    while !monitor.read().text().contains("first") {}
+    drop(monitor);
+    // This one's connection waits for the sync too.
+    subscribers[1].send(&["PING"]).unwrap();
+    let (mut publisher, payload) = (subject.server.client(), "x".repeat(100_000));
+    let mut count = 0;
+    // Beyond 64 MiB the publisher waits.
+    loop {
+        publisher.send(&["PUBLISH", "channel", &payload]).unwrap();
+        count += 1;
+        match publisher.receive(if count < 670 { TIME_LIMIT } else { SILENCE }) {
+            Received::Reply(reply) => assert_eq!(reply.int(), 2, "message {count}"),
+            _ => break,
+        }
+        assert!(count < 700, "the messages have no bound");
+    }
+    slow_disk::set_delay(subject.disk.dir(), 0);
+    assert_eq!(publisher.read().int(), 2);
+    for subscriber in &mut subscribers {
+        let mut left = count;
+        while left > 0 {
+            left -= usize::from(subscriber.read().texts().last() == Some(&payload));
+        }
+    }
+}
+
+#[test]
+fn a_subscriber_that_does_not_read_its_synced_messages_is_closed_and_logged() {
+    let subject = Subject::start();
+    let mut writer = subject.server.client();
+    writer.cmd(&["CONFIG", "SET", "client-output-buffer-limit", "pubsub 1mb 0 0"]);
+    let _subscriber = subject.run("SUBSCRIBE channel");
+    let script = "redis.call('incr', 'n') return redis.call('publish', 'channel', ARGV[1])";
+    let payload = "x".repeat(500_000);
+    assert!((0..60).any(|_| writer.cmd(&["EVAL", script, "0", &payload]).int() == 0));
+    subject.server.wait_logged("output buffer limits");
+    assert_eq!(writer.info("stats", "client_output_buffer_limit_disconnections"), "1");
+}
+
+#[test]
+fn writers_wait_while_much_waits_for_a_sync() {
+    const WRITERS: usize = 100;
+    let subject = Subject::start();
+    subject.run("SET other v");
+    let _first = subject.hold_up("SET k v");
+    let value = "x".repeat(1_000_000);
+    let writers = (0..WRITERS).map(|key| {
+        let mut writer = subject.server.client();
+        writer.send(&["SET", &key.to_string(), &value]).unwrap();
+        writer
+    });
+    let mut writers: Vec<Client> = writers.collect();
+    std::thread::sleep(SILENCE);
+    subject.run("GET other; PING");
+    // The figures are of now, although the reply waits.
+    let mut observer = subject.send("INFO memory");
+    std::thread::sleep(SILENCE);
+    slow_disk::set_delay(subject.disk.dir(), 0);
+    let info = observer.read().text();
+    let buffer = info.lines().find_map(|line| line.strip_prefix("mem_aof_buffer:")).unwrap();
+    assert!(buffer.parse::<u64>().unwrap() <= 64 << 20, "{buffer}");
+    writers.iter_mut().for_each(|writer| assert!(writer.read().is_ok()));
+    assert_eq!(observer.line("DBSIZE").int(), WRITERS as i64 + 2);
 }

@@ -210,8 +210,11 @@ pub(super) const CLIENTS: &[Directive] = &[
         "Maximum bytes of one argument, and so of a string value. In a cluster, APPEND, \
              SETRANGE and SETBIT keep to the default instead.",
     ),
-    Directive::special("maxmemory-clients", Kind::SizeOrPercent, "0")
-        .inert("each client is bounded by its own buffer limits; clients are not evicted"),
+    Directive::special("maxmemory-clients", Kind::SizeOrPercent, "0").example("10%").about(
+        "Limit on the buffers of all clients together. In bytes or as a percentage of maxmemory; \
+             0 for none. Beyond it the largest clients are disconnected, except replicas and \
+             those with CLIENT NO-EVICT.",
+    ),
     Directive::special("notify-keyspace-events", Kind::Events, "").shared().common().about(
         "Keyspace events to publish, such as KEA. K (by key) or E (by event), with classes: \
              g generic, $ strings, l lists, s sets, h hashes, z sorted sets, t streams, x \

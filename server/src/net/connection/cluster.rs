@@ -262,7 +262,7 @@ impl ReplicatedExecutor {
     ) -> Submitted<Wait> {
         self.caught_up = false;
         // What was delivered since the connection last looked comes before the reply.
-        parts.session.client.take_pushes(|bytes| parts.output.push(&bytes));
+        parts.session.client.take_pushes(parts.output);
         if cluster::reads_no_data(entry) {
             match self.cluster.home().timekeeper.time() {
                 Some(now) => parts.scratch.tally.set_now(now),
@@ -292,7 +292,7 @@ impl ReplicatedExecutor {
             self.old_messages.note_write();
         }
         if !state.is_busy() {
-            session.client.take_pushes(|bytes| output.push(&bytes));
+            session.client.take_pushes(output);
         }
         if kind != Kind::Exec && node.monitors.any() {
             node.monitors.show_client(node.date(), session, entry.row, args);

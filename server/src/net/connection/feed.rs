@@ -54,7 +54,10 @@ impl Connection {
                     self.output.push_copy(answer.as_bytes());
                 }
                 match self.with_signs_of_life(file.0).await? {
-                    Ok(file) => self.send_file(file).await?,
+                    Ok(file) => {
+                        self.wait_for_all_records().await?;
+                        self.send_file(file).await?;
+                    }
                     Err(error) => {
                         tracing::warn!("a replica gets no snapshot: {error}");
                         self.reply(&Reply::error(error));
@@ -82,10 +85,8 @@ impl Connection {
             }
             if kept_len == 0 {
                 kept_len = node.backlog.unsent_len(client);
-                if let Some(target) =
-                    node.persist.journal.target(ANY_RECORD, 0).filter(|_| kept_len > 0)
-                {
-                    self.wait_for_disk(target).await?;
+                if kept_len > 0 {
+                    self.wait_for_all_records().await?;
                 }
             }
             part.clear();
@@ -111,6 +112,19 @@ impl Connection {
             self.output.push_copy(&part);
             self.send_part().await?;
         }
+    }
+
+    /// Waits until the journal has all changes so far. If the disk fails, the replica must come back for them later.
+    async fn wait_for_all_records(&mut self) -> Result<(), End> {
+        if let Some(target) = self.node.persist.journal.target(ANY_RECORD)
+            && let Some(reason) = self.wait_for_disk(target).await?
+        {
+            tracing::warn!(
+                "a replica is disconnected, because the journal cannot be written: {reason}"
+            );
+            return Err(End::Gone);
+        }
+        Ok(())
     }
 
     /// Waits for `work`, and meanwhile sends empty lines, which replicas skip.

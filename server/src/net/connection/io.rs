@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -14,6 +14,7 @@ use holdfast_resp::{ArgRoom, Batch, Output};
 use tokio::io::AsyncWrite;
 use tokio::time::{Instant, Sleep};
 
+use super::eviction::limit_clients;
 use super::jobs::Sign;
 use super::signs::Departure;
 use super::state::{Connection, End, Event, LARGE_LEN_MIN, READ_LEN};
@@ -117,23 +118,21 @@ impl Connection {
         Poll::Pending
     }
 
-    /// Moves the messages that wait to the output. Is ready once the journal has the changes of which they may tell.
+    /// Moves messages to the output, as far as the journal has the changes of which they may tell.
     #[inline]
-    fn poll_messages(&mut self, context: &Context<'_>) -> Poll<()> {
+    fn poll_messages(&mut self, context: &Context<'_>) {
         let (client, journal) = (&self.session.client, &self.node.persist.journal);
-        // Further messages stay behind meanwhile, or a busy channel would never be sent.
-        if self.messages_await.is_none() && client.has_pushes() {
-            client.take_pushes(|bytes| self.output.push(&bytes));
-            self.messages_await = journal.target(journal.announced(), 0);
-        }
-        if let Some(target) = self.messages_await {
-            ready!(RELAY.with(|relay| journal.poll_reached(client.id, target, context, relay)));
-            self.messages_await = None;
-            if client.has_pushes() {
-                context.waker().wake_by_ref();
+        while client.has_pushes()
+            && let Some(awaited) = client.outbox.take(journal.reached(), &mut self.output)
+        {
+            if let Some(target) = journal.target(awaited)
+                && RELAY
+                    .with(|relay| journal.poll_reached(client.id, target, context, relay))
+                    .is_pending()
+            {
+                return;
             }
         }
-        Poll::Ready(())
     }
 
     /// Checks once for every kind of event.
@@ -151,10 +150,9 @@ impl Connection {
         if client.is_unblocked() {
             return Ok(Some(Event::Unblocked));
         }
-        let may_send = self.poll_messages(context).is_ready();
+        self.poll_messages(context);
         if !self.is_flushed() {
-            if may_send
-                && !self.departure.has_output_ended()
+            if !self.departure.has_output_ended()
                 && let Err(error) = self.write(context)
             {
                 self.note_broken(&error);
@@ -276,12 +274,17 @@ impl Connection {
     pub(super) fn check_output_limit(&mut self) -> Result<(), End> {
         let len = self.output.len() + self.held_len;
         self.session.client.shown.output_len.store(len, Relaxed);
+        self.session.client.shown.output_free.store(self.output.spare_len(), Relaxed);
+        limit_clients(&self.node, &self.session.client);
         if len == 0 {
             self.over_soft_limit = None;
+            self.session.client.outbox.note_flushed();
             return Ok(());
         }
+        self.check_listener()?;
         let limit = self.node.settings.output_buffer_limit(class(&self.session));
         let hard = over_hard_limit(&self.node, &self.session, len);
+        let len = len.saturating_sub(self.session.client.outbox.excused_len());
         if limit.soft_bytes > 0 && len as u64 > limit.soft_bytes {
             let since = *self.over_soft_limit.get_or_insert_with(Instant::now);
             if since.elapsed() < Duration::from_secs(limit.soft_seconds) && !hard {
@@ -291,11 +294,7 @@ impl Connection {
             self.over_soft_limit = None;
             return Ok(());
         }
-        tracing::warn!(
-            client = self.session.client.id,
-            "client closed for overcoming of output buffer limits"
-        );
-        self.node.observe.stats.count(Counter::OutputBufferDisconnections);
+        note_over_limit(&self.node, &self.session);
         Err(End::Gone)
     }
 }
@@ -344,20 +343,29 @@ fn bound_long_output(
         write_early(stream, departure, output);
     }
     output.close_long_tail();
+    session.client.shown.output_len.store(output.len(), Relaxed);
+    limit_clients(node, &session.client);
     let is_over = over_hard_limit(node, session, output.len());
     if is_over {
-        tracing::warn!(
-            client = session.client.id,
-            "client closed for overcoming of output buffer limits"
-        );
-        node.observe.stats.count(Counter::OutputBufferDisconnections);
+        note_over_limit(node, session);
+    }
+    let is_over = is_over || session.client.killed() == Kill::Now;
+    if is_over {
         output.clear();
         session.closing = true;
     }
     is_over
 }
 
+/// Logs and counts a client that `client-output-buffer-limit` disconnects.
+pub(super) fn note_over_limit(node: &Node, session: &Session) {
+    let client = session.client.id;
+    tracing::warn!(client, "client closed for overcoming of output buffer limits");
+    node.observe.stats.count(Counter::OutputBufferDisconnections);
+}
+
 fn over_hard_limit(node: &Node, session: &Session, len: usize) -> bool {
+    let len = len.saturating_sub(session.client.outbox.excused_len());
     if !session.authenticated && len > UNAUTHENTICATED_OUTPUT_MAX {
         return true;
     }

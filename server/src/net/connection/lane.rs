@@ -13,6 +13,7 @@ use holdfast_engine::time::DbIndex;
 use holdfast_raft::runtime::threads::park_while;
 use holdfast_resp::Output;
 
+use super::disk;
 use super::presence::{Delay, Stage, Verdict};
 use super::state::{Connection, End, OwnedCommand};
 use holdfast_engine::keyspace::ANY_RECORD;
@@ -93,8 +94,10 @@ pub(super) trait Lane: Send {
 /// is one, and as durable as `appendfsync` requires.
 #[derive(Debug, Default)]
 pub(super) struct LocalExecutor {
-    /// The journal's position when the round began.
-    appended: u64,
+    /// Once the round's commands have reached this position, each first looks how the journal keeps up.
+    careful_from: u64,
+    /// Whether the journal could not be written when the round began.
+    is_failing: bool,
     /// How often FLUSHALL had run then.
     flushes: u64,
     /// Where the replies of the round begin in the output.
@@ -103,16 +106,26 @@ pub(super) struct LocalExecutor {
     has_answered: bool,
 }
 
+/// A round may add this many bytes to a journal that kept up when it began. So an ordinary command reads no shared counter.
+const UNCHECKED_LEN: u64 = 256 << 10;
+
 impl Lane for LocalExecutor {
     /// `None` if its shards are busy.
     type Wait = Option<Box<Waiting>>;
 
     #[inline]
     fn begin(&mut self, connection: &mut Connection) {
-        self.appended = connection.node.persist.journal.appended();
+        let journal = &connection.node.persist.journal;
+        self.is_failing = journal.is_failing();
+        let is_behind = self.is_failing || journal.is_congested();
+        self.careful_from = if is_behind { 0 } else { journal.appended() + UNCHECKED_LEN };
         self.flushes = connection.node.persist.flushes.load(Relaxed);
         self.has_answered = false;
         self.held_from = connection.held_from.take().unwrap_or(connection.output.len());
+        if !self.is_failing {
+            // Messages that wait for a sync are older than the replies of this round.
+            connection.session.client.take_pushes(&mut connection.output);
+        }
     }
 
     #[inline(always)]
@@ -123,7 +136,17 @@ impl Lane for LocalExecutor {
             self.has_answered = false;
             return Submitted::Wait(None);
         }
-        match route::dispatch(node, session, args, scratch, output) {
+        let is_careful = scratch.seen >= self.careful_from;
+        let flow = if is_careful && self.is_failing {
+            disk::dispatch_after_failure(node, session, args, scratch, output)
+        } else if is_careful && disk::must_wait(node, session, args) {
+            scratch.seen = ANY_RECORD;
+            self.has_answered = false;
+            return Submitted::Later;
+        } else {
+            route::dispatch(node, session, args, scratch, output)
+        };
+        match flow {
             Flow::Done => {
                 self.has_answered = true;
                 Submitted::Done
@@ -140,17 +163,13 @@ impl Lane for LocalExecutor {
         if std::mem::replace(&mut self.flushes, flushes) != flushes {
             saves::save_flush(&connection.node);
         }
-        let journal = &connection.node.persist.journal;
-        if journal.appended() != self.appended {
-            connection.must_be_durable = journal.appended();
-        }
         let mut seen = std::mem::take(&mut connection.scratch.seen);
-        seen = seen.max(connection.node.replica.engine.keyspace().last_unmarked_record());
-        if connection.session.is_subscriber() || connection.session.tracking.is_some() {
-            // Messages may stand between its replies.
-            seen = seen.max(journal.announced());
+        seen = seen.max(connection.session.client.outbox.taken_position());
+        // After a failure, `disk` has judged each reply by itself.
+        if !self.is_failing {
+            seen = seen.max(connection.node.replica.engine.keyspace().last_unmarked_record());
         }
-        if let Some(target) = journal.target(seen, connection.must_be_durable) {
+        if let Some(target) = connection.node.persist.journal.target(seen) {
             if let Some(reason) = connection.wait_for_disk(target).await? {
                 connection.replace_with_unknown_outcome(self.held_from, &reason);
                 connection.scratch.undo = None;
@@ -176,9 +195,12 @@ impl Lane for LocalExecutor {
         command: OwnedCommand,
     ) -> Result<(), End> {
         if let Some(waiting) = waiting {
-            // Another task has made the reply, so what it shows is unknown.
-            connection.scratch.seen = ANY_RECORD;
-            return connection.wait(*waiting, command).await;
+            connection.wait(*waiting, command).await?;
+            // Another task has made the reply, so what it shows is unknown. On a full disk only replies with data wait.
+            if !connection.node.persist.journal.is_failing() {
+                connection.scratch.seen = ANY_RECORD;
+            }
+            return Ok(());
         }
         let (node, db) = (Arc::clone(&connection.node), connection.session.db);
         let queue = connection.session.queue.as_ref();

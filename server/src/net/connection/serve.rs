@@ -14,7 +14,8 @@ use holdfast_raft::runtime::threads::{SHORT_COPY_MAX, run_copy};
 use holdfast_resp::{Parsed, Status, encode_protocol_error};
 
 use super::cluster::ReplicatedExecutor;
-use super::io::{bound_output, is_unread};
+use super::eviction::limit_clients;
+use super::io::{bound_output, is_unread, note_over_limit};
 use super::lane::{Lane, LocalExecutor, Parts, Submitted};
 use super::prefetch::prefetch;
 use super::presence::Verdict;
@@ -65,7 +66,9 @@ impl Connection {
             return Some((self, worker));
         }
         Box::pin(self.close(end.map(drop))).await;
-        self.session.client.close_outbox();
+        if self.session.client.outbox.close() {
+            note_over_limit(&self.node, &self.session);
+        }
 
         self.node.monitors.remove(self.session.client.id);
         self.node.persist.journal.forget(self.session.client.id);
@@ -350,5 +353,6 @@ impl Connection {
         }
         shown.query_buffer_len.store(self.input.len(), Relaxed);
         shown.query_buffer_free.store(self.input.capacity() - self.input.len(), Relaxed);
+        limit_clients(&self.node, &self.session.client);
     }
 }

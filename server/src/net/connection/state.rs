@@ -2,12 +2,10 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use holdfast_config::settings::ClientClass;
 use holdfast_resp::{ArgRoom, Batch, Limits, Output, Protocol, ProtocolError, RequestParser};
-use holdfast_store::journal::Target;
 use tokio::time::Instant;
 
 use super::jobs::JobReplies;
@@ -70,6 +68,23 @@ impl From<std::io::Error> for End {
     }
 }
 
+/// Changes whenever a client reads or sends anything.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Progress {
+    pub(super) sent_len: u64,
+    /// A full socket accepts more only after much of it was read, so this shows a slow reader sooner.
+    pub(super) unacknowledged_len: u64,
+    pub(super) last_used_us: u64,
+}
+
+/// Since when a listener with a backlog has made no progress.
+#[derive(Debug)]
+pub(super) struct Stall {
+    pub(super) progress: Progress,
+    pub(super) since: Instant,
+    pub(super) looked: Instant,
+}
+
 /// A client's connection.
 pub struct Connection {
     pub(super) node: Arc<Node>,
@@ -101,10 +116,7 @@ pub struct Connection {
     pub(super) has_published: bool,
     pub(super) departure: Departure,
     pub(super) jobs: JobReplies,
-    /// The journal's position after all changes that the replies may acknowledge.
-    pub(super) must_be_durable: u64,
-    /// What the messages in the output wait for. Nothing is sent meanwhile.
-    pub(super) messages_await: Option<Target>,
+    pub(super) stall: Option<Box<Stall>>,
     /// Where in the output the replies begin that may acknowledge changes which are not on disk.
     pub(super) held_from: Option<usize>,
     /// The bytes of the replies that wait for a cluster's commit.
@@ -122,7 +134,8 @@ impl Connection {
         log_in_by_certificate(&node, &stream, &mut session);
         let limits = limits(&node, session.authenticated);
         let limit = node.settings.output_buffer_limit(ClientClass::PubSub).hard_bytes;
-        client.push_limit_bytes.store(usize::try_from(limit).unwrap_or(usize::MAX), Relaxed);
+        let journal = Arc::clone(&node.persist.journal);
+        client.outbox.open(journal, usize::try_from(limit).unwrap_or(usize::MAX));
         Self {
             session,
             node,
@@ -144,8 +157,7 @@ impl Connection {
             has_published: false,
             departure: Departure::default(),
             jobs: JobReplies::default(),
-            must_be_durable: 0,
-            messages_await: None,
+            stall: None,
             held_from: None,
             held_len: 0,
             served_in: u32::MAX,

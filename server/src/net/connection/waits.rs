@@ -8,11 +8,13 @@ use std::task::Poll;
 use std::time::Duration;
 
 use holdfast_blocking::{BlockingCommand, undoing};
+use holdfast_engine::keyspace::ANY_RECORD;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_store::journal::Target;
 use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 
+use super::disk::may_show_data;
 use super::io::bound_output;
 use super::presence::{Delay, Stage, Verdict, decide};
 use super::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
@@ -42,6 +44,10 @@ impl Connection {
             }
             Waiting::Later(later) => {
                 let reply = self.finishing(later.0).await?;
+                let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+                if may_show_data(&self.session, &args) {
+                    self.scratch.seen = ANY_RECORD;
+                }
                 self.close_at_outage_unless_operator(&command, &reply);
                 self.reply(&reply);
             }
@@ -125,7 +131,9 @@ impl Connection {
                     // It has not run, and its time is not up.
                     return Ok(());
                 }
-                self.must_be_durable = self.node.persist.journal.appended();
+                if served.is_some() {
+                    self.scratch.seen = ANY_RECORD;
+                }
                 let reply = served
                     .or_else(|| matches!(ended, Some(Unblock::Error)).then(unblocked_error))
                     .unwrap_or(Reply::NilArray);
@@ -212,6 +220,9 @@ impl Connection {
         const PATIENCE: Duration = Duration::from_secs(5);
         let client = &self.session.client;
         let journal = &self.node.persist.journal;
+        if self.session.is_listener() {
+            client.outbox.delay_until(target.position);
+        }
         // Started only once writing fails, so that an ordinary write sets no timer.
         let mut timer = None;
         poll_fn(|context| {

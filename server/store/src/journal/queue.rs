@@ -1,5 +1,6 @@
 //! The queue of records, and how far it is written and synced.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::fs::File;
 use std::sync::Arc;
@@ -31,6 +32,15 @@ pub enum Policy {
 /// Value of `Journal::policy` while journaling is off.
 pub(super) const OFF: u8 = 0;
 
+/// With more unwritten bytes than this, writers wait. The queue, the writer's part of it and their frames then allocate
+/// up to four times as much.
+const QUEUED_LEN_MAX: u64 = 16 << 20;
+
+thread_local! {
+    /// See [`Journal::announce`].
+    static ANNOUNCED: Cell<u64> = const { Cell::new(0) };
+}
+
 /// The stage that a position must have reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
@@ -47,9 +57,6 @@ pub struct Target {
     pub position: u64,
     /// How far it must have come.
     pub stage: Stage,
-    /// Position after the client's own last change. While the disk fails, replies that depend only
-    /// on other clients' changes are sent once this position is reached.
-    pub owed: u64,
 }
 
 /// State shared by the commands and the writer.
@@ -83,7 +90,8 @@ pub struct Journal {
     pub(super) queue: Mutex<Queue>,
     pub(super) wake: Condvar,
     pub(super) appended: AtomicU64,
-    announced: AtomicU64,
+    /// See [`Journal::congest_until`].
+    congested_until: AtomicU64,
     pub(super) written: AtomicU64,
     pub(super) durable: AtomicU64,
     /// Clients that wait for a target, by client id.
@@ -226,43 +234,69 @@ impl Journal {
         self.durable.load(Acquire)
     }
 
-    /// What output that may show the records up to `seen` must wait for, if anything. For `owed` see [`Target`].
+    /// The stage that a record must have reached before clients learn of it; `None` while journaling is off.
     #[inline]
-    #[must_use]
-    pub fn target(&self, seen: u64, owed: u64) -> Option<Target> {
-        let stage = match self.policy.load(Relaxed) {
-            OFF => return None,
-            policy if policy == Policy::Always as u8 => Stage::Durable,
-            _ => Stage::Written,
-        };
-        let target = Target { position: seen.min(self.appended()), stage, owed };
-        (!self.has_reached(target)).then_some(target)
-    }
-
-    /// Notes that messages or invalidations are about to be sent that may tell of the records up to `seen`.
-    pub fn announce(&self, seen: u64) {
-        if self.is_on() {
-            self.announced.fetch_max(seen.min(self.appended()), AcqRel);
+    fn stage(&self) -> Option<Stage> {
+        match self.policy.load(Relaxed) {
+            OFF => None,
+            policy if policy == Policy::Always as u8 => Some(Stage::Durable),
+            _ => Some(Stage::Written),
         }
     }
 
-    /// The position up to which the messages so far may tell of records.
+    #[inline]
+    fn position(&self, stage: Stage) -> u64 {
+        match stage {
+            Stage::Written => self.written(),
+            Stage::Durable => self.durable(),
+        }
+    }
+
+    /// The position up to which clients may learn of records.
+    #[inline]
     #[must_use]
-    pub fn announced(&self) -> u64 {
-        self.announced.load(Acquire)
+    pub fn reached(&self) -> u64 {
+        self.stage().map_or(u64::MAX, |stage| self.position(stage))
+    }
+
+    /// What output that may show the records up to `seen` must wait for, if anything.
+    #[inline]
+    #[must_use]
+    pub fn target(&self, seen: u64) -> Option<Target> {
+        let target = Target { stage: self.stage()?, position: seen.min(self.appended()) };
+        (!self.has_reached(target)).then_some(target)
+    }
+
+    /// Notes that the messages and invalidations which this thread sends next may tell of the records up to `seen`.
+    pub fn announce(&self, seen: u64) {
+        ANNOUNCED.set(self.target(seen).map_or(0, |target| target.position));
+    }
+
+    /// The position that those must wait for; 0 for none.
+    #[must_use]
+    pub fn announced() -> u64 {
+        ANNOUNCED.get()
+    }
+
+    /// Makes the journal count as congested until it has reached `position`, because many messages wait for that.
+    pub fn congest_until(&self, position: u64) {
+        self.congested_until.fetch_max(position, Relaxed);
+    }
+
+    /// Whether so much waits for a slow disk that commands which would add to it must wait. A failing disk refuses them.
+    #[inline]
+    #[must_use]
+    pub fn is_congested(&self) -> bool {
+        self.is_on()
+            && (self.appended().saturating_sub(self.written()) > QUEUED_LEN_MAX
+                || self.reached() < self.congested_until.load(Relaxed))
+            && !self.is_failing()
     }
 
     /// Whether a target has been reached. Always `true` while journaling is off.
     #[must_use]
     pub fn has_reached(&self, target: Target) -> bool {
-        let come = match target.stage {
-            Stage::Written => &self.written,
-            Stage::Durable => &self.durable,
-        };
-        let come = come.load(Acquire);
-        come >= target.position
-            || !self.is_on()
-            || come >= target.owed && self.failing.load(Acquire)
+        self.position(target.stage) >= target.position || !self.is_on()
     }
 
     /// Completes when the target is reached; until then the client's task is registered to be
@@ -307,7 +341,7 @@ impl Journal {
     pub(super) fn wake_waiters(&self) -> usize {
         let mut ready: Vec<(Arc<dyn Relay>, Vec<Waker>)> = Vec::new();
         let mut waiters = self.waiters.lock();
-        let (waited, is_failing) = (waiters.len(), self.failing.load(Acquire));
+        let (waited, is_failing) = (waiters.len(), self.is_failing());
         for (_, (_, waker, relay)) in
             waiters.extract_if(|_, (target, ..)| is_failing || self.has_reached(*target))
         {
@@ -321,10 +355,17 @@ impl Journal {
         waited
     }
 
+    /// Whether writing fails.
+    #[inline]
+    #[must_use]
+    pub fn is_failing(&self) -> bool {
+        self.failing.load(Acquire)
+    }
+
     /// The last write error, while writing fails.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
-        self.failing.load(Acquire).then(|| self.failure.lock().clone())
+        self.is_failing().then(|| self.failure.lock().clone())
     }
 
     /// Bytes of the base snapshot and of all log files.
