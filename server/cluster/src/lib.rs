@@ -48,6 +48,7 @@ pub use multi::placement::{BuildReplica, ReplicaFactory};
 pub use multi::settings::take_own_limits;
 pub use peers::outages;
 pub use replica::deletion;
+pub use replica::majority::Majority;
 pub use request::blocked::delegated::Queued;
 pub use request::blocked::{BlockedCommand, KeyWait, WaitResult};
 pub use request::deliveries::{Deliveries, Delivery, DeliveryEnd};

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_config::Config;
+use holdfast_config::settings::Outage;
 use holdfast_config::table::{find, rows};
 use holdfast_engine::job_keys::JobKeys;
 use holdfast_raft::transport::handshake::Secret;
@@ -84,6 +85,11 @@ impl Settings {
     /// How long a client's command may wait for the cluster.
     pub(crate) fn wait_timeout(&self) -> Duration {
         Duration::from_millis(self.0.raft_wait_timeout_ms())
+    }
+
+    /// Whether a client whose command is given up is disconnected, and so may send it again.
+    pub(crate) fn disconnects_at_outage(&self) -> bool {
+        self.0.raft_outage() == Outage::Disconnect
     }
 
     /// Whether this node asks for a lease while it leads.

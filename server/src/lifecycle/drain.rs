@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::{Cluster, Deliveries, RedeliveryState};
+use holdfast_cluster::{Cluster, Deliveries, Majority, RedeliveryState};
 use holdfast_engine::popped::is_pop;
 
 use crate::node::Node;
@@ -19,6 +19,8 @@ const STEP: Duration = Duration::from_millis(5);
 /// Limit on each of the two waits for popped jobs. Without a fault, the first takes up to a second and the other a
 /// tenth. `shutdown-timeout` does not shorten them, because jobs would then be lost or repeated.
 const JOBS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limit on the wait for the jobs of other members. It allows for a signal that reaches them a second later.
+const OTHERS_TIMEOUT: Duration = Duration::from_secs(3);
 /// A worker's first command confirms its job. It gets this time for the others that it sends before it begins the job.
 const FOLLOW_UP_TIME: Duration = Duration::from_millis(100);
 
@@ -26,8 +28,9 @@ const FOLLOW_UP_TIME: Duration = Duration::from_millis(100);
 pub async fn close_clients(node: &Node) {
     if let Some(cluster) = node.groups.get()
         && cluster.home().leader.redelivery().state() == RedeliveryState::On
-        && (withdraw_blocked_pops(node) || cluster.router.deliveries.any_so_far())
+        && (withdraw_blocked_pops(node) || cluster.home().peers().workers().any())
     {
+        cluster.home().peers().workers().note_present();
         let_workers_begin(node, &cluster.router.deliveries).await;
     }
     // Only now is the node not ready. HAProxy drops its clients 1.2 s later, and their last writes need that time.
@@ -37,12 +40,24 @@ pub async fn close_clients(node: &Node) {
     if open > 0 {
         tracing::warn!("{open} clients have not got all replies within shutdown-timeout");
     }
-    // The cluster would repeat the jobs that this node has not confirmed, and some more if it seemed to have failed.
-    let is_done = |cluster: &Cluster| {
-        cluster.router.deliveries.are_reported() && cluster.home().peers().is_stop_known()
-    };
-    let until = Instant::now() + JOBS_TIMEOUT;
-    while node.groups.get().is_some_and(|cluster| !is_done(cluster)) && Instant::now() < until {
+    if let Some(cluster) = node.groups.get() {
+        let_jobs_be_confirmed(cluster).await;
+    }
+}
+
+/// The cluster would repeat the jobs that this node has not confirmed, and some more if it seemed to have failed. It would
+/// also repeat those of other members that stop at the same time, if this node took their majority away.
+async fn let_jobs_be_confirmed(cluster: &Cluster) {
+    let peers = cluster.home().peers();
+    wait_until(JOBS_TIMEOUT, || cluster.router.deliveries.are_reported() && peers.is_stop_known())
+        .await;
+    peers.workers().note_gone();
+    wait_until(OTHERS_TIMEOUT, || !Majority::of(cluster.home()).is_needed_for_jobs()).await;
+}
+
+async fn wait_until(limit: Duration, is_done: impl Fn() -> bool) {
+    let until = Instant::now() + limit;
+    while !is_done() && Instant::now() < until {
         tokio::time::sleep(STEP).await;
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use holdfast_cluster::{Cluster, Enrollment, LocalGroup, Options, StartError, server};
+use holdfast_cluster::{Cluster, Enrollment, LocalGroup, Majority, Options, StartError, server};
 use holdfast_config::settings::TlsMode;
 use holdfast_config::{Config, Settings};
 use holdfast_raft::peers::identity::Identity;
@@ -257,7 +257,8 @@ async fn hand_over(node: &Node, raft: &LocalGroup) {
     if let Some(running) = raft.running() {
         running.end();
     }
-    if !raft.leads() {
+    // A successor that stops too may be gone before it answers.
+    if !raft.leads() || Majority::of(raft).do_all_others_stop() {
         return;
     }
     let patience = Duration::from_secs(node.settings.shutdown_timeout_s().into());

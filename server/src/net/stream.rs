@@ -176,6 +176,12 @@ impl Stream {
         silence.is_some_and(|silence| silence.unanswered > 0)
     }
 
+    /// Whether the client's machine has been silent for this long, and has left several packets unanswered.
+    pub(crate) fn is_unanswered_for(&self, time: Duration) -> bool {
+        let silence = self.socket().and_then(|socket| holdfast_os::tcp_silence(socket.as_raw_fd()));
+        silence.is_some_and(|silence| silence.unanswered > 1 && silence.duration >= time)
+    }
+
     /// What has ended the connection, unless a read or a write has returned that already.
     pub(crate) fn take_error(&self) -> Option<io::Error> {
         socket2::SockRef::from(&self.socket()?).take_error().ok()?
@@ -190,6 +196,14 @@ impl Stream {
     pub(crate) fn reset_on_close(&self) {
         if let Some(socket) = self.socket() {
             let _ = socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO));
+        }
+    }
+
+    /// Fails all further reads and writes. The close will discard what the socket has not delivered.
+    pub(crate) fn abort(&self) {
+        self.reset_on_close();
+        if let Some(socket) = self.socket() {
+            let _ = socket2::SockRef::from(&socket).shutdown(std::net::Shutdown::Both);
         }
     }
 

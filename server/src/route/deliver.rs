@@ -394,11 +394,7 @@ pub fn serve_waiters(node: &Arc<Node>, ready: Vec<Key>) {
     deliver(node, &mut effects, None);
 }
 
-pub(super) fn run_waiter(
-    node: &Arc<Node>,
-    command: &BlockingCommand,
-    effects: &mut Effects,
-) -> Reply {
+fn run_waiter(node: &Arc<Node>, command: &BlockingCommand, effects: &mut Effects) -> Reply {
     let (context, live) =
         (context::new(command.db, node.now(), command.touch), Live::new(node).next_in_queue());
     node.replica.engine.run(command.row, &command.arg_slices(), context, &live, effects).reply

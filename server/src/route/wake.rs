@@ -12,7 +12,9 @@ use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::effects::Effects;
 
+use super::live::Live;
 use super::{deliver, rights, tally};
+use crate::context;
 use crate::node::{Node, Shutdown};
 use crate::session::client::Unblock;
 use crate::session::{Client, Kill, Session};
@@ -73,7 +75,9 @@ pub fn give_back(node: &Arc<Node>, undo: BlockingCommand) {
         return holdfast_cluster::give_back(&cluster.router, undo);
     }
     let mut effects = Effects::new(deliver::wanted_events(node));
-    deliver::run_waiter(node, &undo, &mut effects);
+    let context = context::new(undo.db, node.now(), undo.touch);
+    let live = Live::new(node).next_in_queue();
+    node.replica.engine.give_back((undo.row, &undo.arg_slices()), context, &live, &mut effects);
     deliver::deliver(node, &mut effects, None);
 }
 

@@ -21,12 +21,11 @@ const SUPPLY = `
 
 /** @type {Pop} */
 const brpop = async (redis, list) => (await redis.brpop(list, BLOCK_S))?.[1];
-/** @type {Pop[]} Each route has a busy worker for each. */
+/** @type {Pop[]} Each route has a busy worker for each, and one that polls with RPOP. */
 const POPS = [
   brpop,
   brpop,
   brpop,
-  (redis, list) => redis.rpop(list),
   async (redis, list) => (await redis.blmpop(BLOCK_S, 1, list, 'RIGHT', 'COUNT', 1))?.[1][0],
 ];
 
@@ -63,4 +62,5 @@ Promise.all(ROUTES.flatMap((route) => [
   produce(route),
   work('idle-worker', route, 'queue:idle', brpop),
   ...POPS.map((pop, nth) => work(`busy-worker-${nth}`, route, 'queue:busy', pop)),
+  work('polling-worker', route, 'queue:busy', (redis, list) => redis.rpop(list)),
 ])).then(() => process.exit(0));

@@ -9,4 +9,5 @@ mod pollers;
 mod recording;
 mod redelivery;
 mod uncovered;
+mod unread;
 mod waiters;

@@ -24,6 +24,7 @@ use crate::entry::codec::Wire;
 use crate::peers::failures::Process;
 use crate::peers::timers::RENEW_AFTER;
 use crate::peers::{Peers, REPLY_TIMEOUT};
+use crate::replica::majority::Majority;
 
 /// For this many timeouts of a probe after that, each connection must answer in time.
 const RENEW_ROUNDS: usize = 3;
@@ -47,6 +48,9 @@ pub(crate) fn vitals_for(groups: &Groups, id: NodeId) -> Vitals {
     }
     if !running.is_ending() {
         unreached.insert(Vitals::STAYS);
+    }
+    if peers.workers().any() {
+        unreached.insert(Vitals::HAS_WORKERS);
     }
     Vitals {
         mark: peers.doubt().mark(running.log.activity().next_frame()),
@@ -352,6 +356,7 @@ pub(crate) async fn watch_for_outages(groups: Arc<Groups>) {
         for id in ids.into_iter().filter(|id| peers.is_down(*id)) {
             peers.failures().note_down(id);
         }
+        Majority::of(home).postpone_limits_in_stall();
         let reached = home.majority_reached();
         // With several groups, some may serve without the majority of the first.
         let isolates = reached.filter(|_| !home.is_partial());

@@ -155,7 +155,9 @@ impl Redelivery {
 
     fn tick(&self) {
         let replica = &self.replica;
-        let gets_reports = may_propose(replica).is_ok();
+        // While the disks stall, a node's next report waits for the commit of its last one.
+        let now = Instant::now();
+        let gets_reports = may_propose(replica).is_ok() && replica.peers().postponed(now) == now;
         let running_since =
             replica.applied().access.tenure().and_then(|tenure| tenure.running_since());
         let new = Countdown { ticks: TIMEOUT_TICKS, began: replica.clock() };

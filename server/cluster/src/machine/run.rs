@@ -366,6 +366,13 @@ impl<'a> Run<'a> {
         self.last_record = self.last_record.max(lookups.last_record);
     }
 
+    /// Whether the leader of the only group runs a command of `request::give_back`, whose tags have an empty user.
+    fn gives_back(&self, client: &[u8]) -> bool {
+        client.starts_with(b"\0")
+            && self.log.is_some()
+            && !self.node.engine().keyspace().is_partial()
+    }
+
     /// Runs a command of RAFT.ONCE, unless it ran before.
     pub(crate) fn once(
         &mut self,
@@ -379,7 +386,16 @@ impl<'a> Run<'a> {
             return reply(told);
         }
         let answers = std::mem::replace(&mut self.answers, true);
-        let outcome = self.command(args, context);
+        let outcome = match self.row_of(args).filter(|_| self.gives_back(client)) {
+            Some(row) => {
+                let engine = self.node.engine();
+                let outcome = self.with_host(true, |host, effects| {
+                    engine.give_back((row, args), context, host, effects)
+                });
+                Some(self.conclude(outcome, self.ended_us))
+            }
+            None => self.command(args, context),
+        };
         self.answers = answers;
         let outcome = match outcome {
             Some(done @ (Outcome::Reply { .. } | Outcome::NotExecuted(_))) => done,

@@ -7,6 +7,7 @@ pub(crate) mod links;
 pub mod outages;
 pub(crate) mod stuck;
 pub(crate) mod timers;
+pub(crate) mod workers;
 
 use std::io;
 use std::sync::atomic::AtomicU8;
@@ -24,6 +25,7 @@ use holdfast_raft::peers::versions::{OURS, Spoken, Versions};
 use holdfast_raft::transport::handshake::{Hello, Purpose, Secret};
 use holdfast_raft::transport::trunks::{Traffic, Trunks};
 use holdfast_raft::types::{Member, NodeId};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use self::failures::Failures;
@@ -31,6 +33,7 @@ use self::forwarded::Forwarded;
 use self::link::Link;
 use self::links::{Links, Target};
 use self::outages::Outages;
+use self::workers::Workers;
 use crate::error::OperationError;
 use crate::protocol::message::{Request, Response};
 use crate::protocol::rpc::{Rpc, RpcError, RpcReply};
@@ -57,6 +60,9 @@ pub struct Peers {
     forwarded: Forwarded,
     outages: Outages,
     failures: Failures,
+    workers: Workers,
+    /// See [`Self::postponed`].
+    postponed_until: Mutex<Option<Instant>>,
 }
 
 impl Peers {
@@ -83,6 +89,8 @@ impl Peers {
             forwarded,
             outages: Outages::new(),
             failures: Failures::default(),
+            workers: Workers::default(),
+            postponed_until: Mutex::default(),
         }
     }
 
@@ -133,6 +141,12 @@ impl Peers {
 
     pub(crate) fn failures(&self) -> &Failures {
         &self.failures
+    }
+
+    /// The clients of this node that pop jobs.
+    #[must_use]
+    pub fn workers(&self) -> &Workers {
+        &self.workers
     }
 
     /// Whether all nodes that answer have learnt that this one stops, and so will not take that for a failure.

@@ -141,6 +141,13 @@ impl Outages {
         now.0 > self.connected_until.load(Acquire) || self.isolated_until.load(Acquire) > since.0
     }
 
+    /// Whether this node was isolated at any time in the last `time`.
+    #[must_use]
+    pub fn was_isolated_within(&self, time: Duration) -> bool {
+        let now = self.now();
+        self.was_isolated(now.earlier_by(time), now)
+    }
+
     /// When a command that is read `now` has arrived, as far as a pause has delayed the reading.
     #[inline]
     #[must_use]

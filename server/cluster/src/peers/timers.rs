@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_raft::types::NodeId;
-use tokio::time::{Interval, MissedTickBehavior};
+use tokio::time::{Instant, Interval, MissedTickBehavior, sleep_until};
 
 use super::Peers;
 
@@ -82,6 +82,25 @@ impl Peers {
     /// `raft-wait-timeout`: how long a client's command may wait for the cluster.
     pub(crate) fn wait_timeout(&self) -> Duration {
         self.settings.wait_timeout()
+    }
+
+    /// Lets `raft-wait-timeout` begin again for all commands, because the disks stall. Returns its new end.
+    pub(crate) fn postpone_limits(&self) -> Instant {
+        *self.postponed_until.lock().insert(Instant::now() + self.wait_timeout())
+    }
+
+    /// When a command's time is up that would be up at `deadline` without a stall of the disks.
+    pub(crate) fn postponed(&self, deadline: Instant) -> Instant {
+        self.postponed_until.lock().map_or(deadline, |until| until.max(deadline))
+    }
+
+    /// Ends at [`Self::postponed`], which may move meanwhile.
+    pub(crate) async fn time_up(&self, deadline: Instant) {
+        while let until = self.postponed(deadline)
+            && until > Instant::now()
+        {
+            sleep_until(until).await;
+        }
     }
 
     pub(crate) fn probe_period(&self) -> Duration {

@@ -3,6 +3,7 @@
 pub mod deletion;
 pub(crate) mod disks;
 pub(crate) mod known_leader;
+pub(crate) mod majority;
 mod pacing;
 pub(crate) mod proposer;
 pub(crate) mod read_index;

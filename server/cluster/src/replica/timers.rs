@@ -68,7 +68,7 @@ impl Replica {
         if self.majority_reached().is_some_and(|at| since.saturating_duration_since(at) > limit) {
             limit /= OUTAGE_WAIT_PARTS;
         }
-        limit.saturating_sub(since.elapsed())
+        self.peers.postponed(since + limit).saturating_duration_since(Instant::now())
     }
 
     /// When a majority of this replica's voters last answered probes, or when the process started.

@@ -318,7 +318,8 @@ impl WaitLoop {
     /// Ends once a wait that was stopped has waited long enough to learn whether its command has run.
     async fn gives_up(&mut self) {
         self.stopped().await;
-        sleep(self.router.replica.peers().wait_timeout()).await;
+        let peers = self.router.replica.peers();
+        peers.time_up(Instant::now() + peers.wait_timeout()).await;
     }
 
     /// Runs the command once. `turn` leads to the leader that has given the command its turn.

@@ -160,8 +160,14 @@ impl LeaderClient {
         if let Some(error) = self.replica().and_then(Replica::failure) {
             return Err(Refusal::stopped(error));
         }
-        let known = self.known.wait_for_leader(self.wait_left(since)).await;
-        known.leader.map(|(id, _)| id).ok_or_else(|| self.no_leader())
+        loop {
+            match self.known.wait_for_leader(self.wait_left(since)).await.leader {
+                Some((id, _)) => return Ok(id),
+                None if self.wait_left(since).is_zero() => return Err(self.no_leader()),
+                // The disks stall, and with them the election.
+                None => sleep(RETRY).await,
+            }
+        }
     }
 
     /// A node that cannot write its log cannot follow a new leader either.

@@ -23,6 +23,8 @@ use crate::leader::redelivery::TICK;
 use crate::peers::failures::{Closing, Health};
 use crate::peers::outages::Moment;
 use crate::protocol::requests::ReportDeliveries;
+use crate::replica::Replica;
+use crate::replica::running::Running;
 
 /// A report waits this long for further deliveries, because it costs an entry of the log.
 const GATHER_TIME: Duration = Duration::from_millis(5);
@@ -72,6 +74,12 @@ impl Delivery {
         self.popped.elapsed()
     }
 
+    /// Whether this process is being stopped.
+    #[must_use]
+    pub fn is_node_stopping(&self) -> bool {
+        self.all.client.replica().and_then(Replica::running).is_some_and(Running::is_ending)
+    }
+
     /// Whether the client may be waiting for another member, at which it records the jobs.
     #[must_use]
     pub fn may_be_held_up(&self) -> bool {
@@ -103,7 +111,6 @@ struct State {
     ended: Vec<Progress>,
     /// Whether the task runs. It does only while there are deliveries.
     has_reporter: bool,
-    any_so_far: bool,
 }
 
 /// The deliveries of one node.
@@ -132,8 +139,8 @@ impl Deliveries {
     fn open(self: &Arc<Self>, id: DeliveryId) -> Delivery {
         let mut state = self.state.lock();
         state.pending.insert(id);
-        state.any_so_far = true;
         if !std::mem::replace(&mut state.has_reporter, true) {
+            self.client.peers.workers().note_present();
             tasks::spawn(Arc::clone(self).report_all());
         }
         let began = self.client.peers.outages().now();
@@ -142,12 +149,6 @@ impl Deliveries {
             popped: Instant::now(),
             progress: Progress { id, began, end: DeliveryEnd::Failed },
         }
-    }
-
-    /// Whether this process has had a delivery, and so may have workers.
-    #[must_use]
-    pub fn any_so_far(&self) -> bool {
-        self.state.lock().any_so_far
     }
 
     /// Whether some delivery has not ended yet.

@@ -401,7 +401,12 @@ impl SequenceSender {
             count: self.sent.iter().map(|sent| sent.count).sum(),
         };
         let deadline = arrived + self.client.reply_limit(self.sent_len);
-        let Ok(Ok(logged)) = timeout_at(deadline, issued.recover(missing)).await else {
+        let recovered = tokio::select! {
+            biased;
+            recovered = issued.recover(missing) => recovered.ok(),
+            () = self.client.peers.time_up(deadline) => None,
+        };
+        let Some(logged) = recovered else {
             // The log may have the first outcomes of a sequence. A lone batch fails as a whole.
             if let (Some(_), Ok(logged)) = (missing.first, issued.logged(missing)) {
                 recovery.results.extend(
@@ -430,6 +435,7 @@ impl SequenceSender {
         loss.looks_like_crash = self.client.peers.reach().aborts.any_since(arrived)
             || !link.is_alive() && self.works_long.load(Relaxed);
         if is_alive {
+            let deadline = self.client.peers.postponed(deadline);
             _ = timeout_at(deadline, self.await_long_replies(&mut recovery.results)).await;
         }
     }

@@ -28,7 +28,7 @@ pub fn give_back(router: &Arc<Router>, undo: BlockingCommand) {
     let (router, began) = (Arc::clone(router), Instant::now());
     tasks::spawn(async move {
         // The write has a tag of RAFT.ONCE, so that it can be repeated if its own outcome is unknown. No user has an
-        // empty name.
+        // empty name, so the leader also knows by the tag that the write must not revive a key.
         let mut name = Some(tasks::random().to_le_bytes());
         let why = loop {
             let mut items = Items::default();

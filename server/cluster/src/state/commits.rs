@@ -43,6 +43,8 @@ struct Queue {
     waiting: VecDeque<Waiting>,
     /// When the timer fires. Invariant: no deadline is earlier.
     watched_until: Option<Instant>,
+    /// A wait whose deadline has passed goes on until then.
+    postponed_until: Option<Instant>,
 }
 
 /// See the module.
@@ -72,6 +74,10 @@ impl Commits {
     pub(super) fn end(&self, rest: Rest) {
         let _ = self.rest.set(rest);
         self.wake_until(u64::MAX);
+    }
+
+    pub(super) fn postpone(&self, until: Instant) {
+        self.queue.lock().postponed_until = Some(until);
     }
 
     fn wake_until(&self, record: u64) {
@@ -142,7 +148,13 @@ impl Future for CommitWait {
         if self.result().is_none() {
             match &self.queued {
                 Some(_) if deadline.is_some_and(|deadline| deadline <= Instant::now()) => {
-                    return Poll::Ready(None);
+                    let postponed = self.commits.queue.lock().postponed_until;
+                    if postponed.is_none_or(|until| until <= Instant::now()) {
+                        return Poll::Ready(None);
+                    }
+                    self.deadline = postponed;
+                    self.queued = None;
+                    return self.poll(context);
                 }
                 Some(waker) if waker.will_wake(context.waker()) => {}
                 _ => {

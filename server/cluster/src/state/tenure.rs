@@ -385,6 +385,11 @@ impl Tenure {
     pub(crate) fn settled_within(&self, number: u64, limit: Duration) -> CommitWait {
         self.commits.wait(number, Some(Instant::now() + limit + extra_time(self.waiting_len())))
     }
+
+    /// Lets no such wait end before `until`.
+    pub(crate) fn postpone_deadlines(&self, until: Instant) {
+        self.commits.postpone(until);
+    }
 }
 
 #[cfg(test)]

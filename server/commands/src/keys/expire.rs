@@ -75,6 +75,10 @@ fn set_expiry(
         .ok_or_else(|| CommandError::invalid_expire(command))?;
     spare_lock(view, key)?;
     let Some(record) = view.uncounted(|view| view.get(key)) else {
+        // A waiter may have emptied the key between a push and this command, and its element may yet come back.
+        if conditions.allow(None, expires_at) {
+            view.retime_jobs(key, Some(expires_at));
+        }
         return Ok(Reply::Integer(0));
     };
     if !conditions.allow(record.own_expiry(), expires_at) {

@@ -60,6 +60,7 @@ fn one_or_wait(found: Option<Reply>, wait: Wait, effects: &mut Effects) -> Reply
 fn pop(view: &mut View<'_>, args: Args<'_>, end: End, effects: &mut Effects) -> CommandResult {
     let last = args.len() - 1;
     let wait = timeout(args[last], view)?;
+    view.note_blocking_pop(&args[1..last]);
     let found = pop_first(view, &args[1..last], end, effects)?;
     Ok(or_wait(found, wait, effects))
 }
@@ -97,7 +98,9 @@ fn brpoplpush(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Com
 /// timeout. O(N+M).
 fn blmpop(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let wait = timeout(args[1], view)?;
-    let found = ManyPop::parse(&args[2..])?.run(view, effects)?;
+    let asked = ManyPop::parse(&args[2..])?;
+    view.note_blocking_pop(asked.keys);
+    let found = asked.run(view, effects)?;
     Ok(or_wait(found, wait, effects))
 }
 

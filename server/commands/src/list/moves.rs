@@ -91,7 +91,7 @@ fn rpoplpush(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comm
 /// The arguments of LMPOP from `numkeys` on.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ManyPop<'a> {
-    keys: Args<'a>,
+    pub(super) keys: Args<'a>,
     end: End,
     count: usize,
 }

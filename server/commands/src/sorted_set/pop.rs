@@ -142,6 +142,7 @@ fn blocking_pop(
 ) -> CommandResult {
     let (keys, last) = (&args[1..args.len() - 1], args[args.len() - 1]);
     let wait = timeout(last, view)?;
+    view.note_blocking_pop(keys);
     if let Some(key) = first_present(view, keys)?
         && let Some(popped) = pop(view, key, direction, 1, effects)?
     {
@@ -227,6 +228,7 @@ fn zmpop(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
 fn bzmpop(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let asked = ManyKeys::parse(&args[2..])?;
     let wait = timeout(args[1], view)?;
+    view.note_blocking_pop(asked.keys);
     let popped = asked.pop(view, effects)?;
     if popped.is_none() {
         effects.wait = Some(wait);

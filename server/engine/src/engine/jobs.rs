@@ -89,6 +89,30 @@ impl Engine {
         returned.map(|count| count > 0)
     }
 
+    /// As [`Engine::run`], for the command that undoes a blocking command whose client has gone. Popped elements follow
+    /// the expiry and the deletion of their key, as unconfirmed jobs do. In a cluster, only a leader may call this.
+    pub fn give_back(
+        &self,
+        (row, args): (&'static Command, Args<'_>),
+        context: Context,
+        host: &dyn Host,
+        effects: &mut Effects,
+    ) -> CommandOutcome {
+        let Some(popped) = Popped::from_args(args.iter().map(|arg| arg.to_vec()).collect()) else {
+            return self.run(row, args, context, host, effects);
+        };
+        let returned = self.lock_for(row, args, context, host).and_then(|mut view| {
+            let hash = self.keyspace.hash(popped.key());
+            let deadline = self.keyspace.recent_pops.deadline(context.db, hash);
+            let jobs = Jobs { db: context.db, popped: popped.into(), deadline };
+            let returned = self.push_back(&jobs, &mut view, effects);
+            view.finish(effects);
+            returned
+        });
+        let reply = returned.map_or_else(Reply::error, |count| Reply::Integer(count as i64));
+        CommandOutcome { reply, lookups: Lookups::default() }
+    }
+
     /// Returns how many jobs are back. A key that exists keeps its own expiry, because it may hold newer jobs.
     fn push_back(
         &self,
@@ -121,7 +145,7 @@ impl Engine {
         effects: &mut Effects,
     ) -> Vec<String> {
         let mut lost = Vec::new();
-        for jobs in self.keyspace.unconfirmed().take_all().rev() {
+        for jobs in self.keyspace.unconfirmed().take_all().into_iter().rev() {
             let args = jobs.popped.args();
             let context = Context { db: jobs.db, ..context };
             let locked = self.lock_for(self.row_of_return(&args), &args, context, host);

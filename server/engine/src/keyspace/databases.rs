@@ -20,6 +20,7 @@ use super::listing_state::Listings;
 use super::locks::Locks;
 use super::place::{SHARD_BITS, SHARDS, ShardId};
 use super::priority::PriorityFlag;
+use super::recent_pops::RecentPops;
 use super::side::{Earliest, MARKS_BYTES, Side};
 use super::stalls::{self, Stalls};
 use super::told::ReplicaSink;
@@ -38,6 +39,7 @@ pub struct Keyspace {
     pub(super) limits: Limits,
     pub(super) locks: Locks,
     unconfirmed: Unconfirmed,
+    pub(crate) recent_pops: RecentPops,
     pub(super) dbs: Box<[OnceLock<Db>]>,
     pub(super) seed: u64,
     /// The hasher's constants, made from `seed`. With the default constants of the library, anyone
@@ -187,6 +189,7 @@ impl Keyspace {
             limits: Limits::default(),
             locks: Locks::default(),
             unconfirmed: Unconfirmed::default(),
+            recent_pops: RecentPops::default(),
             dbs: (0..databases.max(1)).map(|_| OnceLock::new()).collect(),
             seed,
             shared: SharedSeed::from_u64(seed),

@@ -30,6 +30,7 @@ mod newer;
 mod place;
 mod priority;
 mod recent;
+mod recent_pops;
 mod scan;
 mod scan_index;
 mod side;

@@ -6,12 +6,10 @@
 //! Their deadlines are saved apart, and are no part of the digest. Only a leader acts on them, and its record says how.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use foldhash::fast::FixedState;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::context::Touch;
@@ -23,6 +21,9 @@ use crate::time::{Date, DateOffset, DbIndex, UnixMillis};
 const VERSION: u8 = 1;
 /// The same for [`Unconfirmed::save_deadlines`].
 const DEADLINES_VERSION: u8 = 1;
+
+/// A deadline that has passed, whatever the time is.
+pub(super) const EXPIRED: UnixMillis = UnixMillis(0);
 
 /// Names what one pop has taken. It is the sequence number of the pop, which no other committed command has.
 pub type DeliveryId = u64;
@@ -44,35 +45,70 @@ impl Jobs {
     }
 }
 
+/// The deliveries from one key that have the same deadline, so that EXPIRE changes it for all at once.
+#[derive(Debug)]
+struct Cohort {
+    db: DbIndex,
+    deadline: Option<UnixMillis>,
+    ids: BTreeSet<DeliveryId>,
+}
+
+impl Cohort {
+    /// Merges it with the cohort that has its deadline, if there is one. Only the ids of the smaller one move.
+    fn join(mut self, cohorts: &mut Vec<Self>) {
+        let is_alike = |other: &&mut Self| other.db == self.db && other.deadline == self.deadline;
+        let Some(other) = cohorts.iter_mut().find(is_alike) else { return cohorts.push(self) };
+        if other.ids.len() < self.ids.len() {
+            std::mem::swap(&mut other.ids, &mut self.ids);
+        }
+        other.ids.extend(self.ids);
+    }
+}
+
+/// Invariant: each delivery is in exactly one cohort of its key, and no cohort is empty.
 #[derive(Debug, Default)]
 struct State {
-    by_id: BTreeMap<DeliveryId, Jobs>,
-    /// The hashes of their keys, so that DEL and EXPIRE need not look at all of them.
-    by_key: BTreeSet<(u64, DeliveryId)>,
+    by_id: BTreeMap<DeliveryId, Arc<Popped>>,
+    by_key: BTreeMap<Vec<u8>, Vec<Cohort>>,
     returned: u64,
 }
 
-fn hash_of(key: &[u8]) -> u64 {
-    FixedState::with_seed(0).hash_one(key)
-}
-
 impl State {
-    fn insert(&mut self, id: DeliveryId, jobs: Jobs) -> Option<Jobs> {
-        self.by_key.insert((hash_of(jobs.popped.key()), id));
-        self.by_id.insert(id, jobs)
+    fn insert(&mut self, id: DeliveryId, Jobs { db, popped, deadline }: Jobs) {
+        let cohorts = self.by_key.entry(popped.key().to_vec()).or_default();
+        Cohort { db, deadline, ids: [id].into() }.join(cohorts);
+        self.by_id.insert(id, popped);
+    }
+
+    fn get(&self, id: DeliveryId) -> Option<Jobs> {
+        let popped = self.by_id.get(&id)?;
+        let cohort = self.by_key[popped.key()].iter().find(|cohort| cohort.ids.contains(&id))?;
+        Some(Jobs { db: cohort.db, popped: Arc::clone(popped), deadline: cohort.deadline })
+    }
+
+    /// All deliveries, oldest first.
+    fn all(&self) -> impl Iterator<Item = (DeliveryId, Jobs)> {
+        self.by_id.keys().filter_map(|id| Some((*id, self.get(*id)?)))
     }
 
     fn remove(&mut self, id: DeliveryId) {
-        if let Some(jobs) = self.by_id.remove(&id) {
-            self.by_key.remove(&(hash_of(jobs.popped.key()), id));
+        if let Some(popped) = self.by_id.remove(&id)
+            && let Some(cohorts) = self.by_key.get_mut(popped.key())
+        {
+            cohorts.retain_mut(|cohort| !(cohort.ids.remove(&id) && cohort.ids.is_empty()));
+            if cohorts.is_empty() {
+                self.by_key.remove(popped.key());
+            }
         }
     }
 
     fn ids_of(&self, db: DbIndex, key: &[u8]) -> Vec<DeliveryId> {
-        let hash = hash_of(key);
-        let is_of_key = |jobs: &Jobs| jobs.db == db && jobs.popped.key() == key;
-        let ids = self.by_key.range((hash, 0)..=(hash, DeliveryId::MAX)).map(|(_, id)| *id);
-        ids.filter(|id| self.by_id.get(id).is_some_and(is_of_key)).collect()
+        let cohorts = self.by_key.get(key).into_iter().flatten().filter(|cohort| cohort.db == db);
+        cohorts.flat_map(|cohort| &cohort.ids).copied().collect()
+    }
+
+    fn cohorts(&mut self) -> impl Iterator<Item = &mut Cohort> {
+        self.by_key.values_mut().flatten()
     }
 }
 
@@ -92,7 +128,7 @@ impl Unconfirmed {
     /// The number of jobs.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.state().by_id.values().map(|jobs| jobs.popped.count()).sum()
+        self.state().by_id.values().map(|popped| popped.count()).sum()
     }
 
     /// How many jobs the cluster has put back so far.
@@ -110,7 +146,7 @@ impl Unconfirmed {
     /// The jobs of one delivery.
     #[must_use]
     pub fn get(&self, id: DeliveryId) -> Option<Jobs> {
-        self.state().by_id.get(&id).cloned()
+        self.state().get(id)
     }
 
     /// The deliveries from one key, whose shard must be locked.
@@ -128,24 +164,29 @@ impl Unconfirmed {
         deadline: Option<UnixMillis>,
         now: UnixMillis,
     ) {
-        for id in self.ids_of(db, key) {
-            if let Some(jobs) = self.state().by_id.get_mut(&id)
-                && !jobs.has_expired(now)
-            {
-                jobs.deadline = deadline;
+        if self.is_used.load(Relaxed)
+            && let Some(cohorts) = self.state().by_key.get_mut(key)
+        {
+            for mut cohort in std::mem::take(cohorts) {
+                if cohort.db == db {
+                    let has_expired = cohort.deadline.is_some_and(|at| at <= now);
+                    cohort.deadline = if has_expired { Some(EXPIRED) } else { deadline };
+                }
+                cohort.join(cohorts);
             }
         }
     }
 
     /// Lets no job expire.
     pub fn forget_deadlines(&self) {
-        self.state().by_id.values_mut().for_each(|jobs| jobs.deadline = None);
+        self.state().cohorts().for_each(|cohort| cohort.deadline = None);
     }
 
     pub(super) fn keep(&self, id: DeliveryId, jobs: Jobs) {
         self.is_used.store(true, Relaxed);
-        let earlier = self.state().insert(id, jobs);
-        debug_assert!(earlier.is_none(), "Invariant: no two pops have one sequence number");
+        let mut state = self.state();
+        debug_assert!(state.get(id).is_none(), "Invariant: no two pops have one sequence number");
+        state.insert(id, jobs);
     }
 
     /// Forgets these deliveries, of whose jobs `returned` are back in their keys. Unknown ones are ignored.
@@ -158,8 +199,8 @@ impl Unconfirmed {
     }
 
     /// Empties it, and returns all jobs, oldest first.
-    pub(crate) fn take_all(&self) -> impl DoubleEndedIterator<Item = Jobs> {
-        std::mem::take(&mut *self.state()).by_id.into_values()
+    pub(crate) fn take_all(&self) -> Vec<Jobs> {
+        std::mem::take(&mut *self.state()).all().map(|(_, jobs)| jobs).collect()
     }
 
     fn replace(&self, state: State) {
@@ -173,16 +214,16 @@ impl Unconfirmed {
 
     /// Drops the jobs of a database. Returns whether there were any.
     pub(super) fn flush(&self, db: DbIndex) -> bool {
-        let State { by_id, by_key, .. } = &mut *self.state();
-        let before = by_id.len();
-        by_id.retain(|_, jobs| jobs.db != db);
-        by_key.retain(|(_, id)| by_id.contains_key(id));
-        by_id.len() < before
+        let mut state = self.state();
+        let cohorts = state.cohorts().filter(|cohort| cohort.db == db);
+        let ids: Vec<_> = cohorts.flat_map(|cohort| &cohort.ids).copied().collect();
+        ids.iter().for_each(|id| state.remove(*id));
+        !ids.is_empty()
     }
 
     pub(super) fn swap(&self, one: DbIndex, other: DbIndex) {
-        for jobs in self.state().by_id.values_mut().filter(|jobs| [one, other].contains(&jobs.db)) {
-            jobs.db = if jobs.db == one { other } else { one };
+        for cohort in self.state().cohorts().filter(|cohort| [one, other].contains(&cohort.db)) {
+            cohort.db = if cohort.db == one { other } else { one };
         }
     }
 
@@ -195,10 +236,10 @@ impl Unconfirmed {
             return Vec::new();
         }
         let mut calls = Changes::default();
-        for (id, Jobs { db, popped, .. }) in &state.by_id {
+        for (id, Jobs { db, popped, .. }) in state.all() {
             calls.push(&Call {
-                db: *db,
-                seed: Some(*id),
+                db,
+                seed: Some(id),
                 token: None,
                 touch: Touch::No,
                 args: &popped.args(),
@@ -230,7 +271,7 @@ impl Unconfirmed {
     #[must_use]
     pub fn save_deadlines(&self, offset: DateOffset) -> Vec<u8> {
         let mut bytes = Vec::new();
-        for (id, jobs) in &self.state().by_id {
+        for (id, jobs) in self.state().all() {
             if let Some(at) = jobs.deadline {
                 bytes.extend([id.to_le_bytes(), offset.date(at).0.to_le_bytes()].as_flattened());
             }
@@ -250,8 +291,11 @@ impl Unconfirmed {
             let (id, after) = rest.split_first_chunk()?;
             let (at, after) = after.split_first_chunk()?;
             // A confirmation locks no shard, so it may have come between the two saves.
-            if let Some(jobs) = state.by_id.get_mut(&u64::from_le_bytes(*id)) {
-                jobs.deadline = Some(offset.time(Date(i64::from_le_bytes(*at))));
+            let id = u64::from_le_bytes(*id);
+            if let Some(jobs) = state.get(id) {
+                let deadline = Some(offset.time(Date(i64::from_le_bytes(*at))));
+                state.remove(id);
+                state.insert(id, Jobs { deadline, ..jobs });
             }
             rest = after;
         }
@@ -262,6 +306,25 @@ impl Unconfirmed {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_expire_visits_two_cohorts_however_many_jobs_their_key_has() {
+        let unconfirmed = Unconfirmed::default();
+        let popped = Popped::from_args(["rpush", "q", "job"].map(Vec::from).into());
+        let popped = Arc::new(popped.expect("a push"));
+        let at = |ms| Some(UnixMillis(ms));
+        for id in 1..=100 {
+            let popped = Arc::clone(&popped);
+            unconfirmed.keep(id, Jobs { db: DbIndex(0), popped, deadline: at(id as i64) });
+        }
+        unconfirmed.retime(DbIndex(0), b"q", at(500), UnixMillis(50));
+        unconfirmed.retime(DbIndex(1), b"q", None, UnixMillis(50));
+        assert_eq!(unconfirmed.state().cohorts().count(), 2);
+        let deadlines = [1, 50, 51, 100].map(|id| unconfirmed.get(id).expect("a job").deadline);
+        assert_eq!(deadlines, [Some(EXPIRED), Some(EXPIRED), at(500), at(500)]);
+        unconfirmed.settle(&unconfirmed.ids(), 0);
+        assert!(unconfirmed.state().by_key.is_empty());
+    }
 
     #[test]
     fn the_bytes_are_frozen_and_a_cut_is_noticed() {

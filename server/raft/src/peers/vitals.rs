@@ -28,8 +28,8 @@ pub struct Vitals {
     pub clock: Option<Reading>,
     /// How long its syncs take at present, including one that has not ended.
     pub sync_us: u64,
-    /// The nodes that it does not reach directly, or not with entries. See also [`Vitals::STUCK_ENTRIES`] and
-    /// [`Vitals::STAYS`].
+    /// The nodes that it does not reach directly, or not with entries. See also [`Vitals::STUCK_ENTRIES`],
+    /// [`Vitals::STAYS`] and [`Vitals::HAS_WORKERS`].
     pub unreached: BTreeSet<NodeId>,
     /// The index after the last entry that it has applied in group 0; 0 while it has dropped its data.
     pub next_index: u64,
@@ -54,6 +54,8 @@ impl Vitals {
     /// There, this says that the sender has not begun to stop, so that its silence would be a failure. It is the id of
     /// no node either.
     pub const STAYS: NodeId = NodeId::MAX;
+    /// There, this says that the sender's clients may have popped jobs, which it needs a majority to confirm.
+    pub const HAS_WORKERS: NodeId = NodeId::MAX - 1;
 
     /// Whether the sender says that it stays.
     #[must_use]

@@ -1,8 +1,9 @@
 //! Closes the socket of a connection, so that its client gets the last replies and can tell whether anything was dropped.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::DeliveryEnd;
+use holdfast_cluster::{Cluster, DeliveryEnd};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -16,6 +17,8 @@ use crate::session::Kill;
 const PAUSE: Duration = Duration::from_millis(50);
 /// Limit on the wait for a client that is told to go.
 const LINGER_MAX: Duration = Duration::from_secs(1);
+/// After a partition that is too short to count as a cut, TCP delivers a pop and the close behind it within this time.
+const RETRANSMISSION_MAX: Duration = Duration::from_secs(5);
 /// With this much unread input the socket may be full, so that the client's close cannot arrive.
 const BACKLOG_LEN_MIN: u64 = 16 << 10;
 
@@ -55,7 +58,6 @@ impl Connection {
             Err(End::Reset) => _ = timeout(LINGER_MAX, self.flush()).await,
             _ => {}
         }
-        self.jobs.fail_unsent(&self.output);
         let began = Instant::now();
         loop {
             // As for the rest of its output, a slow client is waited for unless it is thrown out.
@@ -73,6 +75,10 @@ impl Connection {
                 Peer::Present if self.has_client_gone_on() => Sign::Command,
                 Peer::Present => Sign::Dismissal,
             };
+            if sign == Sign::Reset && !is_evicted && self.has_closed_without_fault() {
+                self.jobs.end_unwanted(&self.stream, &self.output);
+            }
+            self.jobs.fail_unsent(&self.output);
             self.jobs.review(sign, &self.stream, &self.output);
             if sign == Sign::Command {
                 self.jobs.end_followed(DeliveryEnd::Confirmed);
@@ -82,6 +88,17 @@ impl Connection {
             }
             sleep(began.elapsed().clamp(POLL_INTERVAL, PAUSE)).await;
         }
+    }
+
+    /// Whether a client that is gone has closed by itself, and neither the network nor this node has made it give up.
+    fn has_closed_without_fault(&self) -> bool {
+        let is_healthy = |cluster: &Arc<Cluster>| {
+            cluster.groups.has_caught_up()
+                && !cluster.home().peers().outages().was_isolated_within(RETRANSMISSION_MAX)
+        };
+        !self.departure.was_broken()
+            && !self.stream.is_resending()
+            && self.node.groups.get().is_some_and(is_healthy)
     }
 
     /// Whether the client has sent a command that has ended the connection, such as QUIT, or one that will not be read.

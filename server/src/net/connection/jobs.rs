@@ -92,22 +92,33 @@ fn decide(transfer: Transfer, sign: Sign, members: Members) -> Option<DeliveryEn
     }
 }
 
+/// What it means if a client closes without the reply to its pop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pop {
+    /// It may have given up: the pop is a blocking one, or its reply was late.
+    Awaited,
+    /// It has not wanted the reply, as when it trims a list.
+    Prompt,
+}
+
 /// Jobs on their way to a worker.
 pub(super) struct WorkerDelivery {
     delivery: Delivery,
     may_record_elsewhere: bool,
+    pop: Pop,
 }
 
 impl WorkerDelivery {
     /// `args` are those of the pop.
-    pub(super) fn new(delivery: Delivery, args: Args<'_>) -> Self {
-        Self { delivery, may_record_elsewhere: is_of_celery(args) }
+    pub(super) fn new(delivery: Delivery, args: Args<'_>, pop: Pop) -> Self {
+        Self { delivery, may_record_elsewhere: is_of_celery(args), pop }
     }
 }
 
 struct JobReply {
     delivery: Delivery,
     may_record_elsewhere: bool,
+    pop: Pop,
     /// The [`Output::sent_len`] at its end.
     end: u64,
     written_at: Option<Instant>,
@@ -131,9 +142,15 @@ impl JobReplies {
 
     /// Adds the delivery of the reply with which the output ends.
     pub(super) fn push(&mut self, delivery: WorkerDelivery, output: &Output) {
-        let WorkerDelivery { delivery, may_record_elsewhere } = delivery;
+        let WorkerDelivery { delivery, may_record_elsewhere, pop } = delivery;
         let end = output.sent_len() + output.len() as u64;
-        self.replies.push_back(JobReply { delivery, may_record_elsewhere, end, written_at: None });
+        self.replies.push_back(JobReply {
+            delivery,
+            may_record_elsewhere,
+            pop,
+            end,
+            written_at: None,
+        });
     }
 
     /// Ends the deliveries that time has decided, and has the task woken for the others. Call it after each write.
@@ -162,6 +179,19 @@ impl JobReplies {
         }
     }
 
+    /// Ends the deliveries of prompt pops whose replies have not reached a client that has closed in good order.
+    pub(super) fn end_unwanted(&mut self, stream: &Stream, output: &Output) {
+        let acknowledged = output.sent_len().saturating_sub(stream.unacknowledged_len());
+        for reply in std::mem::take(&mut self.replies) {
+            if reply.pop == Pop::Prompt && reply.end > acknowledged {
+                // Even a short wait can be another member's fault, and the jobs then go back.
+                reply.delivery.end(DeliveryEnd::Closed);
+            } else {
+                self.replies.push_back(reply);
+            }
+        }
+    }
+
     /// For a connection that writes no more.
     pub(super) fn fail_unsent(&mut self, output: &Output) {
         self.replies.retain(|reply| reply.end <= output.sent_len());
@@ -177,8 +207,17 @@ impl JobReplies {
     }
 
     /// Ends the deliveries that this sign decides.
-    pub(super) fn review(&mut self, sign: Sign, stream: &Stream, output: &Output) {
+    pub(super) fn review(&mut self, mut sign: Sign, stream: &Stream, output: &Output) {
         self.note_written(output);
+        // Otherwise a node that stops would wait for a dead machine until `shutdown-timeout`.
+        if let Some(JobReply { delivery, .. }) = self.replies.front()
+            && delivery.age() >= ACKNOWLEDGEMENT_TIME
+            && delivery.is_node_stopping()
+            && stream.is_unanswered_for(ACKNOWLEDGEMENT_TIME)
+        {
+            stream.abort();
+            sign = Sign::Reset;
+        }
         self.has_client_closed |= sign == Sign::Close;
         let acknowledged = output.sent_len().saturating_sub(stream.unacknowledged_len());
         let followed_len = self.followed_len;

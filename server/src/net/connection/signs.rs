@@ -10,6 +10,7 @@ pub(super) struct Departure {
     has_input_ended: bool,
     reader: Reader,
     was_aborted: bool,
+    was_broken: bool,
 }
 
 /// Whether a client takes its replies.
@@ -35,6 +36,13 @@ impl Departure {
     /// Notes an error of the socket. The kernel tells the cause only once.
     pub(super) fn note_error(&mut self, error: &io::Error) {
         self.was_aborted |= error.kind() == io::ErrorKind::ConnectionAborted;
+        // That is the error of a reset which follows the client's close.
+        self.was_broken |= error.kind() != io::ErrorKind::BrokenPipe;
+    }
+
+    /// Whether the connection has ended without an orderly close, as when a firewall drops it.
+    pub(super) fn was_broken(&self) -> bool {
+        self.was_broken
     }
 
     /// Whether this node's own machine has ended the connection, and not the client.

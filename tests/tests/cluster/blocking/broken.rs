@@ -10,6 +10,7 @@ use holdfast_tests::netns::{Link, Net};
 use holdfast_tests::process::Process;
 use holdfast_tests::skip;
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
+use holdfast_tests::wire::Reply;
 
 /// The namespaces.
 const NODE: usize = 0;
@@ -101,4 +102,23 @@ fn a_job_returns_if_its_reply_is_lost_and_the_worker_resets_the_connection() {
     stage.send_job(NODE, " backoff:");
     stage.net.forget_connections(WORKER);
     stage.assert_job_returns();
+}
+
+#[test]
+fn a_node_that_stops_does_not_wait_for_a_worker_whose_link_is_cut() {
+    // The second job exceeds the socket's buffer.
+    for len in [3, 8 << 20] {
+        let Some(mut stage) = Stage::new() else { return };
+        let client = &mut stage.client();
+        assert!(client.line("CONFIG SET shutdown-timeout 3600").is_ok());
+        stage.net.set_links(|_, _| Link::CUT);
+        assert_eq!(client.cmd(&["RPUSH", "jobs", &"j".repeat(len)]).int(), 1);
+        wait_until("the reply is written", || client.info("stats", "covered_pops") == "1");
+        let node = &mut stage.cluster.nodes[0];
+        assert_eq!(node.stop(), Some(0));
+        node.start();
+        wait_until("the job is back", || {
+            stage.client().attempt("LLEN jobs") == Some(Reply::Int(1))
+        });
+    }
 }

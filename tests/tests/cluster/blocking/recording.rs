@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::wait::{wait_until, wait_until_within};
+use holdfast_tests::wait::{TIME_LIMIT, wait_until, wait_until_within};
 use holdfast_tests::wire::Reply;
 
 /// A node confirms the job of a silent worker after a second.
@@ -106,6 +106,27 @@ fn a_deploy_during_the_stop_of_another_node_repeats_nothing() {
         let _busy = worker_with_task(own);
         drop(worker_with_task(own));
         returned_jobs(own) == 0
+    });
+}
+
+#[test]
+fn members_that_stop_together_repeat_nothing() {
+    // On a slow machine a signal can come late, or a node can be silent for a second.
+    wait_until("no job is repeated", || {
+        let (mut cluster, [leader, one, other]) = three();
+        // The leader hands over to the other follower, so this one needs both of them for its report.
+        let own = one.min(other);
+        let began = Instant::now();
+        let _worker = worker_with_task(&cluster.nodes[own]);
+        cluster.nodes.iter().for_each(|node| node.signal("TERM"));
+        if began.elapsed() > PROMPT {
+            return false;
+        }
+        for node in &mut cluster.nodes {
+            assert_eq!(node.wait_exit(TIME_LIMIT), Some(0));
+        }
+        cluster.nodes.iter_mut().for_each(Node::start);
+        returned_jobs(&cluster.nodes[leader]) == 0
     });
 }
 

@@ -4,11 +4,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::Node;
+use holdfast_tests::cluster::{Node, OUTAGE_ERRORS};
+use holdfast_tests::followers::{receive, send};
 use holdfast_tests::progress::traffic_during;
 use holdfast_tests::rig::Rig;
 use holdfast_tests::slow_disk::{set_delay, stall};
 use holdfast_tests::wait::wait_until;
+use holdfast_tests::wire::Reply;
 
 use super::{GROUPS, assert_no_error, fail_over, slow_disk};
 
@@ -92,17 +94,57 @@ fn heartbeats_do_not_wait_for_a_disk() {
     });
 }
 
+/// Sets `raft-wait-timeout` to a second.
+fn shorten_wait_timeout(nodes: &[Node]) {
+    for node in nodes {
+        let mut client = node.client();
+        let default = client.line("CONFIG GET raft-wait-timeout").texts();
+        assert_eq!(default, ["raft-wait-timeout", "5000"]);
+        assert!(client.line("CONFIG SET raft-wait-timeout 1000").is_ok());
+    }
+}
+
 #[test]
-fn a_client_waits_for_raft_wait_timeout_and_is_then_disconnected() {
+fn clients_keep_their_connections_however_long_the_disks_of_a_majority_stall() {
+    /// A blocked client of a follower waits longest: for its own timeout, for its cancellation, and for the log.
+    const STALL: Duration = Duration::from_secs(5);
+    let Some(mut rig) = Rig::on_loopback(3, 1, &slow_disk()) else { return };
+    let leader = rig.cluster.leader();
+    let nodes = &rig.cluster.nodes;
+    shorten_wait_timeout(nodes);
+    let mut workers: Vec<_> = nodes.iter().map(Node::client).collect();
+    workers.iter_mut().for_each(|worker| send(worker, "BRPOP jobs 1"));
+    nodes.iter().for_each(|node| stall(node.dir()));
+    let mut pusher = nodes[leader].client();
+    send(&mut pusher, "LPUSH jobs job job job");
+    let lines = ["LPUSH once job", "EVAL return(redis.call('lpush','once','job')) 0", "LLEN once"];
+    let pairs = lines.iter().flat_map(|line| nodes.iter().map(move |node| (node.client(), line)));
+    let mut clients: Vec<_> = pairs.collect();
+    clients.iter_mut().for_each(|(client, line)| send(client, line));
+    sleep(STALL);
+    // A load balancer would close the connections otherwise.
+    for field in ["raft_quorum", "raft_caught_up"] {
+        assert!(nodes.iter().all(|node| node.info(field).as_deref() == Some("yes")), "{field}");
+    }
+    nodes.iter().for_each(|node| set_delay(node.dir(), 0));
+    assert_eq!(receive(&mut pusher, "LPUSH").int(), 3);
+    for (client, line) in &mut clients {
+        assert!(!receive(client, line).is_any_error(), "{line}");
+    }
+    let popped = workers.iter_mut().map(|worker| receive(worker, "BRPOP"));
+    let popped = popped.filter(|reply| !reply.is_nil()).count() as i64;
+    assert_eq!(["LLEN jobs", "LLEN once"].map(|line| pusher.line(line).int()), [3 - popped, 6]);
+}
+
+#[test]
+fn with_errors_for_outages_or_several_groups_a_stall_ends_a_command_after_raft_wait_timeout() {
     for groups in GROUPS {
-        let Some(rig) = Rig::on_loopback(3, groups, &slow_disk()) else { return };
-        let nodes = &rig.cluster.nodes;
-        for node in nodes {
-            let mut client = node.client();
-            let default = client.line("CONFIG GET raft-wait-timeout").texts();
-            assert_eq!(default, ["raft-wait-timeout", "5000"]);
-            assert!(client.line("CONFIG SET raft-wait-timeout 1000").is_ok());
+        let Some(mut rig) = Rig::on_loopback(3, groups, &slow_disk()) else { return };
+        if groups == 1 {
+            rig.cluster.configure(OUTAGE_ERRORS);
         }
+        let nodes = &rig.cluster.nodes;
+        shorten_wait_timeout(nodes);
         nodes.iter().for_each(|node| stall(node.dir()));
         std::thread::scope(|scope| {
             for mut client in nodes.iter().map(Node::client) {
@@ -110,7 +152,8 @@ fn a_client_waits_for_raft_wait_timeout_and_is_then_disconnected() {
                     let sent = Instant::now();
                     let (reply, waited) = (client.attempt("SET k v"), sent.elapsed());
                     println!("all disks stall, {groups} groups: {reply:?} after {waited:.2?}");
-                    assert_eq!(reply, None);
+                    let is_error = reply.as_ref().map(Reply::is_any_error);
+                    assert_eq!(is_error, (groups == 1).then_some(true), "{reply:?}");
                     assert!(waited >= Duration::from_millis(950), "{reply:?} after {waited:?}");
                 });
             }

@@ -49,8 +49,10 @@ pub(super) fn watchdog(
             let heard = link.heard();
             let mut deadline = since + limit;
             sleep_until(since + LONG_RUN).await;
-            while Instant::now() < deadline {
-                let next = deadline.min(Instant::now() + client.peers.answer_timeout());
+            while let until = client.peers.postponed(deadline)
+                && Instant::now() < until
+            {
+                let next = until.min(Instant::now() + client.peers.answer_timeout());
                 match ask(&link, &GetBatchState(ticket), next).await {
                     Ok(state) if state.is_running => {
                         deadline = Instant::now() + limit;

@@ -51,8 +51,10 @@ impl Process {
     pub(super) fn environment(
         self: &Arc<Self>,
     ) -> (Arc<Environment>, impl FnOnce(&Arc<LocalGroup>) + use<>) {
-        let arguments = ARGUMENTS
-            .with_borrow(|more| format!("server --raft yes --raft-compare-interval 2 {more}"));
+        // The simulated clients have no connections, and handle the errors of an outage.
+        let arguments = ARGUMENTS.with_borrow(|more| {
+            format!("server --raft yes --raft-compare-interval 2 --raft-outage error {more}")
+        });
         let holdfast_config::Request::Serve(config) =
             Config::from_args(arguments.split_whitespace()).expect("valid arguments")
         else {

@@ -1,11 +1,12 @@
-//! Keeps the unconfirmed jobs in step with their keys.
+//! Keeps the unconfirmed jobs, and the notes of recent pops, in step with their keys.
 //!
 //! Invariant: only a leader ends a delivery, and its record says so. Followers derive nothing but deadlines.
 
 use super::View;
+use crate::command::Args;
 use crate::context::Context;
 use crate::keyspace::hooks;
-use crate::keyspace::unconfirmed::{DeliveryId, Jobs};
+use crate::keyspace::unconfirmed::{DeliveryId, EXPIRED, Jobs};
 use crate::popped::Popped;
 use crate::time::UnixMillis;
 
@@ -21,6 +22,13 @@ impl View<'_> {
         sequence
     }
 
+    /// Notes the expiry of the key from which a blocking pop is about to take, in case its client never gets the reply.
+    pub fn note_blocking_pop(&self, keys: Args<'_>) {
+        if let Some((key, record)) = keys.iter().find_map(|key| Some((key, self.peek(key)?))) {
+            self.keyspace.recent_pops.note(self.context.db, self.hash(key), record.own_expiry());
+        }
+    }
+
     /// Forgets these deliveries, of whose jobs `returned` are back in their keys.
     pub(crate) fn settle_jobs(&mut self, ids: &[DeliveryId], returned: u64) {
         if self.hooks & hooks::LOG != 0 {
@@ -33,8 +41,10 @@ impl View<'_> {
     /// when the record is written, because a script may still be undone.
     #[inline]
     pub fn drop_jobs(&mut self, key: &[u8]) {
+        let Context { db, now, .. } = self.context;
+        self.keyspace.recent_pops.retime(db, self.hash(key), Some(EXPIRED), now);
         if self.hooks & hooks::LOG != 0 {
-            self.dropped_jobs.extend(self.keyspace.unconfirmed().ids_of(self.context.db, key));
+            self.dropped_jobs.extend(self.keyspace.unconfirmed().ids_of(db, key));
         }
     }
 
@@ -49,6 +59,8 @@ impl View<'_> {
     /// Gives the unconfirmed jobs of a key the expiry that a client has just given the key.
     #[inline]
     pub fn retime_jobs(&self, key: &[u8], deadline: Option<UnixMillis>) {
-        self.keyspace.unconfirmed().retime(self.context.db, key, deadline, self.context.now);
+        let Context { db, now, .. } = self.context;
+        self.keyspace.recent_pops.retime(db, self.hash(key), deadline, now);
+        self.keyspace.unconfirmed().retime(db, key, deadline, now);
     }
 }

@@ -41,6 +41,7 @@ impl View<'_> {
             side.note_next(&inner);
             side.set_scanning(false);
         }
+        keyspace.recent_pops.flush(db);
         self.wrote |= keyspace.unconfirmed().flush(db) || removed > 0;
         removed
     }
@@ -49,6 +50,7 @@ impl View<'_> {
     /// must be empty. All shards must be locked here, and nothing else may use `staged`.
     pub fn fill_db(&mut self, staged: &Keyspace) {
         let db = self.context.db;
+        self.keyspace.recent_pops.clear();
         let staged = staged.existing(db);
         if staged.is_some() {
             self.hold_new_db();

@@ -10,12 +10,18 @@ use crate::net::connection::state::Connection;
 /// Commands that have arrived this recently show that the way from their client works, so that a close would arrive too.
 const RECENT: Duration = Duration::from_secs(1);
 
+/// A client may give up on a reply that takes longer than this. Without a fault, none does.
+const REPLY_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// Watches a client for as long as it has commands without replies.
 pub(super) struct ClientWatch {
     /// The commands were read at `began`, but may have waited in the socket since `arrived`.
     arrived: Moment,
     began: Moment,
     checked: Moment,
+    /// When its last results came.
+    answered: Moment,
+    has_waited_long: bool,
     /// Whether a load balancer drops the client when this node is isolated.
     is_balanced: bool,
     may_be_dropped: bool,
@@ -26,7 +32,15 @@ impl ClientWatch {
         let now = outages.now();
         let arrived = outages.arrival(now, || connection.stream.input_age());
         let is_balanced = connection.closes_at_outage();
-        Self { arrived, began: now, checked: arrived, is_balanced, may_be_dropped: false }
+        Self {
+            arrived,
+            began: now,
+            checked: arrived,
+            answered: arrived,
+            has_waited_long: false,
+            is_balanced,
+            may_be_dropped: false,
+        }
     }
 
     /// Returns the delay by now. An outage counts until the first call after its end: a client that is still there then
@@ -42,6 +56,18 @@ impl ClientWatch {
             held: outages.held(self.arrived, checked, now),
             may_be_dropped: self.may_be_dropped,
         }
+    }
+
+    /// Notes that results have come since the last check began.
+    #[inline]
+    pub(super) fn note_results(&mut self) {
+        self.has_waited_long |= self.checked.since(self.answered) > REPLY_TIME_MAX;
+        self.answered = self.checked;
+    }
+
+    /// Whether some results have taken so long that the client may have timed out.
+    pub(super) fn has_waited_long(&self) -> bool {
+        self.has_waited_long
     }
 
     /// The delay for a command that is in flight no more, so that it cannot be late.

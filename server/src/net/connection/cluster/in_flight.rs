@@ -19,7 +19,7 @@ use holdfast_raft::runtime::tasks;
 use super::client_watch::ClientWatch;
 use super::last_ids;
 use super::queue::{CommandQueue, Sent, Slot};
-use crate::net::connection::jobs::WorkerDelivery;
+use crate::net::connection::jobs::{Pop, WorkerDelivery};
 use crate::net::connection::outage::owed_replies;
 use crate::net::connection::presence::{Delay, HELD_MAX, Stage, Verdict, decide};
 use crate::net::connection::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
@@ -204,6 +204,7 @@ impl InFlight {
         connection: &mut Connection,
         results: Vec<CommandResult>,
     ) -> Result<(), End> {
+        self.watch.iter_mut().for_each(ClientWatch::note_results);
         // With several groups, the commands of a pipeline fail independently.
         let owed = if self.may_overlap() { owed_replies(&results) } else { 0 };
         let unowed = results.len() - owed;
@@ -249,8 +250,10 @@ impl InFlight {
                 self.abandon_with(results.collect());
                 return Err(if verdict == Verdict::Close { End::Left } else { End::Reset });
             }
+            let has_waited_long = self.watch.as_ref().is_some_and(ClientWatch::has_waited_long);
+            let pop = if sent.may_block || has_waited_long { Pop::Awaited } else { Pop::Prompt };
             let delivery =
-                delivery.map(|delivery| WorkerDelivery::new(delivery, &sent.command.args()));
+                delivery.map(|delivery| WorkerDelivery::new(delivery, &sent.command.args(), pop));
             connection.owes_reply = results.len() >= unowed + usize::from(is_refused);
             connection
                 .answer(&self.cluster, &mut sent, result, self.pipeline.take_queued())

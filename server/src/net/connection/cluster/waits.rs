@@ -13,7 +13,7 @@ use holdfast_engine::popped::is_pop;
 use tokio::time::Instant;
 
 use super::client_watch::ClientWatch;
-use crate::net::connection::jobs::WorkerDelivery;
+use crate::net::connection::jobs::{Pop, WorkerDelivery};
 use crate::net::connection::presence::{Delay, Stage, Verdict};
 use crate::net::connection::state::{Connection, End, OwnedCommand};
 use crate::net::connection::waits::{deadline, unblocked_error};
@@ -95,7 +95,9 @@ impl Connection {
         self.scratch.tally.record(&self.node, entry.id, 0, reply.is_error());
         self.note_reply(entry, &args, &reply);
         self.answer_in_order(entry, &args, &reply);
-        self.follow_delivery(delivery.map(|delivery| WorkerDelivery::new(delivery, &args)));
+        self.follow_delivery(
+            delivery.map(|delivery| WorkerDelivery::new(delivery, &args, Pop::Awaited)),
+        );
         if blocked.command.is_read() && was_remote && self.session.tracking.is_some() {
             // The invalidation by the change that ended the wait may have overtaken the reply.
             let (node, id) = (&self.node, self.session.client.id);

@@ -105,9 +105,12 @@ fn judge_losses(
     excuses: &Excuses<'_>,
     verdict: &mut Verdict,
 ) {
-    let doubts = pops.iter().flat_map(|pop| pop.doubts());
-    let mut grounds: Vec<Ground> =
-        doubts.filter_map(|attempt| excuses.for_covered_loss(attempt)).collect();
+    let mut grounds: Vec<Ground> = Vec::new();
+    for pop in pops {
+        grounds.extend(pop.doubts().filter_map(|attempt| {
+            excuses.for_covered_loss(attempt).or_else(|| excuses.for_lost_poll(pop, attempt))
+        }));
+    }
     let mut lost = Vec::new();
     for (id, job) in jobs.iter().filter(|(_, job)| job.copies() == 0) {
         let Some(added) = job.supply.answered() else { continue };

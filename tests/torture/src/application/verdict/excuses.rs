@@ -169,6 +169,17 @@ impl<'a> Excuses<'a> {
         self.unheard(attempt)
     }
 
+    /// A proxy drops a healthy node whose link loses packets. To that node, a pop that does not block then looks like one
+    /// whose client has not wanted the reply.
+    pub(super) fn for_lost_poll(&self, call: &Call, attempt: &Attempt) -> Option<Ground> {
+        let Attempt { node, span, .. } = *attempt;
+        let close = Span::around(span.to, MARGIN);
+        self.incidents.during(node, Trouble::Lossy, close)?;
+        let cause = self.cause_of_drop(call, node, span)?;
+        let ground = Ground { excuse: Reason::Crossed.by(cause), span: close };
+        call.client.starts_with("polling-worker").then_some(ground)
+    }
+
     /// After a cut the node cannot know that nobody listens, and waits until the pop times out.
     fn unheard(&self, attempt: &Attempt) -> Option<Ground> {
         let Attempt { node, span, .. } = *attempt;

@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::batches::batch;
 use super::directed::{Three, play};
+use crate::sim::nodes::server::ARGUMENTS;
 use crate::{Access, CommandResult, Overlap, Pipeline, Position, Refusal};
 
 /// Longer than any client waits for a result.
@@ -78,6 +79,27 @@ fn play_at_follower<F: Future<Output = ()> + Send + 'static>(
         let id = three.followers[0];
         rule(three, id, path)
     });
+}
+
+#[test]
+fn by_default_a_write_outlasts_a_stall_of_all_disks() {
+    for (after_leader, path) in
+        [0, 1].into_iter().flat_map(|nth| [(nth, Path::Lone), (nth, Path::Pipeline)])
+    {
+        executor::run(1, async move {
+            ARGUMENTS.set("--raft-outage disconnect".into());
+            let three = Three::form(1).await;
+            let id = (three.leader + after_leader - 1) % 3 + 1;
+            stall_all_disks();
+            let recover = async {
+                sleep(OUTAGE * 4 / 5).await;
+                three.nodes.heal().await;
+            };
+            let (result, ()) = tokio::join!(send(&three, id, path, "rpush k <job1>"), recover);
+            assert!(!result.is_given_up(), "{result:?}");
+            assert_eq!(three.jobs_left().await, [1]);
+        });
+    }
 }
 
 #[test]

@@ -45,6 +45,16 @@ fn a_cut_from_a_healthy_node_excuses_one_loss_for_each_pop_that_it_meets() {
 }
 
 #[test]
+fn a_proxy_that_drops_a_lossy_link_excuses_only_a_pop_that_does_not_block() {
+    let blocking = format!("{FETCH}; 10.5 w@proxy close peer");
+    let polling = blocking.replace("w@", "polling-worker@");
+    let lossy = Run::calm().with(1, Trouble::Lossy, 5.0..15.0).dropped(1, 10.5);
+    assert!(lossy.judge(&polling, "queue:q 2").starts_with("excused"));
+    assert_eq!(lossy.judge(&blocking, "queue:q 2"), LOST);
+    assert_eq!(Run::calm().hindered(5.0..15.0).dropped(1, 10.5).judge(&polling, "queue:q 2"), LOST);
+}
+
+#[test]
 fn a_repeat_needs_a_fault_of_the_node_that_has_just_delivered_the_job() {
     let once = format!("{FETCH}; 10 w@proxy ok 1");
     let twice = format!("{once}; 30 x@3 open 3; 30 x@3 fetch queue:q; 30 x@3 ok 1");
