@@ -7,10 +7,10 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use crate::sizes::{ROUNDED_LEN_MAX, block_len};
+use crate::sizes::{SHARED_LEN_MAX, block_len};
 
 /// mimalloc's kinds of pages: the largest block, and the size of the page. A larger block has its own.
-const PAGE_KINDS: [(usize, usize); 2] = [(10 << 10, 64 << 10), (ROUNDED_LEN_MAX, 512 << 10)];
+const PAGE_KINDS: [(usize, usize); 2] = [(10 << 10, 64 << 10), (SHARED_LEN_MAX, 512 << 10)];
 /// A page is left alone from this percentage on. A full page of the largest blocks has 84.
 const DENSE_PERCENT: usize = 80;
 /// A step ends once it has copied this many bytes.

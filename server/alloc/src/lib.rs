@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn sizes_are_rounded_as_mimalloc_does() {
-        for size in 1..=sizes::ROUNDED_LEN_MAX {
+        for size in 1..=sizes::SHARED_LEN_MAX {
             // SAFETY: computes a number from a number.
             assert_eq!(block_len(size), unsafe { libmimalloc_sys::mi_good_size(size) }, "{size}");
         }
