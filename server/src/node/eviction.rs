@@ -15,6 +15,8 @@ pub struct Eviction {
     /// The bytes in use beyond which memory counts as newly added; 0 while that is unknown. It is above
     /// `maxmemory` while an older excess is being evicted.
     ceiling_bytes: AtomicU64,
+    /// What the messages about evictions may have added, since memory was last at the ceiling.
+    message_bytes: AtomicU64,
     /// Since when memory has been above `maxmemory`, monotonic µs; 0 while it is not.
     above_since_us: AtomicU64,
     /// The sum of earlier times above `maxmemory`, µs.
@@ -25,6 +27,20 @@ impl Eviction {
     /// Sets the ceiling. With `None`, all that is in use at the next eviction counts as old.
     pub(crate) fn set_ceiling(&self, bytes: Option<u64>) {
         self.ceiling_bytes.store(bytes.unwrap_or(0), Relaxed);
+        self.message_bytes.store(0, Relaxed);
+    }
+
+    /// Notes that `count` messages tell of the eviction of a key.
+    pub(crate) fn note_messages(&self, key: &[u8], count: usize) {
+        /// A message has its framing, the name of a channel and a place in a queue.
+        const MESSAGE_LEN: usize = 128;
+        // A buffer can allocate twice its content.
+        self.message_bytes.fetch_add((2 * count * (MESSAGE_LEN + key.len())) as u64, Relaxed);
+    }
+
+    /// The most memory above the ceiling that can be messages about evictions.
+    pub(crate) fn message_bytes(&self) -> u64 {
+        self.message_bytes.load(Relaxed)
     }
 
     /// Lowers the ceiling to the memory in use, but not below `limit`, and returns it.
@@ -35,6 +51,9 @@ impl Eviction {
         if ceiling != before {
             // If another thread has changed it meanwhile, that one's value is as good.
             let _ = self.ceiling_bytes.compare_exchange(before, ceiling, Relaxed, Relaxed);
+        }
+        if used <= ceiling {
+            self.message_bytes.store(0, Relaxed);
         }
         ceiling
     }

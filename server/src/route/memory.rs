@@ -8,6 +8,7 @@
 
 mod expired;
 pub mod members;
+pub mod messages;
 pub mod uses;
 
 use std::cell::Cell;
@@ -20,7 +21,7 @@ use holdfast_cluster::host::Memory;
 use holdfast_config::settings::EvictionPolicy;
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::context::Touch;
-use holdfast_engine::effects::{Effects, EventClass};
+use holdfast_engine::effects::Effects;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::keyspace::{Among, Candidate, First, Pool};
 use holdfast_engine::time::DbIndex;
@@ -69,13 +70,10 @@ impl Effort {
         /// Small keys take up to about this many times the bytes of their request.
         const GROWTH_MAX: u64 = 4;
         let Self::KeepUp { request_len } = self else { return 0 };
-        if node.wanted_events().intersects(EventClass::EVICTED) {
-            // The messages about an eviction can be larger than its key. If commands evicted for those too,
-            // each would evict more than the one before.
-            added_bytes.min(GROWTH_MAX * request_len as u64)
-        } else {
-            added_bytes
-        }
+        // The messages about an eviction can be larger than its key. If commands evicted for those too,
+        // each would evict more than the one before.
+        let surely_data_bytes = added_bytes.saturating_sub(node.eviction.message_bytes());
+        surely_data_bytes.max(added_bytes.min(GROWTH_MAX * request_len as u64))
     }
 }
 
@@ -128,6 +126,7 @@ fn make_room(node: &Arc<Node>, effort: Effort) -> bool {
         // meanwhile.
         drop(std::mem::take(&mut effects.garbage));
         if !effects.is_quiet() {
+            messages::note(node, &effects.notices);
             deliver::deliver(node, &mut effects, None);
         }
         evicted

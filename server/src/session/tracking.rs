@@ -88,7 +88,7 @@ impl Tracked {
     pub fn note_change(&self, tracking: &Tracking, key: &[u8]) {
         let mut keys = self.keys.lock();
         keys.current.remove(key);
-        if tracking.keys.get(key).is_some_and(|readers| readers.contains(&self.client_id)) {
+        if tracking.keys.get(key).is_some_and(|readers| readers.contains(self.client_id)) {
             keys.outdated.insert(key.to_vec());
         }
     }
@@ -173,12 +173,50 @@ pub enum Cause {
     Server,
 }
 
+/// The ids of the clients that have read a key. Most keys have one reader, which needs no allocation.
+#[derive(Debug)]
+enum Readers {
+    One(u64),
+    /// In ascending order.
+    Many(Box<[u64]>),
+}
+
+impl Readers {
+    fn ids(&self) -> &[u64] {
+        match self {
+            Self::One(id) => std::slice::from_ref(id),
+            Self::Many(ids) => ids,
+        }
+    }
+
+    fn contains(&self, id: u64) -> bool {
+        self.ids().binary_search(&id).is_ok()
+    }
+
+    /// Returns whether the reader is new.
+    fn insert(&mut self, id: u64) -> bool {
+        let Err(place) = self.ids().binary_search(&id) else { return false };
+        let mut ids = match self {
+            Self::One(first) => vec![*first],
+            Self::Many(ids) => std::mem::take(ids).into_vec(),
+        };
+        ids.reserve_exact(1);
+        ids.insert(place, id);
+        *self = Self::Many(ids.into());
+        true
+    }
+
+    fn retain(&mut self, keeps: impl FnMut(&u64) -> bool) {
+        *self = Self::Many(self.ids().iter().copied().filter(keeps).collect());
+    }
+}
+
 /// The tracking clients, and the keys they have read.
 #[derive(Debug, Default)]
 pub struct Tracking {
     count: AtomicUsize,
     trackers: DashMap<u64, Tracker>,
-    keys: DashMap<Bytes, BTreeSet<u64>>,
+    keys: DashMap<Box<[u8]>, Readers>,
     keys_len: AtomicUsize,
     /// Sum of the numbers of clients of all keys.
     items_len: AtomicUsize,
@@ -242,12 +280,13 @@ impl Tracking {
         // A client that starts tracking meanwhile is safe: it is in `trackers` before its keys are
         // entered.
         self.keys.retain(|_, readers| {
-            let len = readers.len();
+            let len = readers.ids().len();
             readers.retain(|reader| self.trackers.contains_key(reader));
-            self.items_len.fetch_sub(len - readers.len(), Relaxed);
-            self.keys_len.fetch_sub(usize::from(readers.is_empty()), Relaxed);
-            !readers.is_empty()
+            self.items_len.fetch_sub(len - readers.ids().len(), Relaxed);
+            self.keys_len.fetch_sub(usize::from(readers.ids().is_empty()), Relaxed);
+            !readers.ids().is_empty()
         });
+        self.keys.shrink_to_fit();
     }
 
     /// Numbers of tracking clients, keys in the table, clients at all these keys, and prefixes.
@@ -258,19 +297,28 @@ impl Tracking {
         [load(&self.count), load(&self.keys_len), load(&self.items_len), prefixes]
     }
 
+    /// The number of invalidations that a change of this key would cause.
+    #[must_use]
+    pub fn listener_count(&self, key: &[u8]) -> usize {
+        let readers = self.keys.get(key).map_or(0, |readers| readers.ids().len());
+        let prefixes = self.prefixes.read();
+        let matching = prefixes.iter().filter(|(prefix, _)| key.starts_with(prefix));
+        readers + matching.map(|(_, listeners)| listeners.len()).sum::<usize>()
+    }
+
     /// Enters a key that a client is about to read. If the table then has more than `keys_max`
     /// keys, another key is dropped.
     pub fn remember(&self, clients: &Registry, client_id: u64, key: &[u8], keys_max: usize) {
         let mut is_new = false;
         let entered = self
             .keys
-            .entry(Bytes::copy_from_slice(key))
+            .entry(key.into())
             .or_insert_with(|| {
                 is_new = true;
-                BTreeSet::new()
+                Readers::One(client_id)
             })
             .insert(client_id);
-        self.items_len.fetch_add(usize::from(entered), Relaxed);
+        self.items_len.fetch_add(usize::from(entered || is_new), Relaxed);
         if is_new && self.keys_len.fetch_add(1, Relaxed) >= keys_max && keys_max > 0 {
             self.give_up(clients, 1, Some(key));
         }
@@ -289,7 +337,8 @@ impl Tracking {
     /// Drops `count` keys from the table, any but `kept`, and sends invalidations to their readers.
     fn give_up(&self, clients: &Registry, count: usize, kept: Option<&[u8]>) {
         let others = self.keys.iter().filter(|entry| kept != Some(&entry.key()[..]));
-        let keys: Vec<Bytes> = others.take(count).map(|entry| entry.key().clone()).collect();
+        let keys: Vec<Bytes> =
+            others.take(count).map(|entry| Bytes::copy_from_slice(entry.key())).collect();
         for key in keys {
             self.invalidate_read(clients, &key, Cause::Server, None);
         }
@@ -323,7 +372,7 @@ impl Tracking {
     fn invalidate_read(&self, clients: &Registry, key: &Bytes, cause: Cause, by: Option<&Tracked>) {
         let Some(readers) = self.take(key, cause, by) else { return };
         let message = Arc::new(PushMessage::invalidation(std::slice::from_ref(key)));
-        for reader in readers {
+        for &reader in readers.ids() {
             if !self.trackers.get(&reader).is_some_and(|tracker| tracker.broadcast) {
                 self.tell(clients, reader, (cause, by), &message);
             }
@@ -332,7 +381,7 @@ impl Tracking {
 
     /// Removes and returns the readers of a key. If the caller has read its own change, it stays in
     /// the table, and gets an invalidation only if it had read the key before that change too.
-    fn take(&self, key: &Bytes, cause: Cause, by: Option<&Tracked>) -> Option<BTreeSet<u64>> {
+    fn take(&self, key: &Bytes, cause: Cause, by: Option<&Tracked>) -> Option<Readers> {
         if let Some(tracked) = by.filter(|_| cause == Cause::Command) {
             let caller = tracked.client_id;
             // The entry may be that of a later read, and with NOLOOP the client would not learn that
@@ -341,21 +390,20 @@ impl Tracking {
                 && self.trackers.get(&caller).is_some_and(|tracker| tracker.no_loop);
             let mut noted = tracked.keys.lock();
             if stays || noted.current.contains(&key[..]) {
-                let mut entry = self.keys.get_mut(key)?;
-                if entry.contains(&caller) {
-                    let mut readers = std::mem::replace(&mut *entry, BTreeSet::from([caller]));
+                let mut entry = self.keys.get_mut(&key[..])?;
+                if entry.contains(caller) {
+                    let mut readers = std::mem::replace(&mut *entry, Readers::One(caller));
+                    self.items_len.fetch_sub(readers.ids().len() - 1, Relaxed);
                     if !noted.outdated.remove(&key[..]) {
-                        readers.remove(&caller);
+                        readers.retain(|reader| *reader != caller);
                     }
-                    let gone = readers.len() - usize::from(readers.contains(&caller));
-                    self.items_len.fetch_sub(gone, Relaxed);
                     return Some(readers);
                 }
             }
         }
-        let (_, readers) = self.keys.remove(key)?;
+        let (_, readers) = self.keys.remove(&key[..])?;
         self.keys_len.fetch_sub(1, Relaxed);
-        self.items_len.fetch_sub(readers.len(), Relaxed);
+        self.items_len.fetch_sub(readers.ids().len(), Relaxed);
         Some(readers)
     }
 
@@ -363,9 +411,10 @@ impl Tracking {
     pub fn flushed(&self, clients: &Registry) {
         self.keys.retain(|_, readers| {
             self.keys_len.fetch_sub(1, Relaxed);
-            self.items_len.fetch_sub(readers.len(), Relaxed);
+            self.items_len.fetch_sub(readers.ids().len(), Relaxed);
             false
         });
+        self.keys.shrink_to_fit();
         let message = Arc::new(PushMessage::invalidation_of_all());
         let trackers: Vec<u64> = self.trackers.iter().map(|entry| *entry.key()).collect();
         for tracker in trackers {

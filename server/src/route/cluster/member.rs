@@ -107,6 +107,7 @@ impl Member {
         self.node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
         self.node.observe.stats.add_expired(effects);
         if !effects.is_quiet() {
+            memory::messages::note(&self.node, &effects.notices);
             deliver::deliver(&self.node, effects, by);
         }
     }
