@@ -226,6 +226,17 @@ impl Process {
         done
     }
 
+    /// Limits its address space, so that an endless allocation ends the process and not the machine.
+    ///
+    /// # Panics
+    /// If `prlimit` fails.
+    pub fn limit_memory(&self, bytes: u64) {
+        let limited = Command::new("prlimit")
+            .args(["--pid", &self.pid().to_string(), &format!("--as={bytes}")])
+            .status();
+        assert!(limited.is_ok_and(|status| status.success()), "prlimit cannot limit the memory");
+    }
+
     /// Returns its resident memory in bytes, from the operating system.
     ///
     /// # Panics

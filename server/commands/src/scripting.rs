@@ -156,7 +156,10 @@ impl Run<'_> {
         }
         let protocol = view.context().protocol;
         let mut caller = ScriptCaller::new(self, engine, view, effects, mode);
-        let result = with_vm_for(limits, (host, protocol), |vm| start(vm, &mut caller));
+        let mut result = with_vm_for(limits, (host, protocol), |vm| start(vm, &mut caller));
+        if caller.must_be_taken_back {
+            result = Err(caller.take_back());
+        }
         let (starts_again, has_strayed) = (caller.starts_again, caller.has_strayed);
         drop(caller);
         if starts_again {

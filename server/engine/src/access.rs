@@ -5,6 +5,7 @@
 //! decreases while the key is not used.
 //! Source: <https://redis.io/docs/latest/develop/reference/eviction/#lfu-eviction>
 
+use crate::context::{ACCESS_CLOCK_MASK, Context};
 use crate::limits::Limits;
 use crate::time::UnixMillis;
 
@@ -82,7 +83,57 @@ pub(crate) enum Uses {
     Counter(UnixMillis, u64, Rates),
 }
 
+/// What an RDB file says about the use of a key.
+#[derive(Debug, Clone, Copy)]
+pub enum SavedUse {
+    /// The seconds since its last use.
+    Idle(u64),
+    /// Its counter.
+    Frequency(u8),
+}
+
+impl SavedUse {
+    /// The access value of a key that was saved so at `saved_at`; `None` if the policy records something else.
+    #[must_use]
+    pub fn access(self, limits: &Limits, saved_at: UnixMillis) -> Option<u32> {
+        match (self, Uses::at(limits, saved_at)) {
+            (Self::Idle(seconds), Uses::Clock(clock)) => {
+                Some(clock.wrapping_sub(seconds as u32) & ACCESS_CLOCK_MASK)
+            }
+            (Self::Frequency(counter), Uses::Counter(..)) => Some(with_counter(saved_at, counter)),
+            _ => None,
+        }
+    }
+}
+
 impl Uses {
+    /// How uses are recorded at this time, for reading and restoring access values.
+    pub(crate) fn at(limits: &Limits, now: UnixMillis) -> Self {
+        match limits.use_recorded() {
+            FREQUENCY => Self::Counter(now, 0, Rates::of(limits)),
+            _ => Self::Clock(Context::at(now, 0).access_clock()),
+        }
+    }
+
+    /// What a snapshot that has begun at this time says about an access value.
+    pub(crate) fn saved(self, access: u32) -> SavedUse {
+        /// A key that is read while the snapshot is written has a later time, which wraps around.
+        const SNAPSHOT_S_MAX: u32 = 86_400;
+        match self {
+            Self::Clock(clock) => {
+                let idle_s = clock.wrapping_sub(access) & ACCESS_CLOCK_MASK;
+                let is_later = idle_s > ACCESS_CLOCK_MASK - SNAPSHOT_S_MAX;
+                SavedUse::Idle(if is_later { 0 } else { idle_s.into() })
+            }
+            Self::Counter(now, _, rates) => {
+                let is_later =
+                    (access >> 8).wrapping_sub(minutes(now)) & 0xffff < SNAPSHOT_S_MAX / 60;
+                let counter = if is_later { access } else { counter(access, now, rates) };
+                SavedUse::Frequency(counter as u8)
+            }
+        }
+    }
+
     /// The access value after a use.
     #[inline]
     pub(crate) fn after(self, before: u32) -> u32 {

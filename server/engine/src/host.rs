@@ -3,6 +3,8 @@
 //! At the leader of a cluster a command runs as on one server, and the host has a [`Log`] for what it
 //! changes. Where every member runs a command, an answer that affects a write must be the same on all.
 
+use std::any::Any;
+
 use crate::context::Context;
 use crate::effects::Audience;
 use crate::error::CommandError;
@@ -116,6 +118,17 @@ pub trait Host: Sync {
     /// The clock in microseconds at this moment, for TIME. `None` if the command may be replayed, and so must
     /// keep to the time of its context.
     fn time_us(&self) -> Option<i64> {
+        None
+    }
+
+    /// The present time, if keys are evicted by their use, so that a snapshot must have it.
+    fn time_of_saved_uses(&self) -> Option<UnixMillis> {
+        None
+    }
+
+    /// Replays the journal into a new [`Engine`](crate::engine::Engine), a type that this layer cannot name. The caller
+    /// holds all shards. `None` if there is no journal, or it cannot be read whole.
+    fn replay_journal(&self) -> Option<Box<dyn Any>> {
         None
     }
 

@@ -175,6 +175,11 @@ impl Engine {
         }
         let outcomes =
             may_run(steps, watches, &mut view).then(|| self.run_in_view(steps, &mut view, effects));
+        if view.is_taken_back() {
+            return Err(CommandError::known(
+                "EXECABORT Transaction discarded because a script has exceeded lua-memory-limit; nothing was done",
+            ));
+        }
         Ok((outcomes, view.lookups()))
     }
 
@@ -198,7 +203,7 @@ impl Engine {
             }
             let before = view.lookups();
             let reply = Reply::from(self.call_in_view(step.row, step.args, view, effects));
-            if effects.straying == Straying::Happened {
+            if effects.straying == Straying::Happened || view.is_taken_back() {
                 break;
             }
             let after = view.lookups();

@@ -88,8 +88,11 @@ void *luaM_realloc_ (lua_State *L, void *block, size_t osize, size_t nsize) {
   global_State *g = G(L);
   lua_assert((osize == 0) == (block == NULL));
   block = (*g->frealloc)(g->ud, block, osize, nsize);
-  if (block == NULL && nsize > 0)
+  if (block == NULL && nsize > 0) {
+    /* Holdfast: the script may catch the error, so the host would not learn of it */
+    if (g->interrupt != NULL) (void)(*g->interrupt)(g->interruptud, LUA_REFUSED);
     luaD_throw(L, LUA_ERRMEM);
+  }
   lua_assert((nsize == 0) == (block == NULL));
   g->totalbytes = (g->totalbytes - osize) + nsize;
   g->slack = (g->slack - slack(osize)) + slack(nsize);  /* Holdfast */

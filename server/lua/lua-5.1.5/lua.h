@@ -129,6 +129,9 @@ LUA_API void (lua_setinterrupt) (lua_State *L, lua_Interrupt f, void *ud, int ev
 LUA_API void (lua_setallowance) (lua_State *L, size_t bytes);
 LUA_API size_t (lua_allocated) (lua_State *L);
 
+/* Holdfast: `f' is called with this when the allocator has refused a block. Its answer is ignored. */
+#define LUA_REFUSED	(~(size_t)1)
+
 /* Holdfast: the bytes that the blocks of the heap take beyond their sizes. */
 LUA_API size_t (lua_slack) (lua_State *L);
 

@@ -534,6 +534,8 @@ fn save_for_end(node: &Arc<Node>, flags: ShutdownFlags, journal: DeletedJournal)
         if !rewrite_now(node) && !force {
             return false;
         }
+    } else if !nosave {
+        keep_uses(node);
     }
     node.persist.cancel(true);
     // An incomplete data set must not replace the file from which it is loaded.
@@ -554,6 +556,18 @@ fn save_for_end(node: &Arc<Node>, flags: ShutdownFlags, journal: DeletedJournal)
     node.persist.seal(&node.replica.engine, false);
     node.pause.end();
     false
+}
+
+/// Rewrites the journal of a cache, because only its base tells the next start which keys are hot. A failure loses no data.
+fn keep_uses(node: &Arc<Node>) {
+    let is_cache = node.memory_limit().is_some_and(|limit| limit.policy.is_by_use());
+    if is_cache && node.persist.journal.is_on() && !node.persist.loading.is_active() {
+        // A job that is running has older idle times.
+        node.persist.cancel(true);
+        wait_for_place(node, Job::Rewrite);
+        node.persist.cancel(false);
+        rewrite_now(node);
+    }
 }
 
 /// Syncs the journal and cancels a running snapshot. Returns whether every change is on disk.

@@ -1,5 +1,6 @@
 //! The engine's host: what the engine can ask and report while one command runs.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -10,13 +11,14 @@ use holdfast_engine::host::{
     ScriptProgress,
 };
 use holdfast_engine::keyspace::Lookups;
-use holdfast_engine::time::DbIndex;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, CommandResult};
+use holdfast_raft::runtime::threads::run_long;
 use parking_lot::Mutex;
 
 use super::table::{Runner, table};
 use super::track::track_reads;
-use super::{from_script, rights, stale, tally};
+use super::{from_script, reload, rights, stale, tally};
 use crate::acl::User;
 use crate::node::{Node, lost_locks, scripts, steady_us, tokens};
 use crate::session::tracking::{Reads, Tracked};
@@ -122,6 +124,18 @@ impl Host for Live<'_> {
             Some(raft) => raft.clock_us(),
             None => Some(self.node.clock.now_us() as i64),
         }
+    }
+
+    fn time_of_saved_uses(&self) -> Option<UnixMillis> {
+        self.node.settings.eviction_policy().is_by_use().then(|| self.node.now())
+    }
+
+    fn replay_journal(&self) -> Option<Box<dyn Any>> {
+        tracing::warn!("a script needs too much memory: to undo it, the journal is loaded again");
+        let staged = run_long(|| reload::replay_journal(self.node));
+        let staged =
+            staged.inspect_err(|error| tracing::error!("the script's writes stay: {error}"));
+        Some(Box::new(staged.ok()?))
     }
 
     fn receivers(&self, audience: Audience, channel: &[u8]) -> i64 {

@@ -16,6 +16,7 @@ pub mod lazyfree;
 pub mod live;
 pub mod measure;
 pub mod memory;
+mod reload;
 pub mod rename;
 pub mod replay;
 pub mod rights;

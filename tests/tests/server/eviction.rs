@@ -8,6 +8,7 @@ use holdfast_tests::cluster::Cluster;
 use holdfast_tests::modes::each_mode;
 use holdfast_tests::server::{self, Kind, Server};
 use holdfast_tests::wait::wait_until;
+use holdfast_tests::wire::Protocol;
 
 const VALUE_LEN: usize = 1000;
 const LIMIT_BYTES: i64 = 10 << 20;
@@ -451,4 +452,103 @@ fn flushed_copies_of_one_value_do_not_lift_the_limit() {
     assert!(!client.read().is_any_error() && client.read().is_ok());
     let written = (0..40).filter(|key| client.cmd(&["SET", &key.to_string(), &value]).is_ok());
     assert!((5..20).contains(&written.count()));
+}
+
+#[test]
+fn listeners_that_hear_of_no_eviction_do_not_slow_it_down() {
+    // Without time for gradual eviction, only what a write must evict counts.
+    let policy = ["--maxmemory-policy", "allkeys-lru", "--maxmemory-eviction-tenacity", "0"];
+    each_mode(&[&["--maxmemory", LIMIT][..], &policy].concat(), |connect| {
+        let (mut client, mut reader, mut listener) = (connect(), connect(), connect());
+        reader.hello(Protocol::Resp3);
+        assert!(reader.line("CLIENT TRACKING ON").is_ok() && reader.line("GET small:0").is_nil());
+        assert!(listener.line("CLIENT TRACKING ON BCAST PREFIX other:").is_ok());
+        assert!(client.line("CONFIG SET notify-keyspace-events Ee").is_ok());
+        assert_eq!(fill(&mut client, "small", MANY / 2, &[]), 0);
+        for n in 0..200 {
+            assert_eq!(client.line(&format!("SETBIT large:{n} 1000000 1")).int(), 0);
+        }
+        let stored_bytes = left(&mut client, "large", 200) as i64 * 125_000;
+        assert!(stored_bytes < LIMIT_BYTES * 5 / 4, "{stored_bytes}");
+        assert!(client.cmd(&["CONFIG", "SET", "notify-keyspace-events", ""]).is_ok());
+    });
+}
+
+#[test]
+fn a_tracked_key_takes_no_more_than_in_redis() {
+    const KEYS: i64 = 55_000;
+    let server = Server::start(Kind::Ours, &[]);
+    let (mut client, mut reader) = (server.client(), server.client());
+    assert!(reader.line("CLIENT TRACKING ON").is_ok());
+    let before = counted_bytes(&mut client);
+    for batch in 0..KEYS / 1000 {
+        assert_eq!(left(&mut reader, &format!("absent:{batch}"), 1000), 0);
+    }
+    assert_eq!(info(&mut client, "tracking_total_keys"), KEYS);
+    let key_bytes = (counted_bytes(&mut client) - before) / KEYS;
+    assert!(key_bytes <= 90, "{key_bytes} bytes");
+}
+
+/// Restarts a cache whose hot keys were written first, and lets it evict a third of its keys.
+fn assert_hot_keys_survive_a_restart(policy: &str, files: &[&str]) {
+    const HOT: usize = 300;
+    let args = [&["--maxmemory", LIMIT, "--maxmemory-policy", policy][..], files].concat();
+    let mut server = Server::start(Kind::Ours, &args);
+    let mut c = server.client();
+    assert_eq!(fill(&mut c, "hot", HOT, &[]) + fill(&mut c, "cold", 5_000, &[]), 0);
+    if policy.ends_with("lru") {
+        wait_until("the keys are idle", || c.line("OBJECT IDLETIME cold:4999").int() >= 2);
+    }
+    for _ in 0..30 {
+        for n in 0..HOT {
+            c.send(&["STRLEN", &format!("hot:{n}")]).unwrap();
+        }
+        (0..HOT).for_each(|_| drop(c.read()));
+    }
+    assert_eq!(server.stop(), Some(0));
+    server.start_again(&args).unwrap();
+    let mut c = server.client();
+    for batch in 0.. {
+        assert_eq!(fill(&mut c, &format!("new:{batch}"), 200, &[]), 0);
+        if info(&mut c, "evicted_keys") > 2_000 {
+            break;
+        }
+    }
+    let hot = left(&mut c, "hot", HOT);
+    assert!(hot >= HOT * 9 / 10, "{args:?}: {hot} of {HOT} are left");
+}
+
+#[test]
+fn hot_keys_survive_a_restart() {
+    const DUMP: [&str; 4] = ["--appendonly", "no", "--save", "3600 1"];
+    std::thread::scope(|scope| {
+        for policy in ["allkeys-lru", "allkeys-lfu"] {
+            for files in [&DUMP[..], &["--appendonly", "yes"]] {
+                scope.spawn(move || assert_hot_keys_survive_a_restart(policy, files));
+            }
+        }
+    });
+}
+
+#[test]
+fn idle_times_travel_in_dumps_between_redis_and_holdfast() {
+    let args = ["--appendonly", "no", "--maxmemory-policy", "allkeys-lru"];
+    let kinds = server::available();
+    for (from, to) in kinds.iter().zip(kinds.iter().rev()) {
+        let source = Server::start(*from, &args);
+        let mut c = source.client();
+        // A large value takes another way into a snapshot.
+        for (key, len) in [("small", 10), ("large", 100_000)] {
+            assert!(c.cmd(&["SET", "model", &"v".repeat(len)]).is_ok());
+            let copy = "return redis.call('restore', KEYS[1], 0, redis.call('dump', 'model'), 'idletime', 5000)";
+            assert!(c.cmd(&["EVAL", copy, "1", key]).is_ok());
+        }
+        assert!(c.line("SAVE").is_ok());
+        let dump = std::fs::read(source.dir().join("dump.rdb")).unwrap();
+        let target = Server::start_with_files(*to, &args, &[("dump.rdb", &dump)]);
+        for (key, least) in [("small", 5000), ("large", 5000), ("model", 0)] {
+            let idle = target.client().cmd(&["OBJECT", "IDLETIME", key]).int();
+            assert!((least..least + 600).contains(&idle), "{key} from {from:?}: {idle}");
+        }
+    }
 }

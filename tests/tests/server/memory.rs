@@ -1,10 +1,11 @@
-//! The server returns unused memory to the system by itself.
+//! The server needs little more memory than it counts, and returns what it does not use.
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Write;
 use std::time::Duration;
 
 use holdfast_tests::client::Client;
+use holdfast_tests::modes::each_mode;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::is_true_within;
 
@@ -150,4 +151,56 @@ fn disable_thp_decides_about_huge_pages() {
         let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
         assert!(status.contains(&format!("THP_enabled:\t{enabled}")), "{args:?}: {status}");
     }
+}
+
+#[test]
+fn a_cache_whose_large_values_shrink_stays_within_a_third_more() {
+    const LIMIT: u64 = 300 * MIB;
+    let server =
+        Server::start(Kind::Ours, &["--maxmemory", "300mb", "--maxmemory-policy", "allkeys-lru"]);
+    let mut client = server.client();
+    let before = server.rss_bytes();
+    for (len, count) in [(124 << 10, 2600), (82 << 10, 8000)] {
+        let value = "v".repeat(len);
+        for n in 0..count {
+            assert!(client.cmd(&["SET", &format!("{len}:{n}"), &value]).is_ok());
+        }
+    }
+    let mut rss = 0;
+    // The code of a test's build is larger than that of a release.
+    let is_within = is_true_within(RETURNED_WITHIN, || {
+        rss = server.rss_bytes() - before;
+        rss < LIMIT * 13 / 10
+    });
+    assert!(is_within, "{} MiB", rss / MIB);
+}
+
+#[test]
+fn repeated_elements_are_refused_beyond_64_mib() {
+    const REFUSED: &str = "ERR value is out of range: the negative counts";
+    each_mode(&[], |connect| {
+        let (mut client, element) = (connect(), "x".repeat(1 << 20));
+        client.cmd(&["SADD", "s", &element]);
+        client.cmd(&["ZADD", "z", "1", &element]);
+        client.cmd(&["HSET", "h", "field", &element]);
+        for line in [
+            "SRANDMEMBER s -65",
+            "ZRANDMEMBER z -65",
+            "ZRANDMEMBER z -65 WITHSCORES",
+            "HRANDFIELD h -65 WITHVALUES",
+        ] {
+            assert!(client.line(line).is_error(REFUSED), "{line}");
+        }
+        assert!(client.line("EVAL return(#redis.call('srandmember','s',-65)) 0").is_error(REFUSED));
+        // A script drops each reply, but a transaction keeps them all.
+        let often = "for i = 1, 3 do redis.call('srandmember', 's', -30) end";
+        assert!(client.cmd(&["EVAL", often, "0"]).is_nil());
+        for line in ["MULTI", "SRANDMEMBER s -2", "SRANDMEMBER s -63", "SRANDMEMBER s -1"] {
+            assert!(!client.line(line).is_any_error());
+        }
+        let replies = client.line("EXEC");
+        let [first, second, third] = replies.elements() else { panic!("three replies") };
+        assert!(second.is_error(REFUSED));
+        assert_eq!([first, third].map(|reply| reply.elements().len()), [2, 1]);
+    });
 }

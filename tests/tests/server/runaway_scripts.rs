@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::modes::each_mode;
 use holdfast_tests::server::{self, Kind, Server};
 use holdfast_tests::wait::wait_until;
@@ -195,6 +195,116 @@ fn a_script_that_has_written_runs_on_past_the_limits() {
             assert!(reply.is_error(error), "{work}: {reply:?}");
         }
     });
+}
+
+const ADDRESS_SPACE: u64 = 4 << 30;
+/// Ways to allocate without end: at once, bit by bit, past the error, and outside the heap.
+const GREEDY: [&str; 6] = [
+    "local s = ('x'):rep(2e9) s = s .. s .. s",
+    "local t = {} while true do t[#t + 1] = {unpack(t, 1, 7000)} end",
+    "while true do pcall(string.rep, 'x', 1e9) end",
+    "local t = {('x'):rep(1e6)} for i = 1, 15 do t = {t, t} end cmsgpack.pack(t)",
+    "local t = {('x'):rep(1e6)} for i = 1, 15 do t = {t, t} end do return t end",
+    "coroutine.resume(coroutine.create(function() return ('x'):rep(1e9) end))",
+];
+
+fn start_capped(args: &[&str]) -> Server {
+    let server = Server::start(Kind::Ours, &[&LOW_LIMITS, args].concat());
+    server.limit_memory(ADDRESS_SPACE);
+    server
+}
+
+#[track_caller]
+fn assert_stopped(reply: &Reply, outcome: &str) {
+    assert!(
+        reply.is_error("ERR not enough memory") && reply.text().ends_with(outcome),
+        "{reply:?}"
+    );
+}
+
+#[test]
+fn a_script_that_has_written_is_undone_at_the_ceiling_of_its_memory() {
+    const WRITES: &str = "redis.call('lpop', 'jobs') redis.call('publish', 'news', 1) \
+        redis.call('select', 1) redis.call('flushdb') redis.call('select', 0)";
+    let mut server = start_capped(&["--appendonly", "yes"]);
+    let (mut c, mut subscriber) = (server.client(), server.client());
+    subscriber.line("SUBSCRIBE news");
+    c.cmd(&["EVAL", "for i = 1, 5000 do redis.call('rpush', 'jobs', i) end", "0"]);
+    c.line("BGREWRITEAOF");
+    for line in ["SELECT 1", "SET other 1 EX 1000", "SELECT 0", "LOCK.ACQUIRE lock me 600000"] {
+        assert!(!c.line(line).is_any_error());
+    }
+    let digest = c.line("DEBUG DIGEST").text();
+    for work in GREEDY {
+        assert_stopped(&transfer(&mut c, work), "nothing was done");
+        assert_eq!(c.line("DEBUG DIGEST").text(), digest, "{work}");
+    }
+    assert_stopped(&transfer(&mut c, &format!("{WRITES} {}", GREEDY[0])), "nothing was done");
+    assert_eq!(c.line("DEBUG DIGEST").text(), digest);
+    c.line("PUBLISH news 2");
+    assert_eq!(subscriber.read().texts()[2], "2");
+
+    assert_eq!(transfer(&mut c, "").int(), 1);
+    server.crash();
+    server.start_again(&["--appendonly", "yes"]).unwrap();
+    let mut c = server.client();
+    assert_eq!(c.line("MGET from to").texts(), ["-1", "1"]);
+    assert_eq!(c.line("LLEN jobs").int(), 5000);
+}
+
+#[test]
+fn the_transaction_of_such_a_script_is_undone_too_and_no_watch_misses_a_change() {
+    let server = start_capped(&["--appendonly", "yes"]);
+    let (mut c, mut watcher) = (server.client(), server.client());
+    assert!(watcher.line("WATCH gone").is_ok());
+    assert!(c.line("SET gone 1").is_ok() && c.line("DEL gone").int() == 1);
+    c.line("BGREWRITEAOF");
+    wait_until("the journal is rewritten", || {
+        c.info("persistence", "aof_rewrite_in_progress") == "0"
+    });
+    c.line("MULTI");
+    c.line("SET before 1");
+    transfer(&mut c, GREEDY[0]);
+    c.line("SET after 1");
+    let reply = c.line("EXEC");
+    assert!(reply.is_error("EXECABORT") && reply.text().ends_with("nothing was done"), "{reply:?}");
+    assert_eq!(c.line("DBSIZE").int(), 0);
+    watcher.line("MULTI");
+    watcher.line("SET gone 2");
+    assert!(watcher.line("EXEC").is_error("EXECABORT"));
+    assert_eq!(c.line("DBSIZE").int(), 0);
+}
+
+#[test]
+fn without_a_journal_such_a_script_is_stopped_and_its_writes_stay() {
+    let server = start_capped(&["--appendonly", "no"]);
+    let mut c = server.client();
+    assert_stopped(&transfer(&mut c, GREEDY[1]), "its earlier writes stay");
+    assert_eq!(c.line("GET from").text(), "-1");
+    // One that has not written cannot fill the memory outside its heap either.
+    let json = "local t = {('x'):rep(1e6)} for i = 1, 15 do t = {t, t} end cjson.encode(t)";
+    for work in [GREEDY[3], GREEDY[4], json] {
+        let reply = c.cmd(&["EVAL", work, "0"]);
+        assert!(reply.is_error("ERR not enough memory"), "{work}: {reply:?}");
+    }
+}
+
+#[test]
+fn a_cluster_undoes_such_a_script_and_loses_no_member() {
+    let mut cluster = Cluster::new(3, &LOW_LIMITS);
+    cluster.nodes.iter().for_each(|node| node.limit_memory(ADDRESS_SPACE));
+    for offset in 0..2 {
+        let node = (cluster.leader() + offset) % 3;
+        let mut client = cluster.nodes[node].client();
+        assert_stopped(&transfer(&mut client, GREEDY[0]), "nothing was done");
+        assert!(client.line("GET from").is_nil());
+        wait_until("the former leader has loaded its data again", || {
+            let digest = |node: &Node| node.client().line("DEBUG DIGEST").text();
+            cluster.nodes.iter().all(|node| digest(node) == digest(&cluster.nodes[0]))
+        });
+        assert_eq!(cluster.client().line("DBSIZE").int(), 0);
+    }
+    assert!(cluster.nodes.iter_mut().all(|node| node.is_alive()));
 }
 
 #[test]

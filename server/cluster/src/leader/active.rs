@@ -115,9 +115,14 @@ impl Leader {
         if batch.items.is_empty() {
             return Ok(Vec::new().into());
         }
-        let ran = self.run_ahead(batch.ticket, |ahead| {
+        let mut ran = self.run_ahead(batch.ticket, |ahead| {
             ahead.run(batch, rejections.as_slice(), &|ready| self.serve(ready))
         })?;
+        if ran.fatal.is_some() {
+            // The record of the command that was given up never commits. If its error waited for the
+            // end of the term, the client's node would first send the command to the next leader.
+            ran.seen = ran.records.last().map_or(0, |(number, _)| *number);
+        }
         self.count_replay_time(&ran, batch);
         let gate = self.gate(&ran, batch, origin);
 

@@ -164,7 +164,7 @@ impl Log for Recorder<'_> {
         // If the term has ended anyway, the command may run again at the next leader.
         if !self.tenure.is_closed() {
             tracing::warn!(
-                "a script has written too much for the log ({error}): to undo it, this node \
+                "a script has exceeded a limit ({error}): to undo it, this node \
                  ends its term and loads its data again"
             );
             let reply = CommandError::new(format!("{error}; nothing was done"));

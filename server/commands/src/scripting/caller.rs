@@ -1,7 +1,10 @@
 //! Runs the commands that a script calls, and answers the interpreter's other questions.
 
+use std::cell::OnceCell;
+
 use holdfast_engine::command::{Args, Flags, Group, Reach};
 use holdfast_engine::effects::{Effects, Straying};
+use holdfast_engine::engine::Engine;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::{Command, Handler, Runner};
 use holdfast_engine::host::{CallEnd, ScriptProgress};
@@ -22,6 +25,9 @@ const STARTS_AGAIN: CommandError = CommandError::known("ERR the script starts ag
 const CHANGES_LEN_MAX: usize = 1020 << 20;
 const TOO_MANY_CHANGES: CommandError = CommandError::known(
     "ERR the writes of one script may have up to 1020 MiB of arguments: divide the work among several scripts",
+);
+const TOO_MUCH_MEMORY: CommandError = CommandError::known(
+    "ERR not enough memory: a script that has written may exceed lua-memory-limit by 256 MiB. Raise that limit, or divide the work",
 );
 const WRONG_ARITY: CommandError =
     CommandError::known("ERR Wrong number of args calling Redis command from script");
@@ -53,6 +59,8 @@ pub(super) struct ScriptCaller<'a, 'k> {
     must_end_whole: bool,
     /// Whether its writes are taken back. Its further calls are refused.
     is_abandoned: bool,
+    /// Whether it is being ended for its memory, although it has written. Its further calls are refused.
+    pub(super) must_be_taken_back: bool,
     /// The instructions at its last report. Before the first report it cannot be killed.
     instructions: Option<u64>,
     /// The slots of the declared keys, sorted. Filled on first use.
@@ -102,9 +110,31 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
             has_strayed: false,
             must_end_whole: false,
             is_abandoned: false,
+            must_be_taken_back: false,
             instructions: None,
             slots: Vec::new(),
         }
+    }
+
+    /// Takes back the writes of a script that was stopped half done, if a log or a journal has the data from before.
+    /// Returns its error.
+    #[cold]
+    pub(super) fn take_back(&mut self) -> CommandError {
+        let host = self.view.host();
+        if let Some(log) = host.log() {
+            log.abandon(&TOO_MUCH_MEMORY);
+            return TOO_MUCH_MEMORY;
+        }
+        let staged = OnceCell::new();
+        let replay = || {
+            let engine = staged.get_or_init(|| host.replay_journal()).as_deref()?;
+            engine.downcast_ref::<Engine>().map(Engine::keyspace)
+        };
+        let outcome = match self.view.take_back(replay, self.effects) {
+            true => "nothing was done",
+            false => "without a journal, its earlier writes stay",
+        };
+        CommandError::new(format!("{TOO_MUCH_MEMORY}; {outcome}"))
     }
 
     /// Runs a command if the script may call it now. Reports the call to the host's statistics.
@@ -265,7 +295,10 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
         if self.followed {
             self.view.host().script_calls(self.view.db(), args);
         }
+        let repeated_len = self.view.repeated_len();
         let result = self.engine.call_in_view(row, args, self.view, self.effects);
+        // The reply goes to the script's heap, which has its own limit.
+        self.view.set_repeated_len(repeated_len);
         // Inside a script, a blocking command does not wait.
         self.effects.wait = None;
         if matches!(row.handler, Handler::Write(_)) && !self.must_end_whole {
@@ -377,6 +410,9 @@ impl Caller for ScriptCaller<'_, '_> {
         if self.is_abandoned {
             return Reply::error(TOO_MANY_CHANGES);
         }
+        if self.must_be_taken_back {
+            return Reply::error(TOO_MUCH_MEMORY);
+        }
         self.execute(args)
     }
 
@@ -411,6 +447,10 @@ impl Caller for ScriptCaller<'_, '_> {
 
     fn must_end_whole(&self) -> bool {
         self.must_end_whole
+    }
+
+    fn note_memory_exceeded(&mut self) {
+        self.must_be_taken_back = self.must_end_whole && !self.starts_again;
     }
 
     fn set_resp(&mut self, _version: RespVersion) {}

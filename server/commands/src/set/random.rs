@@ -43,13 +43,19 @@ pub(crate) fn positive_count(text: &[u8]) -> Result<usize, CommandError> {
     usize::try_from(count).map_err(|_| CommandError::NOT_POSITIVE)
 }
 
-/// Most elements that a negative count may request. The size of the collection does not limit them,
-/// and the whole reply is built in memory.
-const REPETITIONS_MAX: u64 = 4 << 20;
-/// Most bytes of elements that a negative count may request.
-const REPEATED_LEN_MAX: usize = 512 << 20;
+/// Most bytes of elements that the negative counts of one command or transaction may request. The size of the
+/// collection does not limit them, and the whole reply is built in memory and then copied.
+const REPEATED_LEN_MAX: usize = 64 << 20;
+/// The same for one command that every member runs, where all releases must give the same reply.
+const REPLICATED_LEN_MAX: usize = 512 << 20;
+/// A shorter element counts this many bytes, which limits their number.
+const ELEMENT_LEN_MIN: usize = 16;
+const TOO_MANY_REPEATS: CommandError = CommandError::known(
+    "ERR value is out of range: the negative counts of a command or transaction may return 64 MiB, so ask for fewer elements at a time",
+);
 /// The difference from Redis for the command reference.
-pub(crate) const REPETITIONS_DIFFER: &str = "a negative count asks for at most 4,194,304 elements";
+pub(crate) const REPETITIONS_DIFFER: &str =
+    "a negative count asks for at most 4,194,304 elements, or 64 MiB";
 
 /// Calls `push` with random indices below `len`, as many as a negative `count` requests. `push`
 /// returns the length of the element at that index.
@@ -63,16 +69,23 @@ pub(crate) fn repeated(
     mut push: impl FnMut(usize) -> usize,
 ) -> Result<(), CommandError> {
     let wanted = count.unsigned_abs();
-    if wanted > REPETITIONS_MAX {
+    if wanted > (REPEATED_LEN_MAX / ELEMENT_LEN_MIN) as u64 {
         return Err(CommandError::OUT_OF_RANGE);
     }
-    let mut bytes = 0;
+    let is_replicated = view.host().is_replica();
+    let mut bytes = if is_replicated { 0 } else { view.repeated_len() };
     for _ in 0..wanted {
-        bytes += push(view.random_below(len));
-        if bytes > REPEATED_LEN_MAX {
+        // It is checked before each element, so that a single one of any size can be drawn.
+        if bytes >= REPEATED_LEN_MAX && !is_replicated {
+            return Err(TOO_MANY_REPEATS);
+        }
+        let element_len = push(view.random_below(len));
+        bytes += if is_replicated { element_len } else { element_len.max(ELEMENT_LEN_MIN) };
+        if bytes > REPLICATED_LEN_MAX && is_replicated {
             return Err(CommandError::OUT_OF_RANGE);
         }
     }
+    view.set_repeated_len(bytes);
     Ok(())
 }
 

@@ -263,5 +263,5 @@ fn repetitions_are_bounded() {
     // Few members, but large ones.
     let large = "x".repeat(1 << 20);
     bench.run(&["SADD", "large", &large]);
-    assert_eq!(bench.show("SRANDMEMBER large -600"), "-ERR value is out of range");
+    assert!(bench.show("SRANDMEMBER large -65").starts_with("-ERR value is out of range"));
 }

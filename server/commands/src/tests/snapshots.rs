@@ -36,7 +36,10 @@ fn load(engine: &Engine, now: UnixMillis, chunks: &[(DbIndex, Vec<u8>)]) -> usiz
                     let version = beside.next_version().unwrap_or(0);
                     let value = extras.decode(kind, &mut source, Fit::As(form)).unwrap();
                     let record = value.into_record(&key, expiry.take());
-                    assert!(engine.keyspace().load(*db, record, version, now), "twice: {key:?}");
+                    assert!(
+                        engine.keyspace().load(*db, record, version, None, now),
+                        "twice: {key:?}"
+                    );
                     keys += 1;
                 }
             }

@@ -92,6 +92,12 @@ impl EvictionPolicy {
         matches!(self, Self::VolatileLfu | Self::AllKeysLfu)
     }
 
+    /// Whether the policy evicts the keys that are used least.
+    #[must_use]
+    pub const fn is_by_use(self) -> bool {
+        self.is_lfu() || self.is_lrm() || matches!(self, Self::VolatileLru | Self::AllKeysLru)
+    }
+
     /// Whether the policy evicts by the time of the last change, so that reads do not count.
     #[must_use]
     pub const fn is_lrm(self) -> bool {

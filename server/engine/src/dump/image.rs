@@ -27,6 +27,7 @@ use crate::value::stream::{Delayed, Stream, StreamId};
 /// A record as it was at one moment.
 pub(crate) struct Image {
     label: Label,
+    access: u32,
     content: Frozen<Content>,
 }
 
@@ -59,12 +60,12 @@ impl Image {
             }
             None => Content::Whole(record.copy_under(record.key())),
         });
-        Self { label: Label::of(record), content }
+        Self { label: Label::of(record), access: record.access(), content }
     }
 
     /// Gives `put` the bytes of `chunk`, with this record as its last key.
     pub(crate) fn stream(self, chunk: &mut Chunk, put: &mut dyn FnMut(&[u8])) {
-        chunk.count(self.label);
+        chunk.count(self.label, self.access);
         let detail = chunk.detail();
         chunk.stream(put, |out| {
             self.content.consume(|content| match content {

@@ -11,6 +11,7 @@ use super::form::Form;
 use super::sink::{Drain, Sink, Streaming};
 use super::source::{DumpError, Source};
 use super::{kind, stream};
+use crate::access::{SavedUse, Uses};
 use crate::record::{Record, Value, feed_of};
 use crate::time::{DateOffset, DbIndex, UnixMillis};
 use crate::value::Object;
@@ -96,6 +97,8 @@ pub struct Chunk {
     keys: Sink,
     /// Whether this run or an earlier one has a type of Redis 7.4.
     has_field_expiries: bool,
+    /// If it is set, each key is preceded by its idle time or frequency.
+    pub(crate) uses: Option<Uses>,
 }
 
 /// What the AUX field of a run says about a key.
@@ -132,6 +135,7 @@ impl Chunk {
             locks: 0,
             keys: sink,
             has_field_expiries: false,
+            uses: None,
         }
     }
 
@@ -173,12 +177,12 @@ impl Chunk {
 
     /// Adds a key.
     pub fn push(&mut self, record: &Record) {
-        self.count(Label::of(record));
+        self.count(Label::of(record), record.access());
         write_record(record, self.detail, &mut self.keys);
     }
 
-    /// Adds a key to the run's AUX field.
-    pub(super) fn count(&mut self, label: Label) {
+    /// Adds the next key to the run's AUX field, and writes its use.
+    pub(super) fn count(&mut self, label: Label, access: u32) {
         let (form, version) = match label {
             Label::Lock => return self.locks += 1,
             Label::Value { form, version } => (form, version),
@@ -191,6 +195,14 @@ impl Chunk {
         self.forms.push(form as u8);
         if self.detail == Detail::Replica {
             self.versions.extend_from_slice(&version.to_le_bytes()[..VERSION_LEN]);
+        }
+        match self.uses.map(|uses| uses.saved(access)) {
+            Some(SavedUse::Idle(seconds)) => {
+                self.keys.byte(opcode::IDLE);
+                self.keys.len(seconds);
+            }
+            Some(SavedUse::Frequency(counter)) => self.keys.raw(&[opcode::FREQ, counter]),
+            None => {}
         }
     }
 

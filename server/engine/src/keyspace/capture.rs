@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_alloc::buffers::{Buffer, Charge};
 
+use crate::access::Uses;
 use crate::collections::FixedMap;
 use crate::dump::Sink;
 use crate::dump::image::Image;
@@ -75,11 +76,18 @@ pub(super) fn has_many_parts(record: &Record) -> bool {
 }
 
 impl Capture {
-    pub(super) fn new(origin: DbIndex, detail: Detail, offset: DateOffset) -> Box<Self> {
+    pub(super) fn new(
+        origin: DbIndex,
+        detail: Detail,
+        offset: DateOffset,
+        uses: Option<Uses>,
+    ) -> Box<Self> {
+        let mut saved = Chunk::new(origin, detail, Sink::plain().with_dates(offset));
+        saved.uses = uses;
         Box::new(Self {
             origin,
             seen: FixedMap::default(),
-            saved: Chunk::new(origin, detail, Sink::plain().with_dates(offset)),
+            saved,
             large: Vec::new(),
             left: None,
             charge: Charge::default(),

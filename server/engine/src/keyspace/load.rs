@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use super::databases::Keyspace;
-use super::feeds::Feeds;
 use super::hooks;
-use super::libraries::Libraries;
 use super::place::{LockMode, Plan, SHARDS, ShardId};
 use super::snapshot::Marks;
 use super::told::{ReplicaSink, Told};
@@ -144,8 +142,15 @@ impl Keyspace {
     }
 
     /// Stores a record from a snapshot, whatever its key was before. `now` decides which keys have
-    /// expired. Returns whether the key is new.
-    pub fn load(&self, db: DbIndex, record: Record, version: u64, now: UnixMillis) -> bool {
+    /// expired. Without an `access` value it counts as used then. Returns whether the key is new.
+    pub fn load(
+        &self,
+        db: DbIndex,
+        record: Record,
+        version: u64,
+        access: Option<u32>,
+        now: UnixMillis,
+    ) -> bool {
         let place = ShardId { db, shard: Self::shard_of(self.hash(record.key())) };
         let context = Context { db, touch: Touch::No, ..Context::at(now, version) };
         let mut effects = Effects::new(EventClass::NONE);
@@ -158,7 +163,13 @@ impl Keyspace {
             self.list_feed(db, record.key(), rule);
         }
         let new = old.is_none();
+        let used = access.map(|access| (record.key().to_vec(), access));
         view.put(record, &mut effects);
+        if let Some((key, access)) = used
+            && let Some(record) = view.peek(&key)
+        {
+            record.touch(access);
+        }
         new
     }
 
@@ -191,18 +202,10 @@ impl Keyspace {
     pub fn take_over(&self, staged: &Self, context: Context) -> Result<Effects, CommandError> {
         let mut effects = Effects::new(EventClass::NONE);
         let mut view = View::lock(self, &Plan::All, LockMode::Write, context, &Alone)?;
-        for db in (0..self.databases()).map(DbIndex) {
-            view.select(db);
-            view.clear_db(&mut effects);
-            view.fill_db(staged);
-            effects.notices.push(Notice::ReadyDb(db));
-        }
+        view.replace_all(staged, &mut effects);
+        effects.notices.extend((0..self.databases()).map(|db| Notice::ReadyDb(DbIndex(db))));
         effects.notices.push(Notice::Flushed(None));
-        view.set_libraries(Libraries::clone(&staged.libraries()));
-        self.set_feeds(Feeds::clone(&staged.feeds()));
         self.set_date_offset(staged.date_offset());
-        self.unconfirmed().take_over(staged.unconfirmed());
-        self.locks.copy_from(&staged.locks);
         self.restart_replicas();
         Ok(effects)
     }
@@ -247,7 +250,7 @@ impl Keyspace {
             } else if let Some(record) =
                 View::lock(self, &plan, LockMode::Read, context, &Alone)?.peek(&feed.key)
             {
-                staged.load(db, record.copy_under(&feed.key), record.version(), context.now);
+                staged.load(db, record.copy_under(&feed.key), record.version(), None, context.now);
             }
         }
         staged.reset_feeds(context, &Alone, &mut Effects::new(EventClass::NONE))?;

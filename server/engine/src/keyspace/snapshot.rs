@@ -20,6 +20,7 @@ use super::hooks;
 use super::libraries::Libraries;
 use super::lock::HeldShard;
 use super::place::{LockMode, Plan, SHARDS, ShardId};
+use crate::access::Uses;
 use crate::dump::Sink;
 use crate::dump::record::{Chunk, Detail};
 use crate::error::CommandError;
@@ -177,6 +178,7 @@ impl Keyspace {
             SnapshotError::Busy(error)
         })?;
         let offset = self.date_offset();
+        let uses = host.time_of_saved_uses().map(|now| Uses::at(self.limits(), now));
         let (mut sizes, mut marks, mut left): (Vec<SizeAtCut>, Vec<Marks>, usize) =
             (Vec::new(), Vec::new(), 0);
         for shard in held.shards.iter() {
@@ -199,7 +201,7 @@ impl Keyspace {
                 }
                 _ => sizes.push(SizeAtCut { db, keys, expires }),
             }
-            side.inner().capture = Some(Capture::new(db, detail, offset));
+            side.inner().capture = Some(Capture::new(db, detail, offset, uses));
             left += 1;
         }
         let locks = self.locks.save(offset);
@@ -210,7 +212,8 @@ impl Keyspace {
         self.hooks.fetch_or(hooks::CAPTURE, Ordering::Release);
         drop(held);
         let db = DbIndex(0);
-        let chunk = Chunk::new(db, detail, sink.with_dates(offset));
+        let mut chunk = Chunk::new(db, detail, sink.with_dates(offset));
+        chunk.uses = uses;
         let next = ShardId { db, shard: 0 };
         let large = Vec::new();
         Ok(Snapshot {

@@ -159,6 +159,10 @@ pub struct View<'k> {
     drawn: Cell<u64>,
     /// Whether a script has stopped, and must run again with all shards.
     wants_everything: bool,
+    /// See [`View::take_back`].
+    is_taken_back: bool,
+    /// See [`View::repeated_len`].
+    repeated_len: Cell<u32>,
     /// See [`View::begin_undo`].
     undo: Option<Box<Undo>>,
     /// See [`View::keep`].
@@ -198,6 +202,8 @@ impl<'k> View<'k> {
             pending: None,
             dropped_jobs: Vec::new(),
             undo: None,
+            is_taken_back: false,
+            repeated_len: Cell::new(0),
             drawn: Cell::new(0),
             shelf: OnceCell::new(),
             keyspace,
@@ -473,6 +479,17 @@ impl<'k> View<'k> {
     #[must_use]
     pub fn random_below(&self, bound: usize) -> usize {
         ((u128::from(self.random()) * bound as u128) >> 64) as usize
+    }
+
+    /// The bytes of the replies so far whose elements may repeat, so that the data does not limit their size.
+    #[must_use]
+    pub fn repeated_len(&self) -> usize {
+        self.repeated_len.get() as usize
+    }
+
+    /// Sets [`View::repeated_len`].
+    pub fn set_repeated_len(&self, len: usize) {
+        self.repeated_len.set(u32::try_from(len).unwrap_or(u32::MAX));
     }
 
     /// See [`hooks`].

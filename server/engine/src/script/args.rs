@@ -52,6 +52,11 @@ impl Args<'_> {
         self.shared.charge(work)
     }
 
+    /// Checks the size of this function's output: see [`Shared::check_buffer`].
+    pub(crate) fn check_buffer(&self, len: usize) -> Result<(), LibError> {
+        self.shared.check_buffer(len)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.values.len()
     }

@@ -55,6 +55,7 @@ fn pack_value(
     depth: usize,
 ) -> Result<(), LibError> {
     args.charge(VALUE_WORK)?;
+    args.check_buffer(out.len())?;
     match value {
         Value::Boolean(yes) => out.push(if *yes { 0xc3 } else { 0xc2 }),
         Value::Integer(n) => pack_integer(out, *n),

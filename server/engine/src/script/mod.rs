@@ -66,11 +66,14 @@ pub trait Caller {
     /// long ones are interrupted too.
     fn interrupt(&mut self, instructions: u64) -> Interrupt;
 
-    /// Whether the script must not stop half done. Its allocations then no longer fail at
-    /// [`Limits::memory_bytes_max`].
+    /// Whether the script must not stop half done. It may then exceed
+    /// [`Limits::memory_bytes_max`] by 256 MiB.
     fn must_end_whole(&self) -> bool {
         false
     }
+
+    /// Called when the script is being ended, because it needs more memory than it may have.
+    fn note_memory_exceeded(&mut self) {}
 
     /// `redis.setresp(version)`: the form in which the script reads replies. The bridge converts
     /// them. A caller needs this only if its commands reply differently.

@@ -94,8 +94,7 @@ impl Vm {
             false => (limits.memory_bytes_max, 0),
         };
         shared.allowance.set(allowance);
-        // Cannot fail, because mlua created this interpreter.
-        let _ = lua.set_memory_limit(heap_max);
+        shared.heap_limit.set(heap_max);
         Self {
             compiled: RefCell::default(),
             libraries: RefCell::default(),

@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use holdfast_engine::access::SavedUse;
 use holdfast_engine::context::{Context, PROTOCOL};
 use holdfast_engine::dump::record::{
     AUX_KEYS, AUX_LOCK, Beside, opcode, read_lock, skip_module_data,
@@ -226,6 +227,8 @@ fn read_any<'a>(
         offset: keyspace.date_offset(),
         db: DbIndex(0),
         key: None,
+        saved_use: None,
+        saved_on: None,
         marks: Vec::new(),
     };
     match reader.run(&mut progress) {
@@ -273,6 +276,10 @@ struct Reader<'a, R> {
     db: DbIndex,
     /// The key being read.
     key: Option<Vec<u8>>,
+    /// What the file says about the use of that key.
+    saved_use: Option<SavedUse>,
+    /// When the file was begun.
+    saved_on: Option<Date>,
     marks: Vec<Marks>,
 }
 
@@ -299,8 +306,8 @@ impl<R: Read> Reader<'_, R> {
                     let seconds = i32::from_le_bytes(self.source.array()?);
                     expires_at = Some(self.offset.time(Date(i64::from(seconds) * 1000)));
                 }
-                opcode::IDLE => drop(self.source.length()?),
-                opcode::FREQ => drop(self.source.byte()?),
+                opcode::IDLE => self.saved_use = Some(SavedUse::Idle(self.source.length()?)),
+                opcode::FREQ => self.saved_use = Some(SavedUse::Frequency(self.source.byte()?)),
                 opcode::AUX => self.aux()?,
                 opcode::FUNCTION2 => {
                     let code = self.source.string()?;
@@ -335,6 +342,7 @@ impl<R: Read> Reader<'_, R> {
                 }
                 kind => {
                     self.read_key(kind, expires_at.take())?;
+                    self.saved_use = None;
                     if self.loaded.keys.is_multiple_of(KEYS_PER_TELL) {
                         progress(self.source.inner().offset(), &self.loaded);
                     }
@@ -509,6 +517,10 @@ impl<R: Read> Reader<'_, R> {
                 if name == b"valkey-ver" {
                     self.source.set_writer(Writer::Valkey);
                 }
+                if name == b"ctime" {
+                    self.saved_on =
+                        integer_text(&value).map(|unix_s| Date(unix_s.saturating_mul(1000)));
+                }
                 self.loaded.aux.push((name, value));
             }
         }
@@ -577,12 +589,26 @@ impl<R: Read> Reader<'_, R> {
             }
             Pick::Stop => return Err(Failure::Stopped),
         }
-        let new = self.keyspace.load(self.db, record, version, self.options.now);
+        let access =
+            self.saved_use.and_then(|saved| saved.access(self.keyspace.limits(), self.saved_at()));
+        let new = self.keyspace.load(self.db, record, version, access, self.options.now);
         if !new && !self.options.merge {
             return Err(Failure::Told("the key occurs twice".to_owned()));
         }
         self.loaded.keys += 1;
         Ok(())
+    }
+
+    /// The time from which idle times count back. The keys that later records write must look more recent.
+    fn saved_at(&self) -> UnixMillis {
+        /// The writer's clock may have been behind wall time, and a use in the future would count as very old.
+        const MARGIN_MS: i64 = 2000;
+        match self.saved_on {
+            Some(date) if self.options.continues_clock => {
+                UnixMillis(self.offset.time(date).0.saturating_sub(MARGIN_MS))
+            }
+            _ => self.options.now,
+        }
     }
 
     fn lose(&mut self, what: &str) {

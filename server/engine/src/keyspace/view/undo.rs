@@ -7,11 +7,15 @@ use super::View;
 use super::garbage::drop_later;
 use crate::effects::Effects;
 use crate::keyspace::copies::{Before, Copies, Undo};
+use crate::keyspace::databases::Keyspace;
+use crate::keyspace::feeds::Feeds;
 use crate::keyspace::fields::Due;
 use crate::keyspace::hooks;
+use crate::keyspace::libraries::Libraries;
+use crate::keyspace::place::Plan;
 use crate::keyspace::priority::Priority;
-use crate::record::{Value, is_lock};
-use crate::time::UnixMillis;
+use crate::record::{Value, is_lock, record_at};
+use crate::time::{DbIndex, UnixMillis};
 use crate::value::lock::Lock;
 
 impl<'k> View<'k> {
@@ -56,8 +60,7 @@ impl<'k> View<'k> {
         let Some(undo) = self.undo.take() else {
             return assert!(!self.wrote, "Invariant: a script that starts again can be undone");
         };
-        (self.changes, self.told, self.wrote) = (Default::default(), None, false);
-        self.pending = None;
+        self.forget_changes();
         effects.notices.truncate(undo.effects.0);
         (_, effects.changes, effects.expired_keys, effects.expired_fields) = undo.effects;
         if undo.before.is_none() {
@@ -65,6 +68,74 @@ impl<'k> View<'k> {
         }
         // Backwards, because hashes share marks.
         undo.before.into_iter().flatten().rev().for_each(|before| self.restore(before, effects));
+    }
+
+    /// Takes back all that a script and its transaction have changed on one server, although nothing has prepared for
+    /// that. `replay` returns the data that the journal has. Returns `false` if the changes stay.
+    pub fn take_back<'s>(
+        &mut self,
+        replay: impl FnOnce() -> Option<&'s Keyspace>,
+        effects: &mut Effects,
+    ) -> bool {
+        if self.undo.is_some() {
+            self.undo(effects);
+            return true;
+        }
+        if !self.is_recorded() {
+            return false;
+        }
+        // A script without copies has the priority, or all shards.
+        if !self.covers_all() {
+            self.wait_to_widen(&Plan::All);
+        }
+        let Some(staged) = replay() else { return false };
+        self.keyspace.stalls().run(|| {
+            self.replace_all(staged, effects);
+            self.change_all_versions();
+            effects.garbage.clear();
+        });
+        self.forget_changes();
+        effects.notices.clear();
+        self.is_taken_back = true;
+        true
+    }
+
+    /// Whether [`View::take_back`] has loaded the data again. No further step of a transaction may run then.
+    pub(crate) fn is_taken_back(&self) -> bool {
+        self.is_taken_back
+    }
+
+    /// Replaces all keys, libraries, feeds, jobs and leases by those of `staged`. All shards must be locked.
+    pub(in crate::keyspace) fn replace_all(&mut self, staged: &Keyspace, effects: &mut Effects) {
+        let keyspace = self.keyspace;
+        for db in (0..keyspace.databases()).map(DbIndex) {
+            self.select(db);
+            self.clear_db(effects);
+            self.fill_db(staged);
+        }
+        self.set_libraries(Libraries::clone(&staged.libraries()));
+        keyspace.set_feeds(Feeds::clone(&staged.feeds()));
+        keyspace.unconfirmed().take_over(staged.unconfirmed());
+        keyspace.locks().copy_from(staged.locks());
+    }
+
+    /// Makes every WATCH fail, because a replay may give a key a version that it has had before.
+    fn change_all_versions(&mut self) {
+        let sequence = self.context.sequence;
+        for shard in self.held.shards.iter_mut() {
+            shard.db.sides[usize::from(shard.place.shard)].deletions.note_many(sequence, |_| true);
+            let table = shard.guard.table_mut();
+            for slot in 0..table.buckets() {
+                if let Some(record) = record_at(table, slot) {
+                    record.set_version(sequence);
+                }
+            }
+        }
+    }
+
+    fn forget_changes(&mut self) {
+        (self.changes, self.told, self.wrote) = (Default::default(), None, false);
+        self.pending = None;
     }
 
     fn restore(&mut self, Before { db, hash, records, marks }: Before, effects: &mut Effects) {

@@ -246,7 +246,8 @@ impl Bridge {
         // SAFETY: see `Reader`. Growing the stack for nested tables may need memory. The memory
         // limit is lifted meanwhile, so growing cannot fail and nothing can raise.
         unsafe {
-            let reader = Reader { state: self.state, refs: &self.refs, shared: &self.shared };
+            let reader =
+                Reader { state: self.state, refs: &self.refs, shared: &self.shared, len: 0.into() };
             if ffi::lua_type(self.state, index) != ffi::LUA_TTABLE {
                 return reader.reply(index, 0);
             }

@@ -3,6 +3,7 @@
 
 #![allow(unsafe_code)]
 
+use std::cell::Cell;
 use std::ffi::c_int;
 use std::slice;
 
@@ -68,6 +69,8 @@ pub(super) struct Reader<'a> {
     pub(super) state: *mut lua_State,
     pub(super) refs: &'a Refs,
     pub(super) shared: &'a Shared,
+    /// The bytes of the reply so far.
+    pub(super) len: Cell<usize>,
 }
 
 impl Reader<'_> {
@@ -82,7 +85,10 @@ impl Reader<'_> {
         unsafe {
             let kind = ffi::lua_type(state, index);
             let text = if kind == ffi::LUA_TSTRING { string_at(state, index) } else { b"" };
-            if self.shared.charge(VALUE + text.len() / BYTES_PER_INSTRUCTION).is_err() {
+            let before = self.len.replace(self.len.get() + size_of::<Reply>() + text.len());
+            if self.shared.charge(VALUE + text.len() / BYTES_PER_INSTRUCTION).is_err()
+                || self.shared.check_buffer(before).is_err()
+            {
                 return Reply::Nil;
             }
             match kind {

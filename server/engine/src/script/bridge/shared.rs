@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     /// The line of the script where the last unprotected error arose, 0 if unknown.
     pub(super) error_line: Cell<c_int>,
     pub(super) work: Work,
-    pub(super) heap_limit: HeapLimit,
+    pub(crate) heap_limit: HeapLimit,
 }
 
 impl Default for Shared {

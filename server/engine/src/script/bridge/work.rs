@@ -24,6 +24,8 @@ type Callback = unsafe extern "C-unwind" fn(*mut c_void, usize) -> *const c_void
 
 /// Passed to the callback in place of the work when a script has allocated too much.
 const OVERDRAWN: usize = usize::MAX;
+/// The same when the allocator has refused a block.
+const REFUSED: usize = usize::MAX - 1;
 
 const TOO_MUCH_ALLOCATED: &str = "ERR not enough memory: the script exceeded lua-memory-limit, \
     which in a cluster counts all that it allocates, garbage too";
@@ -54,6 +56,26 @@ impl Shared {
         }
         counts.uncounted.set(0);
         if self.must_end(sum) { Err(LibError::Ended) } else { Ok(()) }
+    }
+
+    /// Checks the size of a buffer outside the heap, which many references to one value can make huge.
+    ///
+    /// # Errors
+    /// As [`Shared::charge`].
+    pub(crate) fn check_buffer(&self, len: usize) -> Result<(), LibError> {
+        if len <= self.heap_limit.bytes() {
+            return Ok(());
+        }
+        self.end_for_memory();
+        Err(LibError::Ended)
+    }
+
+    #[cold]
+    fn end_for_memory(&self) {
+        if !self.is_ending() {
+            self.end(CommandError::known("ERR not enough memory"));
+            self.ask(|caller| caller.note_memory_exceeded());
+        }
     }
 
     /// Starts to count the work of a run in `state`.
@@ -112,6 +134,13 @@ impl Shared {
 unsafe extern "C-unwind" fn interrupt(shared: *mut c_void, work: usize) -> *const c_void {
     // SAFETY: this is the pointer that `start_counting` passed.
     let shared = unsafe { &*shared.cast_const().cast::<Shared>() };
+    if work == REFUSED {
+        // A script that has not written may catch the error, and go on.
+        if shared.heap_limit.is_lifted() {
+            shared.end_for_memory();
+        }
+        return ptr::null();
+    }
     if work == OVERDRAWN && !shared.is_ending() {
         shared.end(CommandError::known(TOO_MUCH_ALLOCATED));
     }
@@ -140,7 +169,9 @@ pub(super) unsafe fn bounded<R>(state: *mut lua_State, compile: impl FnOnce() ->
     unsafe extern "C-unwind" fn count(done: *mut c_void, work: usize) -> *const c_void {
         // SAFETY: this is the pointer to `done` below.
         let done = unsafe { &*done.cast_const().cast::<Cell<u64>>() };
-        done.set(done.get() + work as u64);
+        if work != REFUSED {
+            done.set(done.get() + work as u64);
+        }
         if done.get() > COMPILING_MAX { (&raw const KILL_MARK).cast() } else { ptr::null() }
     }
     let done = Cell::new(0_u64);

@@ -37,6 +37,7 @@ enum Shape {
 impl Encoder<'_> {
     fn value(&mut self, value: &Value, depth: i64) -> Result<(), LibError> {
         self.args.charge(VALUE_WORK)?;
+        self.args.check_buffer(self.out.len())?;
         match value {
             Value::Nil => self.out.extend_from_slice(b"null"),
             Value::Boolean(true) => self.out.extend_from_slice(b"true"),
