@@ -12,9 +12,11 @@ package fencedlock
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -39,12 +41,23 @@ type Lock struct {
 func Acquire(ctx context.Context, client redis.UniversalClient, key string, ttl time.Duration) (*Lock, error) {
 	l := &Lock{client: client, key: key, owner: rand.Text(), ttl: ttl, step: min(ttl/4, time.Second)}
 	l.held, l.end = context.WithCancelCause(context.Background())
-	for began := time.Now(); ctx.Err() == nil; {
-		// Every attempt has the same owner, so it finds the grant of one that ended with UNKNOWN.
-		// A wait counts against the validity, so it is short, and AGE keeps the place in the queue.
+	began := time.Now()
+	// One goroutine asks for each lock. The others wait here, where they need no connection.
+	first, leave := join(line{client, key}, 1)
+	defer leave()
+	select {
+	case first <- struct{}{}:
+		defer func() { <-first }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	var failure error
+	for ctx.Err() == nil {
 		sent := time.Now()
-		token, err := l.call(ctx, "LOCK.ACQUIRE", ttl.Milliseconds(),
-			"BLOCK", max(l.step.Milliseconds(), 1), "AGE", sent.Sub(began).Milliseconds())
+		token, err := l.attempt(ctx, began)
+		if ctx.Err() == nil {
+			failure = err
+		}
 		switch {
 		case token > 0 && time.Since(sent) < ttl/2:
 			l.Token = token
@@ -57,7 +70,68 @@ func Acquire(ctx context.Context, client redis.UniversalClient, key string, ttl 
 			time.Sleep(l.step / 10)
 		}
 	}
-	return nil, errors.Join(ctx.Err(), l.Release()) // An unanswered attempt may have been granted.
+	// An unanswered attempt may have been granted.
+	return nil, errors.Join(ctx.Err(), failure, l.Release())
+}
+
+// attempt asks once. Every attempt has the same owner, so it finds the grant of one that ended with UNKNOWN.
+func (l *Lock) attempt(ctx context.Context, began time.Time) (int64, error) {
+	// A wait in the queue occupies a connection. Most of the pool must stay free for renewals and releases.
+	waits, leave := join(l.client, poolSize(l.client)/4)
+	defer leave()
+	select {
+	case waits <- struct{}{}:
+		defer func() { <-waits }()
+		// A wait counts against the validity, so it is short, and AGE keeps the place in the queue.
+		return l.call(ctx, "LOCK.ACQUIRE", l.ttl.Milliseconds(),
+			"BLOCK", max(l.step.Milliseconds(), 1), "AGE", time.Since(began).Milliseconds())
+	default:
+	}
+	token, err := l.call(ctx, "LOCK.ACQUIRE", l.ttl.Milliseconds())
+	if token == 0 && err == nil {
+		time.Sleep(l.step / 10)
+	}
+	return token, err
+}
+
+func poolSize(client redis.UniversalClient) int {
+	if single, ok := client.(*redis.Client); ok {
+		return single.Options().PoolSize
+	}
+	return 4 // The smallest default of go-redis is 5.
+}
+
+type line struct {
+	client redis.UniversalClient
+	key    string
+}
+
+type semaphore struct {
+	places chan struct{}
+	users  int
+}
+
+var (
+	semaphores      = map[any]*semaphore{}
+	semaphoresMutex sync.Mutex
+)
+
+// join returns the places of the semaphore with this name, which exists until all have called leave.
+func join(name any, size int) (places chan struct{}, leave func()) {
+	semaphoresMutex.Lock()
+	defer semaphoresMutex.Unlock()
+	if semaphores[name] == nil {
+		semaphores[name] = &semaphore{places: make(chan struct{}, size)}
+	}
+	s := semaphores[name]
+	s.users++
+	return s.places, func() {
+		semaphoresMutex.Lock()
+		defer semaphoresMutex.Unlock()
+		if s.users--; s.users == 0 {
+			delete(semaphores, name)
+		}
+	}
 }
 
 // Context ends when the lock is lost or released.
@@ -122,9 +196,10 @@ func (l *Lock) call(ctx context.Context, command string, args ...any) (int64, er
 
 // isTransient is true for a timeout, a broken connection, and the errors of a failover or restart.
 func isTransient(err error) bool {
-	var refusal redis.Error
-	if !errors.As(err, &refusal) {
-		return true
+	refusal, isReply := errors.AsType[redis.Error](err)
+	if !isReply {
+		_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
+		return !isUntrusted && !errors.Is(err, redis.ErrClosed)
 	}
 	code, _, _ := strings.Cut(refusal.Error(), " ")
 	return slices.Contains([]string{"UNKNOWN", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "BUSY", "MISCONF", "QUARANTINE"}, code)

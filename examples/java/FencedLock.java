@@ -9,6 +9,7 @@ import io.lettuce.core.output.ArrayOutput;
 import io.lettuce.core.protocol.CommandArgs;
 import io.lettuce.core.protocol.ProtocolKeyword;
 import java.nio.charset.StandardCharsets;
+import java.security.cert.CertificateException;
 import java.time.Duration;
 import java.util.Set;
 import java.util.UUID;
@@ -36,6 +37,8 @@ public final class FencedLock implements AutoCloseable {
     private final CountDownLatch ended = new CountDownLatch(1);
     private volatile boolean closed;
     private long token;
+    // Why the latest request got no answer, or null.
+    private volatile RedisException failure;
     // Not shared, because a wait in the queue would hold up the renewals of other locks.
     private StatefulRedisConnection<String, String> connection;
 
@@ -53,7 +56,11 @@ public final class FencedLock implements AutoCloseable {
         try {
             lock.awaitGrant(wait.toMillis());
         } catch (InterruptedException | TimeoutException | RuntimeException error) {
-            lock.close(); // An unanswered attempt may have been granted.
+            try {
+                lock.close(); // An unanswered attempt may have been granted.
+            } catch (RedisException second) {
+                error.addSuppressed(second);
+            }
             throw error;
         }
         lock.repeat(lock::renew, lock::disconnect);
@@ -85,14 +92,20 @@ public final class FencedLock implements AutoCloseable {
             // Every attempt has the same owner, so it finds the grant of one that ended with UNKNOWN.
             // A wait counts against the validity, so it is short, and AGE keeps the place in the queue.
             long sent = nowMs();
-            token = call("LOCK.ACQUIRE", ttlMs, "BLOCK", stepMs, "AGE", sent - began);
+            long blockMs = Math.clamp(waitMs - (sent - began), 1, stepMs);
+            token = call("LOCK.ACQUIRE", ttlMs, "BLOCK", blockMs, "AGE", sent - began);
             if (token > 0 && nowMs() - sent < ttlMs / 2) {
                 extend(sent);
                 return;
             }
             if (token < 0) Thread.sleep(stepMs / 10);
         } while (nowMs() - began < waitMs);
-        throw new TimeoutException("the lock " + key + " was not granted");
+        Throwable cause = failure;
+        while (cause != null && cause.getCause() != null) cause = cause.getCause();
+        var why = cause != null ? cause.toString() : token > 0 ? "the grant came too late" : "another owner holds it";
+        var timeout = new TimeoutException("the lock " + key + " was not granted: " + why);
+        timeout.initCause(failure);
+        throw timeout;
     }
 
     /** Counts the TTL from before the request was sent, less 1 % for the drift of clocks. */
@@ -138,13 +151,18 @@ public final class FencedLock implements AutoCloseable {
             if (connection == null) connection = client.connect();
             connection.setTimeout(Duration.ofMillis(ttlMs / 3));
             var reply = connection.sync().dispatch(keyword, new ArrayOutput<>(StringCodec.UTF8), args);
+            failure = null;
             return reply.stream().filter(Long.class::isInstance).map(Long.class::cast).findFirst().orElse(0L);
         } catch (RedisException error) {
             disconnect(); // The next connection may reach another node.
             for (Throwable cause = error; cause != null; cause = cause.getCause()) {
                 boolean isReply = cause instanceof RedisCommandExecutionException;
                 if (isReply && !TRANSIENT.contains(cause.getMessage().split(" ")[0])) throw error;
+                if (cause instanceof CertificateException) {
+                    throw new RedisException("the server's certificate is not trusted: " + cause.getMessage(), error);
+                }
             }
+            failure = error;
             return -1;
         }
     }

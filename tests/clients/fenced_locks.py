@@ -4,16 +4,19 @@ Usage: fenced_locks.py SERVER_BINARY PEERS, where scripts/clients has installed 
 
 Each example runs in a program that answers every line of its input with one line:
 
-    acquire KEY PORTS TTL_MS WAIT_MS    the token, or "error …". Several PORTS are Sentinels
+    acquire KEY PORTS TTL_MS WAIT_MS    the token, or "error …". Several PORTS are Sentinels; tls:PORT has TLS
+    crowd KEYS PORTS TTL_MS WAIT_MS     how many of these requests, one for each of KEYS, get their lock
     remaining KEY                       the milliseconds for which the lock is certainly held
     lost KEY                            whether the holder has been told of its loss
     release KEY
 
-A lock that must stay held has a TTL longer than the test, so no check depends on the machine's speed.
+A lock that must stay held has a TTL longer than the test, unless its renewal is what is checked.
 """
 import itertools
 import os
+import socket
 import socketserver
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -80,8 +83,10 @@ class ScriptedServer(socketserver.ThreadingTCPServer):
     """Speaks RESP2, and answers each lock command with the next of its replies: bytes, or a function."""
     daemon_threads = True
 
-    def __init__(self, replies):
+    def __init__(self, replies, tls=None):
         super().__init__(("127.0.0.1", 0), ScriptedConnection)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
         self.replies, self.requests, self.port = replies, [], self.server_address[1]
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
@@ -127,6 +132,42 @@ def check_replies(example):
     server.replies["LOCK.RELEASE"] = itertools.repeat(b":1")
     example.expect("NOPERM" in example.ask("acquire", "refused", server.port, LONG_MS, WAIT_MS), "NOPERM is final")
     example.expect(server.owners("LOCK.RELEASE") == server.owners("LOCK.ACQUIRE")[-1:], "it releases a possible grant")
+
+
+def self_signed(directory):
+    key, certificate = f"{directory}/key.pem", f"{directory}/cert.pem"
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+                    "-subj", "/CN=untrusted", "-addext", "subjectAltName=IP:127.0.0.1",
+                    "-keyout", key, "-out", certificate], check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+    return context
+
+
+def check_causes(example, tls):
+    answer = example.ask("acquire", "untrusted", f"tls:{ScriptedServer({}, tls).port}", LONG_MS, LONG_MS)
+    example.expect("certificate" in answer, f"an untrusted certificate ends the wait, and is named: {answer}")
+    with socket.socket() as dead:
+        dead.bind(("127.0.0.1", 0))
+        answer = example.ask("acquire", "dead", dead.getsockname()[1], LONG_MS, 1000)
+    example.expect("connection refused" in answer.lower(), f"a dead server is named: {answer}")
+
+
+def check_crowd(example, leader):
+    """Waiters for one lock, or for many, must leave connections for releases and for other locks."""
+    one = ",".join([f"crowd-{example.name}"] * 100)
+    granted = example.ask("crowd", one, leader.port, LONG_MS, WAIT_MS)
+    example.expect(granted == "100", f"100 requests get one lock in turn, not {granted}")
+
+    many = [f"busy-{example.name}-{number}" for number in range(50)]
+    for key in many:
+        leader.client.execute_command("LOCK.ACQUIRE", key, "other", LONG_MS)
+    bystander = f"bystander-{example.name}"
+    example.acquire(bystander, leader.port, SHORT_MS)
+    granted = example.ask("crowd", ",".join(many), leader.port, LONG_MS, SHORT_MS + 1000)
+    example.expect(granted == "0", "held locks are refused")
+    example.expect(example.ask("lost", bystander) == "false", "a lock is renewed while others are awaited")
+    example.ask("release", bystander)
 
 
 def kill_leader(cluster):
@@ -185,8 +226,12 @@ def main(binary, peers):
         examples = [Example(name, command, cleanup) for name, command in installed(peers, cleanup)]
         with ThreadPoolExecutor() as threads:
             list(threads.map(check_replies, examples))
+            tls = self_signed(cleanup.enter_context(tempfile.TemporaryDirectory()))
+            list(threads.map(check_causes, examples, itertools.repeat(tls)))
         cluster = Cluster(binary, "--sentinel", "yes", "--bind", "127.0.0.1")
         cleanup.callback(cluster.stop)
+        for example in examples:
+            check_crowd(example, cluster.leader())
         check_failover(examples, cluster)
     print(f"fenced locks in {', '.join(example.name for example in examples)}: ok")
 

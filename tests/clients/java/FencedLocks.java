@@ -6,6 +6,8 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /** Runs examples/java/FencedLock.java for fenced_locks.py, which describes the requests. */
 public final class FencedLocks {
@@ -15,6 +17,7 @@ public final class FencedLocks {
     private static final Map<String, RedisClient> CLIENTS = new HashMap<>();
 
     private static RedisClient connect(String list) {
+        if (list.startsWith("tls:")) return RedisClient.create("rediss://127.0.0.1:" + list.substring(4));
         var ports = list.split(",");
         if (ports.length == 1) return RedisClient.create("redis://127.0.0.1:" + list);
         var uri = RedisURI.builder().withSentinelMasterId("mymaster");
@@ -25,6 +28,23 @@ public final class FencedLocks {
     private static Object answer(String[] words) throws Exception {
         var held = LOCKS.get(words[1]);
         switch (words[0]) {
+            case "crowd" -> {
+                var client = CLIENTS.computeIfAbsent(words[2], FencedLocks::connect);
+                var ttl = Duration.ofMillis(Long.parseLong(words[3]));
+                var wait = Duration.ofMillis(Long.parseLong(words[4]));
+                var granted = new AtomicInteger();
+                try (var requests = Executors.newVirtualThreadPerTaskExecutor()) {
+                    for (var key : words[1].split(",")) {
+                        requests.submit(() -> {
+                            try (var _ = FencedLock.acquire(client, key, ttl, wait, () -> {})) {
+                                Thread.sleep(5);
+                            }
+                            return granted.incrementAndGet();
+                        });
+                    }
+                }
+                return granted.get();
+            }
             case "acquire" -> {
                 var lost = new CountDownLatch(1);
                 var lock = FencedLock.acquire(CLIENTS.computeIfAbsent(words[2], FencedLocks::connect), words[1],
