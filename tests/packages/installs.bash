@@ -5,7 +5,7 @@
 # shellcheck disable=SC2034 # scripts/packages chooses.
 installs_quick=(crate-without-tls npm-git)
 installs_all=(crate-package crate-git crate-without-tls cli-package cli-git npm-pack npm-git wheel sdist pip-git
-    server-git server-git-locked debian)
+    released-libraries server-git server-git-locked debian)
 profile=release
 binary=${HOLDFAST_SERVER_BIN:-${CARGO_TARGET_DIR:-target}/debug/holdfast-server}
 checkout=$PWD repository=$work/repository
@@ -154,6 +154,16 @@ install_wheel() {
 install_sdist() { have_maturin && "$python/maturin" sdist -m "$python_project" --out . && pip_install ./*.tar.gz; }
 install_pip_git() { have_maturin && pip_install "git+file://$repository#subdirectory=redlock-client/python"; }
 
+# Installs what scripts/release builds with nothing in PATH but the interpreters, and what the examples need.
+install_released_libraries() {
+    local tool
+    git clone -q "$repository" clone && clone/scripts/release --libraries && have_maturin && mkdir bin || return
+    for tool in node npm python3 sh env awk sed timeout; do ln -s "$(command -v "$tool")" bin/ || return; done
+    PATH=$PWD/bin
+    ! command -v cargo && pip_install "$CARGO_TARGET_DIR"/dist/redlock_client-*.whl &&
+        npm_install "$CARGO_TARGET_DIR"/dist/redlock-client-*.tgz
+}
+
 # Starts the server in the directory $1, for the rest of this installation.
 serves() {
     server=
@@ -192,7 +202,7 @@ installs() {
     fi
     for name; do
         case $name in
-        npm-*) have npm "$name" || continue ;;
+        npm-* | released-libraries) have npm "$name" || continue ;;
         debian) { have cargo-deb "$name" && have musl-gcc "$name"; } || continue ;;
         esac
         if [[ " ${installs_all[*]} " != *" $name "* ]]; then
