@@ -22,12 +22,17 @@ mod redlock;
 mod waiting;
 
 pub use base::error::{Error, NodeCause, NodeFailure};
+pub use base::events::{LockEvent, LockEventKind};
 pub use base::guarantee::{Guarantee, Risk};
+pub use base::occupant::Occupant;
 pub use base::owner::Owner;
 pub use base::stats::Stats;
 pub use client::RedLock;
 pub use client::builder::Builder;
+#[doc(hidden)]
+pub use client::mailbox::Mailbox;
 pub use client::ready::NodeStatus;
+pub use client::simulator::Simulator;
 pub use locks::election::{Election, Leader, Leadership, Observer};
 pub use locks::guard::{Guard, Lease};
 pub use locks::holder::Holder;
@@ -37,6 +42,9 @@ pub use locks::reentrant::{Entered, Reentrant};
 pub use locks::run::Kept;
 pub use locks::session::{Session, SessionLock};
 pub use locks::traits::{HeldLock, Locks};
+pub use net::address::credentials::Credentials;
+#[doc(hidden)]
+pub use net::protocol::votes::{Attempts, Votes};
 #[cfg(unix)]
 #[doc(hidden)]
 pub use net::transport::socket::take_inherited_sockets;

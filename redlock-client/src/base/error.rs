@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::base::guarantee::{Guarantee, Risk};
+use crate::base::occupant::Occupant;
 
 /// Why a lock was not acquired, extended or released.
 ///
@@ -12,11 +13,13 @@ use crate::base::guarantee::{Guarantee, Risk};
 pub enum Error {
     /// No quorum, because other owners hold the resource on too many nodes.
     #[error(
-        "the lock is held by another owner on {held} node(s) ({granted} granted, {quorum} needed): \
+        "the lock is held by another owner{occupant} on {held} node(s) ({granted} granted, {quorum} needed): \
          retry later, or allow more retries{}",
         unanimity(.failures)
     )]
     Contended {
+        /// Who holds it, and for how much longer, as far as the nodes tell.
+        occupant: Occupant,
         /// Number of nodes that granted the lock. The client releases it there.
         granted: usize,
         /// Number of nodes on which another owner holds it.

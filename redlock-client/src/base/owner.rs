@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::base::error::Error;
 
 /// Length of an owner token: 132 random bits, so that no two acquisitions ever share one. Holdfast
-/// stores locks with owners of up to 22 bytes in half the memory.
+/// stores locks with owners of up to 22 bytes, and without a description, in half the memory.
 const OWNER_LEN: usize = 22;
 /// What a token consists of. Each character has 6 bits.
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -24,6 +24,11 @@ impl Owner {
         getrandom::fill(&mut bytes).map_err(|e| Error::Randomness(e.to_string()))?;
         let text = bytes.map(|byte| ALPHABET[usize::from(byte & 63)]);
         Ok(Self(String::from_utf8_lossy(&text).into()))
+    }
+
+    /// The owner who occupies a lock in memory for a test. No random token is this short.
+    pub(crate) fn stand_in() -> Self {
+        Self("simulator".into())
     }
 
     /// The token as the servers store it.

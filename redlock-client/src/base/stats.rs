@@ -55,6 +55,13 @@ macro_rules! counters {
         #[allow(non_camel_case_types, reason = "one name for field, event and reading")]
         pub(crate) enum Event { $($name),+ }
 
+        impl Stats {
+            /// Each counter with the name of its field, for a program that exports all of them.
+            pub fn by_name(self) -> impl Iterator<Item = (&'static str, u64)> {
+                [$((stringify!($name), self.$name)),+].into_iter()
+            }
+        }
+
         impl Counters {
             pub(crate) fn count(&self, event: Event) {
                 match event {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::base::{BootInstant, sleep_until};
+use crate::base::clock::{BootInstant, sleep_until};
 
 /// When a lease ends.
 ///

@@ -1,13 +1,16 @@
 //! The settings of a client, and what is wrong with them.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::{Counters, Error, Guarantee};
-use crate::client::RedLock;
+use crate::base::{Counters, Error, Guarantee, Listener, LockEvent, this_process};
+use crate::client::simulator::Simulator;
+use crate::client::{RedLock, url_tls};
 use crate::net::address::{
-    Address, Endpoint, Membership, Names, NodeKind, Peers, Routes, Target, shown,
+    Address, Credentials, Endpoint, Membership, Names, NodeKind, Peers, Provider, Routes, Target,
+    shown,
 };
 use crate::net::connection::retention::Retention;
 use crate::net::connection::round_trip::RoundTrip;
@@ -36,6 +39,10 @@ impl RedLock {
 #[must_use]
 pub struct Builder {
     urls: Vec<String>,
+    /// By the place in `urls`.
+    node_providers: HashMap<usize, Provider>,
+    provider: Option<Provider>,
+    listener: Option<Listener>,
     cluster: bool,
     classic: bool,
     require: Guarantee,
@@ -53,6 +60,9 @@ impl Default for Builder {
     fn default() -> Self {
         Self {
             urls: Vec::new(),
+            node_providers: HashMap::new(),
+            provider: None,
+            listener: None,
             cluster: false,
             classic: false,
             require: Guarantee::Lease,
@@ -84,7 +94,7 @@ impl fmt::Debug for Builder {
             .field("queueing", &self.queueing)
             .field("tls", &self.tls)
             .field("in_memory", &self.in_memory)
-            .finish()
+            .finish_non_exhaustive()
     }
 }
 
@@ -93,7 +103,11 @@ impl Builder {
     ///
     /// The URL is `redis://[[user]:password@]host[:port][/database]`, `rediss://…` for TLS, or
     /// `unix:///path[?db=n&user=u&pass=p]`. Write IPv6 addresses in brackets, and percent-encode
-    /// special characters in credentials. `?protocol=resp3` selects RESP3.
+    /// special characters in credentials. `?protocol=resp3` selects RESP3. The schemes may say
+    /// `valkey` for `redis`.
+    ///
+    /// redis-py's parameters `ssl_ca_certs`, `ssl_certfile`, `ssl_keyfile` and `ssl_cert_reqs` are
+    /// applied. Those that tune another client's connections, such as `socket_timeout`, are ignored.
     ///
     /// Several servers can be one node: `redis+sentinel://host,host/master` is the master that
     /// these Sentinels name, and `redis+cluster://host,host` a Redis Cluster. A replica that takes
@@ -111,6 +125,44 @@ impl Builder {
         self
     }
 
+    /// Asks `provider` for the credentials of each new connection, so that they can rotate. They
+    /// replace those in the URLs.
+    ///
+    /// Its answer counts against the [connect timeout](Self::connect_timeout), so it should keep a
+    /// copy of what is slow to fetch. If it fails, so does that attempt to connect.
+    pub fn credentials<F, E>(mut self, provider: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Credentials, E>> + Send + 'static,
+        E: fmt::Display,
+    {
+        self.provider = Some(Provider::new(provider));
+        self
+    }
+
+    /// Adds a node with a provider of its own; see [`node`](Self::node) and
+    /// [`credentials`](Self::credentials).
+    pub fn node_with_credentials<F, E>(
+        mut self,
+        url: impl Into<String>,
+        provider: impl Fn() -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Credentials, E>> + Send + 'static,
+        E: fmt::Display,
+    {
+        self.node_providers.insert(self.urls.len(), Provider::new(provider));
+        self.node(url)
+    }
+
+    /// Tells `listener` how each wait and each held lock has ended, with the name, the time waited
+    /// and the time held.
+    ///
+    /// It runs in the caller's task or in that of the renewal, so it must neither block nor panic.
+    pub fn on_event(mut self, listener: impl Fn(LockEvent) + Send + Sync + 'static) -> Self {
+        self.listener = Some(Arc::new(listener));
+        self
+    }
+
     /// Treats all named nodes as members of one Raft cluster of Holdfast servers, not as
     /// independent servers. Its locks are
     /// [`Guarantee::Linearizable`].
@@ -118,6 +170,9 @@ impl Builder {
     /// The client prefers the leader, and moves to another named member if its own stops serving.
     /// So name all members, or a load balancer. Members of different clusters are an
     /// [`Error::Config`].
+    ///
+    /// If there is only one URL, it may also be that of a single server. So the same program runs
+    /// in production and on a laptop.
     pub fn cluster(mut self) -> Self {
         self.cluster = true;
         self
@@ -214,8 +269,8 @@ impl Builder {
     /// Keeps the locks in the memory of this client instead of on servers, for tests.
     ///
     /// All else is the same: locks exclude one another, expire, and have tokens. Clones of the
-    /// client share its locks. To test what a program does when it loses a lock, call
-    /// [`RedLock::break_lock`]. There are no queues, so choose a [retry policy](Self::retry) with a
+    /// client share its locks. [`RedLock::simulator`] makes them busy, takes them away, and lets
+    /// their time run out. There are no queues, so choose a [retry policy](Self::retry) with a
     /// short delay.
     pub fn in_memory(mut self) -> Self {
         self.in_memory = true;
@@ -233,7 +288,12 @@ impl Builder {
             Some(timeout) => NodeTimeout::Fixed(timeout),
             None => NodeTimeout::Adaptive,
         };
-        let targets = self.targets()?;
+        let mut targets = self.targets()?;
+        let chosen_tls = self.chosen_tls(&targets)?;
+        if chosen_tls.is_some() {
+            // Otherwise a missing letter in the URL would send the password in clear.
+            targets.iter_mut().flat_map(|target| &mut target.addresses).for_each(Address::encrypt);
+        }
         let mut addresses = targets.iter().flat_map(|target| &target.addresses);
         let wants_tls = addresses.any(|address| matches!(address.endpoint, Endpoint::Tls { .. }));
         if wants_tls && !cfg!(feature = "tls") {
@@ -243,8 +303,8 @@ impl Builder {
                     .to_owned(),
             ));
         }
-        let tls = match &self.tls {
-            Some(tls) => Some(tls.clone()),
+        let tls = match chosen_tls {
+            Some(tls) => Some(tls),
             None if wants_tls => Some(Tls::system()?),
             None => None,
         };
@@ -282,9 +342,27 @@ impl Builder {
             }
         }
         let list = configs.into_iter().map(Node::new).collect();
-        let nodes = Nodes::new(list, peers, node_timeout, self.key_prefix, counters);
+        let nodes = Arc::new(Nodes::new(list, peers, node_timeout, self.key_prefix, counters));
         let waiters = Waiters::new(self.retry, self.queueing && !self.in_memory);
-        Ok(RedLock { nodes: Arc::new(nodes), waiters: Arc::new(waiters), require: self.require })
+        Ok(RedLock {
+            simulator: self.in_memory.then(|| Simulator::new(Arc::clone(&nodes))),
+            nodes,
+            waiters: Arc::new(waiters),
+            require: self.require,
+            description: this_process().into(),
+            listener: self.listener,
+        })
+    }
+
+    /// The settings for TLS that the program or its URLs have chosen.
+    fn chosen_tls(&self, targets: &[Target]) -> Result<Option<Tls>, Error> {
+        match (self.tls.clone(), url_tls::load(targets)?) {
+            (Some(_), Some(_)) => Err(Error::Config(
+                "TLS has settings both in the URLs and in the program: remove one of them"
+                    .to_owned(),
+            )),
+            (of_program, of_urls) => Ok(of_program.or(of_urls)),
+        }
     }
 
     fn check_timeouts(&self) -> Result<(), Error> {
@@ -326,9 +404,9 @@ impl Builder {
                 let count = self.urls.len();
                 Error::Config(format!("node {} of {count}, {problem}", number + 1))
             })?;
-            if self.tls.is_some() {
-                // Otherwise a missing letter in the URL would send the password in clear.
-                target.addresses.iter_mut().for_each(Address::encrypt);
+            for address in &mut target.addresses {
+                address.provider =
+                    self.node_providers.get(&number).or(self.provider.as_ref()).cloned();
             }
             if let Some(known) = targets.iter().find(|known| known.is_same(&target)) {
                 return Err(Error::Config(format!(

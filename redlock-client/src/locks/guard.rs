@@ -8,6 +8,7 @@ use std::fmt;
 use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -15,8 +16,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-use crate::base::{BootInstant, Error, Event, Guarantee, Owner, Ttl};
-use crate::locks::term::{Term, ending};
+use crate::base::{BootInstant, Error, Event, Guarantee, Owner, Reporter, Term, Ttl, ending};
+use crate::client::simulator::{SimulatedGuard, Simulator};
 use crate::net::protocol::{Across, Claim, Verb, check_description};
 use crate::redlock::{Grant, Held, Nodes, Round, Verdict};
 use crate::waiting::local_queue::Holding;
@@ -136,6 +137,9 @@ pub struct Guard {
     kept_until: Option<BootInstant>,
     lease: Lease,
     term: watch::Sender<Term>,
+    reporter: Option<Arc<Reporter>>,
+    /// What a test acts on, if the lock is in memory.
+    simulated: Option<Arc<SimulatedGuard>>,
 }
 
 impl Guard {
@@ -146,7 +150,39 @@ impl Guard {
         let claim = Arc::clone(held.claim());
         let lease = Lease { owner: claim.owner.clone(), token, guarantee, term: receiver, claim };
         let kept_until = (!at_least.is_zero()).then(|| BootInstant::now().after(at_least));
-        Self { held, holding, kept_until, lease, term }
+        if let Some(holding) = &holding {
+            holding.until(term.subscribe());
+        }
+        Self { held, holding, kept_until, lease, term, reporter: None, simulated: None }
+    }
+
+    /// Reports the acquisition, and later how the lock ends.
+    pub(crate) fn report_to(&mut self, reporter: Reporter) {
+        self.reporter.insert(Arc::new(reporter)).acquired();
+    }
+
+    /// Lets a test end the lock.
+    pub(crate) fn hand_to_simulator(&mut self, simulator: &Simulator) {
+        let simulated = Arc::new(SimulatedGuard {
+            claim: Arc::clone(self.claim()),
+            term: self.term.clone(),
+            reporter: self.reporter.clone(),
+            is_renewed: AtomicBool::new(false),
+        });
+        simulator.track(self.simulated.insert(simulated));
+    }
+
+    pub(crate) fn mark_renewed(&self) {
+        if let Some(simulated) = &self.simulated {
+            simulated.is_renewed.store(true, Ordering::SeqCst);
+        }
+    }
+
+    fn count_loss(&self) {
+        self.held.nodes().counters.count(Event::lost);
+        if let Some(reporter) = &self.reporter {
+            reporter.lost();
+        }
     }
 
     /// Returns a view that can be handed to other tasks.
@@ -311,9 +347,9 @@ impl Guard {
     }
 
     /// Ends the lease as lost. Keys that remain on nodes are released when the guard is dropped.
-    fn end_lost(&mut self) -> Error {
+    pub(crate) fn end_lost(&mut self) -> Error {
         if Term::end(&self.term) {
-            self.held.nodes().counters.count(Event::lost);
+            self.count_loss();
         }
         Error::Lost
     }
@@ -342,7 +378,7 @@ impl Guard {
         if verdict == Verdict::Reached {
             Ok(())
         } else if round.prove_loss().await {
-            nodes.counters.count(Event::lost);
+            self.count_loss();
             Err(Error::Lost)
         } else {
             Err(round.tally.unreachable(&nodes.labels()))
@@ -354,7 +390,7 @@ impl Guard {
         let counters = &self.held.nodes().counters;
         let expired = !self.lease.is_held();
         if Term::end(&self.term) && expired {
-            counters.count(Event::lost);
+            self.count_loss();
         }
         counters.count(Event::released);
         // What is left of a lost lock on a minority would only hinder the next holder.

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 
 use crate::base::{Error, Owner};
@@ -15,8 +16,8 @@ use crate::net::removal::Removal;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holder {
-    /// The text that the holder gave to [`Lock::describe`](crate::Lock::describe). Empty on Redis
-    /// and Valkey, which do not store it.
+    /// The text that the holder gave to [`Lock::describe`](crate::Lock::describe), by default
+    /// `host:pid`. Empty on Redis and Valkey, which do not store it.
     pub description: Vec<u8>,
     /// The owner token of the acquisition; see [`Lease::owner`](crate::Lease::owner).
     pub owner: String,
@@ -26,6 +27,8 @@ pub struct Holder {
     /// Nor does a Holdfast node that has restarted since or that has very many locks, and it does
     /// not know it of several resources that were locked together.
     pub since: Option<SystemTime>,
+    /// How long it holds the lock without another renewal. Only native locks tell it.
+    pub remaining: Option<Duration>,
     /// Number of clients that wait for the lock in the nodes' queues. Redis and Valkey have none.
     pub waiters: usize,
 }
@@ -45,8 +48,13 @@ impl RedLock {
     /// # Cancel safety
     /// Safe to drop: nothing is changed anywhere.
     pub async fn holder(&self, key: impl Into<Vec<u8>>) -> Result<Option<Holder>, Error> {
+        self.holder_of(self.nodes.key(key)).await
+    }
+
+    /// As [`holder`](Self::holder), for a key that has its prefix.
+    pub(crate) async fn holder_of(&self, key: Bytes) -> Result<Option<Holder>, Error> {
         let nodes = &self.nodes;
-        let claim = Arc::new(Claim::new(vec![nodes.key(key)], Owner::random()?, nodes.count()));
+        let claim = Arc::new(Claim::new(vec![key], Owner::random()?, nodes.count()));
         nodes.connect(claim.quorum(), None).await?;
         let mut round = nodes.ask(Verb::Look, &claim, nodes.timeout());
         let quorum = round.tally.quorum();
@@ -80,6 +88,7 @@ impl RedLock {
                         token: fenced.and_then(|one| one.token),
                         // The median: the clock of one node may be wrong.
                         since: since.get(since.len() / 2).copied(),
+                        remaining: of_holder.iter().filter_map(|one| one.remaining).min(),
                         waiters: seen.iter().map(|one| one.waiters).max().unwrap_or(0),
                     }));
                 }

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-use crate::base::{Error, Event, Guarantee, TTL_MAX, Ttl, report_wait};
+use crate::base::{Error, Event, Guarantee, Occupant, Reporter, TTL_MAX, Ttl, report_wait};
 use crate::client::RedLock;
 use crate::locks::guard::{Guard, Lease};
 use crate::locks::run::{self, Kept, Renewal};
-use crate::net::protocol::{Mode, check_description};
+use crate::net::protocol::{Attempts, Mode, check_description};
 use crate::redlock::Terms;
 use crate::waiting::acquire::acquire;
 use crate::waiting::contender::{Call, Wanted};
@@ -65,14 +65,25 @@ pub struct Lock {
     ambiguous: bool,
     require: Guarantee,
     max_hold: Option<Duration>,
+    /// Whether to ask who holds the lock, for the error of a call that is refused.
+    names_occupant: bool,
 }
 
 impl Lock {
     pub(crate) fn new(client: RedLock, keys: Vec<Bytes>, ttl: Duration) -> Self {
         let retry = client.waiters.retry;
         let require = client.require;
-        let wanted = Wanted { keys, ..Wanted::default() };
-        Self { client, wanted, ttl, retry, ambiguous: false, require, max_hold: None }
+        let wanted = Wanted { keys, data: Some(client.description.clone()), ..Wanted::default() };
+        Self {
+            client,
+            wanted,
+            ttl,
+            retry,
+            ambiguous: false,
+            require,
+            max_hold: None,
+            names_occupant: true,
+        }
     }
 
     /// Makes this a shared lock. Any number of readers can hold it at the same time. A writer,
@@ -99,10 +110,13 @@ impl Lock {
         self
     }
 
-    /// Describes the holder in at most 4096 bytes. LOCK.INFO, LOCK.LIST and observers of an
-    /// election show the text. Redis and Valkey do not store it.
+    /// Describes the holder in at most 4096 bytes. Default: `host:pid`. LOCK.INFO, LOCK.LIST,
+    /// [`Error::Contended`] and observers of an election show the text. Redis and Valkey do not store it.
+    ///
+    /// An empty text stores nothing, which saves more than half of the lock's memory on Holdfast.
     pub fn describe(mut self, text: impl Into<Vec<u8>>) -> Self {
-        self.wanted.data = Some(Bytes::from(text.into()));
+        let text = text.into();
+        self.wanted.data = (!text.is_empty()).then(|| text.into());
         self
     }
 
@@ -167,6 +181,28 @@ impl Lock {
     pub fn on_warning(mut self, warn: impl Fn(String) + Send + Sync + 'static) -> Self {
         self.wanted.warn = Some(Arc::new(warn));
         self
+    }
+
+    /// Records what the nodes answer to each attempt. For the binding of Node.js.
+    #[doc(hidden)]
+    pub fn record_attempts(mut self, attempts: Attempts) -> Self {
+        self.wanted.attempts = Some(attempts);
+        self
+    }
+
+    /// Leaves the [`Occupant`] of [`Error::Contended`] empty. That saves a refused call one round
+    /// trip, which matters to a program that polls.
+    pub fn skip_occupant(mut self) -> Self {
+        self.names_occupant = false;
+        self
+    }
+
+    /// Asks who holds the lock, and for how much longer. Returns what the nodes tell within 250 ms.
+    ///
+    /// # Cancel safety
+    /// Safe to drop: nothing is changed anywhere.
+    pub async fn occupant(&self) -> Occupant {
+        self.client.occupant(&self.wanted.keys).await
     }
 
     /// Makes one attempt. In a burst, it first waits for the earlier attempts of this client, for
@@ -345,6 +381,43 @@ impl Lock {
     }
 
     async fn acquire_until(&self, retry: Retry, deadline: Option<Instant>) -> Result<Guard, Error> {
+        let reporter = self.client.listener.clone().map(|to| Reporter::new(to, self.name()));
+        let simulator = self.client.simulator.as_ref();
+        let is_in_vain = (deadline.is_some() || retry.patience().is_some())
+            && simulator.is_some_and(|simulator| simulator.occupies_any(&self.wanted.keys));
+        let (retry, deadline) = if is_in_vain { (Retry::none(), None) } else { (retry, deadline) };
+        let mut guard = match self.contend(retry, deadline).await {
+            Ok(guard) => guard,
+            Err(mut error) => {
+                if let Error::Contended { occupant, .. } = &mut error
+                    && self.names_occupant
+                {
+                    // Boxed, so that the futures of all other acquisitions stay small.
+                    *occupant = Box::pin(self.occupant()).await;
+                }
+                if let Some(reporter) = reporter {
+                    reporter.failed(&error);
+                }
+                return Err(error);
+            }
+        };
+        if let Some(reporter) = reporter {
+            guard.report_to(reporter);
+        }
+        if let Some(simulator) = simulator {
+            guard.hand_to_simulator(simulator);
+        }
+        Ok(guard)
+    }
+
+    /// The resources as the program has named them.
+    fn name(&self) -> String {
+        let prefix_len = self.client.nodes.key("").len();
+        let names = self.wanted.keys.iter().map(|key| String::from_utf8_lossy(&key[prefix_len..]));
+        names.collect::<Vec<_>>().join(",")
+    }
+
+    async fn contend(&self, retry: Retry, deadline: Option<Instant>) -> Result<Guard, Error> {
         let ttl = Ttl::new(self.ttl)?;
         self.check()?;
         let key = String::from_utf8_lossy(&self.wanted.keys[0]);

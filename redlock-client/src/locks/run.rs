@@ -58,6 +58,7 @@ impl Guard {
 
 impl Kept {
     pub(crate) fn new(guard: Guard, renewal: Renewal) -> Self {
+        guard.mark_renewed();
         let (stop, stopped) = oneshot::channel();
         let (descriptions, changes) = mpsc::unbounded_channel();
         Self {
@@ -178,7 +179,7 @@ async fn renew(
             tracing::warn!(owner = %guard.owner(), ?max_hold, "the lock is not renewed any more");
             tokio::select! {
                 _ = &mut stopped => {}
-                () = guard.lost() => {}
+                () = guard.lost() => drop(guard.end_lost()),
             }
             return guard;
         }

@@ -20,11 +20,12 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
-use crate::base::{BootInstant, Error, Event, Owner, RENEW_DIVISOR, Ttl, locked, quorum};
+use crate::base::{
+    BootInstant, Error, Event, Owner, RENEW_DIVISOR, Term, Ttl, ending, locked, quorum,
+};
 use crate::client::RedLock;
 use crate::locks::guard::{Guard, Lease};
 use crate::locks::run::retry_delay;
-use crate::locks::term::{Term, ending};
 use crate::net::protocol::{Answer, Claim, Mode, Verb};
 use crate::redlock::{Held, Nodes, Round, Verdict};
 

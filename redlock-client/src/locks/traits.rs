@@ -28,7 +28,8 @@ use crate::locks::run::Kept;
 /// impl Locks for Taken {
 ///     type Held = redlock_client::Kept;
 ///     async fn hold(&self, _: &str, _: Duration) -> Result<Self::Held, Error> {
-///         Err(Error::Contended { granted: 0, held: 1, quorum: 1, failures: Vec::new() })
+///         let occupant = redlock_client::Occupant::default();
+///         Err(Error::Contended { occupant, granted: 0, held: 1, quorum: 1, failures: Vec::new() })
 ///     }
 /// }
 /// # #[tokio::main(flavor = "current_thread")]

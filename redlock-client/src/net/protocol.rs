@@ -12,11 +12,12 @@ mod memory;
 mod replies;
 pub(crate) mod script;
 mod verb;
+pub(crate) mod votes;
 
 pub(crate) use cause::Cause;
 pub(crate) use claim::{Claim, Mode, check_description};
 pub(crate) use codec::{Reply, decode, encode};
-pub(crate) use command::{Answer, Dialect, Outcome, Outcomes, Request};
+pub(crate) use command::{Answer, Dialect, Outcome, Outcomes, Request, vote};
 pub(crate) use line::{CHANNEL, Line, Notice};
 pub(crate) use memory::Memory;
 pub(crate) use replies::{
@@ -24,3 +25,4 @@ pub(crate) use replies::{
 };
 pub(crate) use script::Form;
 pub(crate) use verb::{Across, Verb, write_acquire_one, write_release_one};
+pub(crate) use votes::Attempts;

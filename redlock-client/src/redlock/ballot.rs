@@ -11,7 +11,7 @@
 //! Nodes without tokens (Redis, Valkey) count only for a plain RedLock, which is a lease without a
 //! token. Before either, the grants must [exclude](super::standing) every other holder.
 
-use crate::base::{Error, Guarantee, NodeCause, NodeFailure, quorum};
+use crate::base::{Error, Guarantee, NodeCause, NodeFailure, Occupant, quorum};
 use crate::net::protocol::{Answer, Cause, Dialect, Outcome};
 use crate::redlock::round::Tally;
 use crate::redlock::standing::{Standing, is_exclusive};
@@ -306,7 +306,13 @@ impl Ballot {
         let quorum = self.tally.quorum();
         if held > 0 {
             let granted = self.tally.done();
-            return Error::Contended { granted, held, quorum: labels.len(), failures };
+            return Error::Contended {
+                occupant: Occupant::default(),
+                granted,
+                held,
+                quorum: labels.len(),
+                failures,
+            };
         }
         waits.sort_unstable();
         match waits.get(quorum - 1) {

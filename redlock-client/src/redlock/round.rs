@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use crate::base::{Error, NodeCause, NodeFailure};
+use crate::base::{Error, NodeCause, NodeFailure, Occupant};
 use crate::net::protocol::{Answer, Cause, Outcome};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -144,6 +144,7 @@ impl Tally {
         if held > 0 && nodes - failed - quarantined.len() >= self.quorum() {
             let failures = Vec::new();
             return Error::Contended {
+                occupant: Occupant::default(),
                 granted: self.done(),
                 held,
                 quorum: self.quorum(),
@@ -182,7 +183,9 @@ impl Tally {
 
     /// The error for a round without a quorum. It has the cause for each node that failed.
     pub(crate) fn unreachable(&self, labels: &[&str]) -> Error {
-        let is_report = |o: &&Outcome| matches!(o, Ok(Answer::Seen(_) | Answer::Arrived(_)));
+        let is_report = |o: &&Outcome| {
+            matches!(o, Ok(Answer::Seen(_) | Answer::Arrived(_) | Answer::TimeLeft(_)))
+        };
         let answered = self.done() + self.outcomes.iter().flatten().filter(is_report).count();
         Error::Unreachable { answered, quorum: self.quorum(), failures: self.failures(labels) }
     }
@@ -195,7 +198,11 @@ impl Tally {
             .filter_map(|(outcome, label)| {
                 let cause = match outcome.as_ref()? {
                     Ok(
-                        Answer::Done | Answer::Granted(_) | Answer::Seen(_) | Answer::Arrived(_),
+                        Answer::Done
+                        | Answer::Granted(_)
+                        | Answer::Seen(_)
+                        | Answer::Arrived(_)
+                        | Answer::TimeLeft(_),
                     ) => return None,
                     Ok(Answer::Missing | Answer::Foreign) => NodeCause::NotHeld,
                     Ok(Answer::Quarantined(left)) => NodeCause::Quarantined(*left),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::{Error, Event, Guarantee, Owner};
-use crate::net::protocol::{Cause, Claim, Mode};
+use crate::net::protocol::{Attempts, Cause, Claim, Dialect, Mode};
 use crate::redlock::{Grant, Held, NoSlot, Nodes, Slot, Tally, Terms, redlock};
 use crate::waiting::local_queue::LocalQueue;
 use crate::waiting::outage::Warn;
@@ -24,6 +24,7 @@ pub(crate) struct Wanted {
     /// The shortest hold.
     pub(crate) at_least: Duration,
     pub(crate) warn: Option<Warn>,
+    pub(crate) attempts: Option<Attempts>,
 }
 
 impl Wanted {
@@ -66,12 +67,17 @@ impl Call<'_> {
     pub(crate) fn claim(&self, queue: Option<&LocalQueue>) -> Result<Claim, Error> {
         let mut claim = Claim::new(self.wanted.keys.clone(), Owner::random()?, self.nodes.count());
         claim.mode = self.wanted.mode;
-        claim.by_key =
-            self.nodes.is_cluster() && !self.nodes.is_classic() && self.wanted.keys.len() > 1;
+        // The only server of a cluster may be a Redis.
+        claim.by_key = self.nodes.is_cluster()
+            && self.wanted.keys.len() > 1
+            && !self.nodes.is_classic()
+            && self.nodes.dialects() != [Some(Dialect::Plain)];
         claim.set_data(self.wanted.data.clone());
         claim.delay = self.wanted.delay;
         claim.span = self.span();
         claim.refused = queue.map(LocalQueue::refused);
+        let attempts = self.wanted.attempts.as_ref();
+        claim.votes = attempts.map(|attempts| attempts.begin(self.nodes.count(), self.quorum()));
         Ok(claim)
     }
 

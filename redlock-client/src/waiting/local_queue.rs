@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
-use crate::base::{Error, locked};
+use crate::base::{Error, Term, locked};
 use crate::net::protocol::Mode;
 
 /// How long the first task waits for a release by this client before it goes to the servers'
@@ -55,6 +55,8 @@ struct Shared {
 #[derive(Default)]
 struct Notes {
     refused_at: Option<Instant>,
+    /// When the lock of the latest guard ends. A program may keep a guard long after that.
+    term: Option<watch::Receiver<Term>>,
     /// Why the lock was not to be had when a task last found out.
     why: Option<Error>,
 }
@@ -116,7 +118,9 @@ impl LocalQueue {
 
     /// Whether a guard of this client has the lock.
     pub(crate) fn is_held_here(&self) -> bool {
-        *self.shared.holder.borrow() != 0
+        let has_guard = *self.shared.holder.borrow() != 0;
+        let is_running = |term: &watch::Receiver<Term>| !term.borrow().left().is_zero();
+        has_guard && locked(&self.shared.notes).term.as_ref().is_none_or(is_running)
     }
 
     /// The flag to set when a node refuses the lock.
@@ -206,8 +210,16 @@ impl First {
     pub(crate) fn holds(&self, why_others_wait: Error) -> Holding {
         let number = self.queue.shared.holders.fetch_add(1, Ordering::SeqCst) + 1;
         self.queue.explain(why_others_wait);
+        locked(&self.queue.shared.notes).term = None;
         self.queue.shared.holder.send_replace(number);
         Holding { queue: self.queue.clone(), number }
+    }
+}
+
+impl Holding {
+    /// Lets the lock count as held only until `term` ends.
+    pub(crate) fn until(&self, term: watch::Receiver<Term>) {
+        locked(&self.queue.shared.notes).term = Some(term);
     }
 }
 

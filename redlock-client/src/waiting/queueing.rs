@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 
-use crate::base::{Error, Event};
+use crate::base::{Error, Event, Occupant};
 use crate::net::protocol::Cause;
 use crate::redlock::Grant;
 use crate::waiting::contender::{Call, Contender};
@@ -158,6 +158,7 @@ impl Queueing {
         let first = self.first.filter(|_| call.wanted.is_exclusive())?;
         let quorum = call.quorum();
         Some(first.holds(Error::Contended {
+            occupant: Occupant::default(),
             granted: 0,
             held: quorum,
             quorum,

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::base::Ttl;
 use crate::net::connection::lane::Wait;
 use crate::net::node::Node;
-use crate::net::protocol::{Answer, Cause, Claim, Outcome, Outcomes, Request};
+use crate::net::protocol::{Answer, Cause, Claim, Outcome, Outcomes, Request, vote};
 
 /// Longest time that one request waits.
 pub(crate) const SLICE: Duration = Duration::from_secs(1);
@@ -47,6 +47,7 @@ pub(crate) async fn wait(
     outcomes: Outcomes,
 ) {
     let outcome = wait_for_grant(&node, place, &claim, patience, &outcomes).await;
+    claim.record_vote(place, || vote(&outcome));
     // The receiver is gone if a majority is complete. The grant still belongs to the claim.
     let _ = outcomes.send((place, outcome));
 }

@@ -66,7 +66,7 @@ async fn a_lock_outlives_its_leader_and_tokens_grow() {
 #[tokio::test]
 async fn servers_without_a_cluster_are_no_cluster() {
     for (_, binary) in binaries() {
-        let servers = Server::many(&binary, 1).await;
+        let servers = Server::many(&binary, 2).await;
         let error = client(&servers).lock("k", LONG).try_acquire().await.unwrap_err();
         assert!(error.to_string().contains("not a member of a Raft cluster"), "{error}");
     }

@@ -9,6 +9,7 @@ mod common;
 
 mod access;
 mod acquire;
+mod application;
 #[cfg(feature = "blocking")]
 mod blocking;
 mod breaking;

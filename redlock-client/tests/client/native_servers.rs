@@ -61,6 +61,15 @@ async fn tokens_grow_over_one_and_several_resources() {
 
 #[tokio::test]
 async fn ten_thousand_held_locks_take_little_memory() {
+    let unnamed = memory_of_each(|lock| lock.describe("")).await;
+    assert!(unnamed <= 120, "{unnamed} bytes for a lock without a description");
+    // The name of the host can have 64 bytes.
+    let named = memory_of_each(|lock| lock).await;
+    assert!(named <= 360, "{named} bytes for a lock with the default description");
+}
+
+/// The bytes that a server needs for each of many locks with these settings.
+async fn memory_of_each(configure: fn(redlock_client::Lock) -> redlock_client::Lock) -> usize {
     const LOCKS: usize = 10_000;
     let servers = ours(1).await;
     let redlock = client(&servers).build().unwrap();
@@ -71,7 +80,8 @@ async fn ten_thousand_held_locks_take_little_memory() {
     };
     let acquire = async |first: usize| {
         let locks = (first..first + 100).map(|number| redlock.lock(format!("{number:08}"), LONG));
-        let acquiring: JoinSet<_> = locks.map(|lock| async move { lock.acquire().await }).collect();
+        let acquiring: JoinSet<_> =
+            locks.map(configure).map(|lock| async move { lock.acquire().await }).collect();
         acquiring.join_all().await.into_iter().map(Result::unwrap).collect::<Vec<_>>()
     };
     // The first ones make the connection. Its buffers grow with the requests that arrive at once.
@@ -84,8 +94,7 @@ async fn ten_thousand_held_locks_take_little_memory() {
     for batch in 1..=LOCKS / 100 {
         held.extend(acquire(100 * batch).await);
     }
-    let each = (used().await - before) / LOCKS;
-    assert!(each <= 120, "{each} bytes for each of {LOCKS} locks");
+    (used().await - before) / LOCKS
 }
 
 #[tokio::test]

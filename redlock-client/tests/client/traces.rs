@@ -62,7 +62,7 @@ impl Script {
     }
 
     async fn play(self, stage: &Stage) {
-        let lock = stage.redlock.lock("k", TTL);
+        let lock = stage.redlock.lock("k", TTL).skip_occupant();
         match self {
             Self::Free => {
                 stage.raise_counter().await;
@@ -92,7 +92,7 @@ impl Script {
                 let keys: &[&str] = if matches!(self, Self::Waits) { &["k"] } else { &["j", "k"] };
                 // Without queues, several resources are only retried.
                 let is_polled = keys.len() > 1 && !stage.is_native;
-                let lock = stage.redlock.lock_many(keys.iter().copied(), TTL);
+                let lock = stage.redlock.lock_many(keys.iter().copied(), TTL).skip_occupant();
                 stage.occupy("k", 2).await;
                 if is_polled {
                     stage.acquired(lock.acquire_for(CONFIRMED_WAIT).await);

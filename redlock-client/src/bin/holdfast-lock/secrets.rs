@@ -16,7 +16,7 @@ const PLACEHOLDER: &str = "(hidden)";
 
 /// Whether one of the `lists` of nodes has a password, before a host or in a query.
 pub(crate) fn has_password(lists: &[String]) -> bool {
-    lists.iter().any(|list| list.contains('@') || list.contains("pass="))
+    lists.iter().any(|list| ["@", "pass=", "password="].iter().any(|sign| list.contains(sign)))
 }
 
 /// Starts this program again in the same process, without the `lists` among its arguments.

@@ -35,8 +35,12 @@ impl Target {
     fn parse_parts(url: &str) -> Result<Self, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
         let (scheme, kind) = match scheme.split_once('+') {
-            Some((scheme @ ("redis" | "rediss"), "sentinel")) => (scheme, NodeKind::Sentinel),
-            Some((scheme @ ("redis" | "rediss"), "cluster")) => (scheme, NodeKind::RedisCluster),
+            Some((scheme @ ("redis" | "rediss" | "valkey" | "valkeys"), "sentinel")) => {
+                (scheme, NodeKind::Sentinel)
+            }
+            Some((scheme @ ("redis" | "rediss" | "valkey" | "valkeys"), "cluster")) => {
+                (scheme, NodeKind::RedisCluster)
+            }
             _ => {
                 let addresses = vec![Address::parse(url)?];
                 return Ok(Self { kind: NodeKind::Server, addresses, service: None });
@@ -86,7 +90,7 @@ impl Target {
         let shares_a_server = self
             .addresses
             .iter()
-            .any(|one| other.addresses.iter().any(|address| address.endpoint == one.endpoint));
+            .any(|one| other.addresses.iter().any(|address| address.is_same_place(one)));
         // The same Sentinels can watch several masters.
         shares_a_server && self.kind == other.kind && self.service == other.service
     }

@@ -8,7 +8,13 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use crate::net::address::credentials::Provider;
+use crate::net::address::options::{TlsOptions, is_ignored};
+
 const PORT_DEFAULT: u16 = 6379;
+const UNKNOWN_PARAMETER: &str = "has an unknown parameter: protocol, db, user, pass, ssl_ca_certs, \
+    ssl_certfile, ssl_keyfile and ssl_cert_reqs are known, those for timeouts and pools are ignored, \
+    and an & in a password is written %26";
 
 /// How to reach the server.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -32,9 +38,35 @@ pub(crate) struct Address {
     pub(crate) password: Option<String>,
     pub(crate) database: u32,
     pub(crate) protocol: Protocol,
+    pub(crate) tls: TlsOptions,
+    /// Replaces `user` and `password` for each connection.
+    pub(crate) provider: Option<Provider>,
 }
 
 impl Address {
+    fn new(endpoint: Endpoint, user: Option<String>, password: Option<String>) -> Self {
+        let protocol = Protocol::Resp2;
+        let tls = TlsOptions::default();
+        Self { endpoint, user, password, database: 0, protocol, tls, provider: None }
+    }
+
+    /// This address with the credentials that a new connection should use.
+    pub(crate) async fn with_current_credentials(&self) -> Result<Self, String> {
+        let Some(provider) = &self.provider else { return Ok(self.clone()) };
+        let credentials = provider.ask().await?;
+        let user = credentials.user.or_else(|| self.user.clone());
+        let password = Some(credentials.password).filter(|text| user.is_some() || !text.is_empty());
+        Ok(Self { user, password, ..self.clone() })
+    }
+
+    /// Whether both lead to the same socket, with or without TLS.
+    pub(crate) fn is_same_place(&self, other: &Self) -> bool {
+        let (mut one, mut other) = (self.clone(), other.clone());
+        one.encrypt();
+        other.encrypt();
+        one.endpoint == other.endpoint
+    }
+
     /// The same credentials at another `host:port`; `None` for a Unix socket. Without a host, that
     /// of this address.
     pub(crate) fn at(&self, place: &str) -> Option<Self> {
@@ -57,7 +89,7 @@ impl Address {
         }
     }
 
-    /// Parses `redis://`, `rediss://` and `unix://` URLs.
+    /// Parses `redis://`, `rediss://` and `unix://` URLs, and those of Valkey.
     ///
     /// # Errors
     /// What is wrong, for [`explain`]. It repeats nothing of the URL: where a password has a
@@ -71,9 +103,14 @@ impl Address {
             return Err("has a fragment (#...): percent-encode a # in a password as %23".to_owned());
         }
         let mut address = match scheme {
-            "redis" | "rediss" => Self::parse_network(scheme, rest)?,
-            "unix" | "redis+unix" => Self::parse_unix(rest)?,
-            _ => return Err("has an unknown scheme: use redis, rediss or unix".to_owned()),
+            "redis" | "valkey" => Self::parse_network("redis", rest)?,
+            "rediss" | "valkeys" => Self::parse_network("rediss", rest)?,
+            "unix" | "redis+unix" | "valkey+unix" => Self::parse_unix(rest)?,
+            _ => {
+                return Err(
+                    "has an unknown scheme: use redis, rediss, valkey, valkeys or unix".to_owned()
+                );
+            }
         };
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -85,15 +122,10 @@ impl Address {
                     return Err("has an unknown protocol: use resp2 or resp3".to_owned());
                 }
                 ("db", number) => address.database = parse_database(number)?,
-                ("user", user) => address.user = Some(user.to_owned()),
-                ("pass", password) => address.password = Some(password.to_owned()),
-                _ => {
-                    return Err(
-                        "has an unknown parameter: protocol, db, user and pass are known, \
-                                and an & in a password is written %26"
-                            .to_owned(),
-                    );
-                }
+                ("user" | "username", user) => address.user = Some(user.to_owned()),
+                ("pass" | "password", password) => address.password = Some(password.to_owned()),
+                (name, value) if is_ignored(name) || address.tls.set(name, value) => {}
+                _ => return Err(UNKNOWN_PARAMETER.to_owned()),
             }
         }
         if address.user.is_none() {
@@ -116,7 +148,7 @@ impl Address {
             Endpoint::Tcp { host, port }
         };
         let database = if path.is_empty() { 0 } else { parse_database(path)? };
-        Ok(Self { endpoint, user, password, database, protocol: Protocol::Resp2 })
+        Ok(Self { database, ..Self::new(endpoint, user, password) })
     }
 
     fn parse_unix(rest: &str) -> Result<Self, String> {
@@ -126,13 +158,8 @@ impl Address {
         if !host.is_empty() {
             return Err("has a host: write unix:///path, with three slashes".to_owned());
         }
-        Ok(Self {
-            endpoint: Endpoint::Unix { path: PathBuf::from(percent_decode(path)?) },
-            user,
-            password,
-            database: 0,
-            protocol: Protocol::Resp2,
-        })
+        let path = PathBuf::from(percent_decode(path)?);
+        Ok(Self::new(Endpoint::Unix { path }, user, password))
     }
 }
 

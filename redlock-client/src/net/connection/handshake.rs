@@ -84,7 +84,9 @@ async fn log_in(route: &Route, tls: Option<&Tls>) -> Result<Link, LinkError> {
 /// Sends the set-up commands, and records in `link` what their replies say.
 async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> {
     let mut out = BytesMut::new();
-    let names = greeting(&link.route.address, questions, &mut out);
+    let address = link.route.address.with_current_credentials().await;
+    let address = address.map_err(|why| Failure::Refused(why.into()))?;
+    let names = greeting(&address, questions, &mut out);
     let sent_at = Instant::now();
     link.send(&mut out).await.map_err(Failure::Closed)?;
     let mut knows_dialect = true;

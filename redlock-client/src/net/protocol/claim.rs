@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::Notify;
 
-use crate::base::{BootInstant, Error, Owner, Ttl, locked, quorum, semaphore_quorum};
+use crate::base::{BootInstant, Error, NodeCause, Owner, Ttl, locked, quorum, semaphore_quorum};
+use crate::net::protocol::votes::SharedVotes;
 
 /// Longest description in bytes. The servers have the same limit.
 const DESCRIPTION_LEN_MAX: usize = 4096;
@@ -71,6 +72,8 @@ pub(crate) struct Claim {
     pub(crate) parties: Vec<Bytes>,
     /// Set when a node refuses this claim because of another owner.
     pub(crate) refused: Option<Arc<AtomicBool>>,
+    /// Where to record the answers of the nodes, if the program wants them.
+    pub(crate) votes: Option<SharedVotes>,
     /// A release before this time only makes the keys expire then.
     kept_until: OnceLock<BootInstant>,
     /// Once set, only releases are written, even if other requests were queued before.
@@ -133,10 +136,18 @@ impl Claim {
             span: Duration::ZERO,
             parties: Vec::new(),
             refused: None,
+            votes: None,
             kept_until: OnceLock::new(),
             abandoned: AtomicBool::new(false),
             abandonment: Notify::new(),
             nodes: (0..nodes).map(|_| part()).collect(),
+        }
+    }
+
+    /// Records whether the node has granted the claim.
+    pub(crate) fn record_vote(&self, node: usize, vote: impl FnOnce() -> Result<(), NodeCause>) {
+        if let Some(votes) = &self.votes {
+            locked(votes).nodes[node] = Some(vote());
         }
     }
 

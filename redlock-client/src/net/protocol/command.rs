@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 
-use crate::base::BootInstant;
+use crate::base::{BootInstant, NodeCause};
 use crate::net::address::ServerId;
 use crate::net::protocol::by_key;
 use crate::net::protocol::cause::Cause;
@@ -50,11 +50,23 @@ pub(crate) enum Answer {
     Seen(Vec<Sighting>),
     /// The parties in the set.
     Arrived(Vec<Bytes>),
+    /// The TTL of the key, if it exists and has one.
+    TimeLeft(Option<Duration>),
 }
 
 pub(crate) type Outcome = Result<Answer, Cause>;
 /// Sends node number and outcome. The receiver may be gone.
 pub(crate) type Outcomes = mpsc::UnboundedSender<(usize, Outcome)>;
+
+/// What the outcome of a request for the keys means to a program that counts votes.
+pub(crate) fn vote(outcome: &Outcome) -> Result<(), NodeCause> {
+    match outcome {
+        Ok(Answer::Done | Answer::Granted(_)) => Ok(()),
+        Ok(Answer::Quarantined(left)) => Err(NodeCause::Quarantined(*left)),
+        Ok(_) => Err(NodeCause::Held),
+        Err(cause) => Err(cause.to_public()),
+    }
+}
 
 /// One request on its way to one node.
 pub(crate) struct Request {
@@ -87,7 +99,12 @@ impl Request {
             || self.claim.mode == Mode::Session
             || matches!(
                 self.verb,
-                Verb::Extend(_) | Verb::Look | Verb::LookAgain | Verb::Meet(_) | Verb::Ping
+                Verb::Extend(_)
+                    | Verb::Look
+                    | Verb::LookAgain
+                    | Verb::TimeLeft
+                    | Verb::Meet(_)
+                    | Verb::Ping
             )
     }
 
@@ -125,6 +142,9 @@ impl Request {
         if let (Verb::Tie { asked_at }, Ok(Answer::Granted(_))) = (self.verb, &outcome) {
             // Here, because the session does not wait for every answer.
             self.claim.mark_tied(self.node, asked_at);
+        }
+        if self.takes_keys() {
+            self.claim.record_vote(self.node, || vote(&outcome));
         }
         if let Some(outcomes) = self.outcomes.take() {
             // Without a receiver the round was decided or cancelled, and the release is on its way.
@@ -306,6 +326,7 @@ impl Request {
             Verb::Unblock { client_id, .. } => {
                 encode(out, &[b"CLIENT", b"UNBLOCK", client_id.to_string().as_bytes()]);
             }
+            Verb::TimeLeft => encode(out, &[b"PTTL", &keys[0]]),
             _ => encode(out, &[b"PING"]),
         }
     }
@@ -341,6 +362,9 @@ impl Request {
         }
         match (self.verb, reply) {
             (Verb::Ping | Verb::Announce(_) | Verb::Unblock { .. }, _) => Ok(Answer::Done),
+            (Verb::TimeLeft, Reply::Int(left_ms)) => {
+                Ok(Answer::TimeLeft(u64::try_from(*left_ms).ok().map(Duration::from_millis)))
+            }
             (Verb::Meet(_), Reply::List(parties)) => {
                 let names = parties.iter().filter_map(|party| match party {
                     Reply::Text(name) => Some(name.clone()),
@@ -377,7 +401,14 @@ impl Request {
             (Verb::Look | Verb::LookAgain, Reply::Text(owner)) => {
                 let owner = owner.clone();
                 let (token, data, since) = (None, None, None);
-                Ok(Answer::Seen(vec![Sighting { owner, token, data, since, waiters: 0 }]))
+                Ok(Answer::Seen(vec![Sighting {
+                    owner,
+                    token,
+                    data,
+                    since,
+                    remaining: None,
+                    waiters: 0,
+                }]))
             }
             (Verb::Look | Verb::LookAgain, Reply::List(fields)) => {
                 Ok(Answer::Seen(sightings(fields)))

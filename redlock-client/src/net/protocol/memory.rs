@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
-use crate::base::{BootInstant, Owner, locked};
+use crate::base::{BootInstant, Owner, TTL_MAX, locked};
 use crate::net::protocol::cause::Cause;
 use crate::net::protocol::claim::{Claim, Mode};
 use crate::net::protocol::command::{Answer, Outcome, Request};
@@ -37,6 +37,8 @@ struct Table {
     /// The parties that have arrived at each latch.
     latches: HashMap<Bytes, BTreeSet<Bytes>>,
     last_token: u64,
+    /// How far a test has moved the clock of this table ahead.
+    advanced: Duration,
 }
 
 /// The locks of one client.
@@ -47,16 +49,55 @@ impl Memory {
     /// Removes the lock, whoever holds it. Returns whether there was one.
     pub(crate) fn remove(&self, key: &Bytes) -> bool {
         let mut table = locked(&self.0);
-        table.expire(BootInstant::now());
+        let now = table.now();
+        table.expire(now);
         let was_delayed = table.delayed.remove(key).is_some();
         table.locks.remove(key).is_some() || was_delayed
+    }
+
+    /// Replaces the holders of the lock by one that never expires.
+    pub(crate) fn occupy(&self, key: Bytes) {
+        let mut table = locked(&self.0);
+        table.last_token += 1;
+        let holder = Holder {
+            owner: Owner::stand_in(),
+            mode: Mode::Exclusive,
+            token: table.last_token,
+            until: table.now().after(Duration::MAX),
+            lease: 0,
+            delay: Duration::ZERO,
+            data: Some(Bytes::from_static(b"simulator")),
+            since: SystemTime::now(),
+        };
+        table.locks.insert(key, vec![holder]);
+    }
+
+    pub(crate) fn is_occupied(&self, key: &Bytes) -> bool {
+        locked(&self.0).holders(key).iter().any(|holder| holder.owner == Owner::stand_in())
+    }
+
+    /// Moves the clock ahead, for all locks, delays and sessions.
+    pub(crate) fn advance(&self, time: Duration) {
+        let mut table = locked(&self.0);
+        // Nothing lasts that long, and the clock must not reach its end.
+        table.advanced = table.advanced.saturating_add(time.min(4 * TTL_MAX));
+    }
+
+    /// Lets the locks of a claim expire later by `time`.
+    pub(crate) fn postpone(&self, claim: &Claim, time: Duration) {
+        let mut table = locked(&self.0);
+        for holder in table.locks.values_mut().flatten() {
+            if holder.owner == claim.owner {
+                holder.until = holder.until.after(time);
+            }
+        }
     }
 
     /// Carries out the request, which must be live.
     pub(crate) fn answer(&self, request: &Request) -> Outcome {
         let claim = &request.claim;
-        let now = BootInstant::now();
         let mut table = locked(&self.0);
+        let now = table.now();
         table.expire(now);
         if claim.mode == Mode::Session {
             return Ok(table.lease(request, now));
@@ -76,7 +117,7 @@ impl Memory {
                 Ok(table.extend(claim, now.after(ttl.as_duration())))
             }
             Verb::Release { .. } => Ok(match claim.kept_for() {
-                Some(left) => table.extend(claim, BootInstant::now().after(left)),
+                Some(left) => table.extend(claim, now.after(left)),
                 None => table.release(claim),
             }),
             Verb::Look | Verb::LookAgain => {
@@ -86,9 +127,14 @@ impl Memory {
                     token: Some(holder.token),
                     data: holder.data.clone(),
                     since: Some(holder.since),
+                    remaining: table.remaining(holder, now),
                     waiters: 0,
                 });
                 Ok(Answer::Seen(seen.collect()))
+            }
+            Verb::TimeLeft => {
+                let holders = table.holders(&claim.keys[0]).iter();
+                Ok(Answer::TimeLeft(holders.filter_map(|one| table.remaining(one, now)).max()))
             }
             Verb::Ping | Verb::Announce(_) | Verb::Unblock { .. } => Ok(Answer::Done),
             Verb::Reserve { .. } => unreachable!("a node in memory has no queues"),
@@ -98,6 +144,18 @@ impl Memory {
 }
 
 impl Table {
+    fn now(&self) -> BootInstant {
+        BootInstant::now().after(self.advanced)
+    }
+
+    fn remaining(&self, holder: &Holder, now: BootInstant) -> Option<Duration> {
+        match holder.lease {
+            _ if holder.owner == Owner::stand_in() => None,
+            0 => Some(holder.until.since(now)),
+            lease => self.leases.get(&lease).map(|until| until.since(now)),
+        }
+    }
+
     fn expire(&mut self, now: BootInstant) {
         self.locks.retain(|key, holders| {
             holders.retain(|holder| {

@@ -15,6 +15,8 @@ pub(crate) struct Sighting {
     pub(crate) data: Option<Bytes>,
     /// Since when, by the node's clock.
     pub(crate) since: Option<SystemTime>,
+    /// How long it holds the lock without a renewal.
+    pub(crate) remaining: Option<Duration>,
     /// Number of clients in the node's queue.
     pub(crate) waiters: usize,
 }
@@ -61,7 +63,8 @@ fn sighting(holder: &Reply, waiters: usize) -> Option<Sighting> {
     let since = number("since").map(Duration::from_millis);
     let since = since.and_then(|since| SystemTime::UNIX_EPOCH.checked_add(since));
     let (owner, data) = (text("owner")?, text("data"));
-    Some(Sighting { owner, token: number("token"), data, since, waiters })
+    let remaining = number("pttl").map(Duration::from_millis);
+    Some(Sighting { owner, token: number("token"), data, since, remaining, waiters })
 }
 
 /// The cause for which a node answered with this error.

@@ -41,6 +41,8 @@ pub(crate) enum Verb {
     Look,
     /// The same after `WRONGTYPE`, for the kind of lock that the connection's dialect does not take.
     LookAgain,
+    /// Report when the first key expires.
+    TimeLeft,
     /// Tell the other clients that wait for the first key.
     Announce(Notice),
     /// Answer.

@@ -362,6 +362,8 @@ impl State {
             {
                 "*-1\r\n".to_owned()
             }
+            // Tests of holders use real servers.
+            "LOCK.INFO" if self.native => "*0\r\n".to_owned(),
             lock if lock.starts_with("LOCK.") && self.native => self.lock(args),
             "SET" => {
                 assert_eq!((&args[3][..], &args[4][..]), ("NX", "PX"));

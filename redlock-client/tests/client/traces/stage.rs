@@ -217,6 +217,8 @@ impl Stage {
                 name.clone()
             } else if matches!(previous, "BLOCK" | "AGE") {
                 "ms".to_owned()
+            } else if previous == "DATA" {
+                "host:pid".to_owned()
             } else if let Some((notice, _)) = arg.split_once(' ') {
                 notice.to_owned()
             } else if arg.len() == OWNER_LEN {

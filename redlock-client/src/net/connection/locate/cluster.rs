@@ -26,6 +26,11 @@ impl Member {
         let mut link = greet(route, config.tls.as_ref()).await?;
         let status = match link.ask(&[b"RAFT.STATUS"]).await? {
             Reply::List(fields) => fields,
+            // A single server shares its locks with no other, so it can be a cluster of its own.
+            Reply::Error(text) if text.starts_with("ERR") && config.addresses.len() == 1 => {
+                link.identity.cluster = link.identity.server;
+                Vec::new()
+            }
             Reply::Error(text) if text.starts_with("ERR") => {
                 let why = format!("not a member of a Raft cluster: {text}");
                 let remedy = "name independent servers without the setting `cluster`";
