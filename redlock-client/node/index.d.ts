@@ -4,7 +4,8 @@ import { EventEmitter } from 'node:events';
 export class RedlockError extends Error {}
 /** No majority did what was asked. Without a subclass: too few nodes answered in time. */
 export class ExecutionError extends RedlockError {
-  /** Always empty; for programs written for `redlock`. The message has the cause for each node. */
+  /** The latest 100 attempts of an acquisition that has failed. Empty if the call has only waited behind
+   * others of this client, and for other operations. */
   readonly attempts: ReadonlyArray<Promise<ExecutionStats>>;
 }
 /** Somebody else holds the lock, and the retries are used up. */
@@ -24,12 +25,23 @@ export interface IORedisClient {
   quit(): Promise<unknown>;
 }
 
-/** For programs written for `redlock`; see `ExecutionError.attempts`. */
+/** A client of node-redis, from `createClient`. Its address, credentials or their provider, `keyPrefix`
+ * and settings for TLS are used, not its connection. */
+export interface NodeRedisClient {
+  readonly options?: object;
+  withTypeMapping(mapping: never): unknown;
+}
+
+/** A URL such as `redis://host:6379`, or a client. */
+export type Node = string | IORedisClient | NodeRedisClient;
+
+/** How the nodes have voted in one attempt. A cluster is one node, under the first of its names. A node
+ * whose answer was not needed may be missing. */
 export interface ExecutionStats {
   readonly membershipSize: number;
   readonly quorumSize: number;
-  readonly votesFor: Set<IORedisClient>;
-  readonly votesAgainst: Map<IORedisClient, Error>;
+  readonly votesFor: Set<Node>;
+  readonly votesAgainst: Map<Node, Error>;
 }
 
 /** The settings of npm's `redlock`. */
@@ -58,7 +70,7 @@ export interface LockSettings extends RetrySettings {
   limit?: number;
   /** How many permits to take. Default: 1. */
   permits?: number;
-  /** What `holder` tells others about this owner. */
+  /** What `holder` and contention errors tell others about this owner. Default: `host:pid`. */
   value?: string;
   /** Acquire the lock only with a fencing token. */
   fenced?: boolean;
@@ -75,7 +87,8 @@ export interface UsingSettings extends LockSettings {
 }
 
 export interface Settings extends UsingSettings {
-  /** The nodes are members of one Raft cluster, not independent servers. */
+  /** The nodes are members of one Raft cluster, not independent servers. A single URL may also be
+   * that of a single server. */
   cluster?: boolean;
   /** Locks on Holdfast are keys of `SET NX PX`, as on Redis, and have no token. Choose it while other
    * libraries lock the same names. */
@@ -89,6 +102,48 @@ export interface Settings extends UsingSettings {
   keyPrefix?: string;
   /** The certificates to trust instead of those of the system, as PEM text. It turns TLS on for all nodes. */
   ca?: string;
+  /** Asked for each new connection, so that credentials can rotate. It has 1 s to answer. */
+  credentials?: () => Credentials | Promise<Credentials>;
+  /** Told how each wait and each held lock has ended. */
+  onEvent?: (event: LockEvent) => void;
+  /** Keeps the locks in this client, for tests; see `Redlock.simulator`. Give it no nodes. */
+  inMemory?: boolean;
+}
+
+export interface Credentials {
+  username?: string;
+  password?: string;
+}
+
+export interface LockEvent {
+  /** Each wait ends with one of the first three, and each acquired lock with one of the last two. */
+  kind: 'acquired' | 'failed' | 'cancelled' | 'released' | 'lost';
+  /** The resource without the `keyPrefix`. Commas separate several. */
+  name: string;
+  /** For how many ms the caller waited. */
+  wait: number;
+  /** For how many ms it held the lock, if that has ended; otherwise 0. */
+  hold: number;
+  /** Why the wait has failed. */
+  error?: string;
+}
+
+/** The counters of a client. `Stats` of the Rust crate describes them. */
+export type Stats = Record<
+  | 'attempts' | 'acquired' | 'contended' | 'unreachable' | 'tooSlow' | 'quarantined' | 'queued' | 'split'
+  | 'cancelled' | 'extended' | 'extendFailed' | 'toppedUp' | 'lost' | 'released' | 'connected'
+  | 'connectFailed' | 'disconnected',
+  number
+>;
+
+/** What a test can do to locks in memory. Holders notice each change before the call returns. */
+export interface Simulator {
+  /** Gives the lock to another owner, until `takeAway`. Waits with a limit then fail at once. */
+  occupy(resource: string): void;
+  /** Frees the lock. Its holders have lost it. */
+  takeAway(resource: string): void;
+  /** Lets `duration` ms pass, as in a pause of the process: every lock with less time left is lost. */
+  advance(duration: number): void;
 }
 
 export interface Holder {
@@ -96,11 +151,13 @@ export interface Holder {
   owner: string;
   /** The fencing token, if the nodes give one. */
   token?: number | null;
-  /** What the holder said about itself. */
+  /** What the holder said about itself, by default `host:pid`. */
   value: string;
   /** Since when it holds the lock, like `Date.now()`. Redis and Valkey do not know it, and Holdfast not
    * of several resources that were locked together. */
   since?: number | null;
+  /** For how many ms it holds the lock without another renewal. Only Holdfast tells it. */
+  remaining?: number | null;
   /** How many clients wait in the queues of the nodes. Redis and Valkey have none. */
   waiters: number;
 }
@@ -109,7 +166,7 @@ export interface Holder {
 export class Lock {
   private constructor();
   readonly redlock: Redlock;
-  /** Always empty; for programs written for `redlock`. */
+  /** The latest 100 attempts. The last one has got the lock. */
   readonly attempts: ReadonlyArray<Promise<ExecutionStats>>;
   readonly resources: string[];
   /** Identifies this acquisition on the nodes. */
@@ -140,13 +197,16 @@ export type RedlockAbortSignal = AbortSignal & { readonly error?: Error };
 /** Emits `error` for each lock that could not be acquired, extended or released. This includes errors
  * that also reject a promise, and releases that too few nodes confirmed. */
 export class Redlock extends EventEmitter {
-  /** `nodes` are URLs such as `redis://host:6379`, or clients of ioredis. Every client must name the
-   * same nodes. */
-  constructor(nodes: Iterable<string | IORedisClient>, settings?: Settings);
+  /** Every client must name the same nodes. */
+  constructor(nodes: Iterable<Node>, settings?: Settings);
   /** The nodes, as they were given. */
-  readonly clients: Set<string | IORedisClient>;
+  readonly clients: Set<Node>;
   /** The settings, with their defaults. */
   readonly settings: Readonly<Settings>;
+  /** Reading it throws `ConfigurationError` unless the client is `inMemory`. */
+  readonly simulator: Simulator;
+  /** The counters since this client was made. */
+  stats(): Stats;
   /** Acquires all resources or none. The lock ends after `duration` ms, unless it is extended. */
   acquire(resources: string[], duration: number, settings?: LockSettings): Promise<Lock>;
   /** Does the same as `lock.extend(duration)`. */

@@ -4,8 +4,10 @@
 const { EventEmitter } = require('node:events');
 const { isGeneratorFunction } = require('node:util/types');
 
+const { Callbacks } = require('./callbacks.js');
 const { resolveNodes } = require('./ioredis.js');
 const { Scope } = require('./nesting.js');
+const { isNodeRedis } = require('./node-redis.js');
 const native = require('./redlock-client.node');
 const { checkSettings } = require('./settings.js');
 
@@ -45,6 +47,8 @@ const WARNING_INTERVAL_MS = 500;
 
 /** The acquisitions that were given up while they were still held. */
 const released = new WeakSet();
+/** For each acquisition, a function that gives its `attempts`. Few programs read them. */
+const attemptsOf = new WeakMap();
 
 /** Turns an error of the binding into one of the classes above. */
 function translated(error) {
@@ -61,12 +65,17 @@ async function call(promise) {
   }
 }
 
-function checked(settings, place) {
+/** Like `call`, for what returns at once. */
+function now(step) {
   try {
-    return checkSettings(settings, place);
+    return step();
   } catch (error) {
     throw translated(error);
   }
+}
+
+function checked(settings, place) {
+  return now(() => checkSettings(settings, place));
 }
 
 function lost() {
@@ -77,11 +86,22 @@ function warn(text) {
   process.emitWarning(text, 'RedlockWarning');
 }
 
+/** The attempts of an acquisition in the form of npm's redlock. `error` has ended it, unless it has succeeded. */
+function attempts(acquisition, nodes, error) {
+  return acquisition.attempts().map(({ quorum, votes }) => {
+    const stats = { membershipSize: votes.length, quorumSize: quorum, votesFor: new Set(), votesAgainst: new Map() };
+    votes.forEach((vote, place) => {
+      if (vote === '') stats.votesFor.add(nodes[place]);
+      // A node whose queue has not reached the caller has not answered.
+      else if (vote || error) stats.votesAgainst.set(nodes[place], vote ? translated(new Error(vote)) : error);
+    });
+    return Promise.resolve(stats);
+  });
+}
+
 class Lock {
   #held;
   #watched;
-
-  attempts = [];
 
   constructor(redlock, held, resources, watched) {
     // Not enumerable, so that logging a lock does not print the credentials of the nodes.
@@ -89,6 +109,11 @@ class Lock {
     this.#held = held;
     this.#watched = watched;
     this.resources = resources;
+  }
+
+  /** How the nodes have voted in each attempt. */
+  get attempts() {
+    return attemptsOf.get(this.#held)();
   }
 
   /** Identifies this acquisition on the nodes. */
@@ -144,7 +169,12 @@ class Lock {
 
 class Redlock extends EventEmitter {
   #client;
+  #callbacks;
   #settings;
+  /** The nodes as they were given, in the places that the binding has for them. */
+  #nodes;
+  /** The scopes of `using` whose locks have not ended. */
+  #scopes = new Set();
   /** Whether the constructor was told how often to retry. */
   #hasRetryCount;
   /** The nodes that are clients of ioredis. A program that has any was written for npm's redlock. */
@@ -156,7 +186,8 @@ class Redlock extends EventEmitter {
     this.#settings = { ...DEFAULTS, ...chosen };
     this.#hasRetryCount = 'retryCount' in chosen;
     const given = typeof nodes === 'string' ? [nodes] : [...nodes];
-    this.#ioredis = given.filter((node) => typeof node !== 'string');
+    this.#ioredis = given.filter((node) => typeof node !== 'string' && !isNodeRedis(node));
+    this.#nodes = given.filter((node) => typeof node !== 'string' || node.trim() !== '');
     // Writable, because a subclass may have such properties. Not enumerable, because logs would
     // show passwords.
     Object.defineProperties(this, {
@@ -164,8 +195,10 @@ class Redlock extends EventEmitter {
       settings: { value: this.#settings, writable: true, configurable: true },
     });
     try {
-      const { urls, tls, keyPrefix } = resolveNodes(given);
-      const { cluster, classic, bestEffort, ca } = this.#settings;
+      const { urls, tls, keyPrefix, providers: ofClients } = resolveNodes(given);
+      const { cluster, classic, bestEffort, ca, credentials, onEvent, inMemory } = this.#settings;
+      const providers = ofClients.map((provider) => credentials ?? provider);
+      if (inMemory) this.#nodes = ['memory'];
       const timeout = this.#ioredis.length > 0 && !cluster ? IOREDIS_NODE_TIMEOUT_MS : undefined;
       this.#client = new native.Client(urls, {
         ...tls,
@@ -173,9 +206,13 @@ class Redlock extends EventEmitter {
         cluster,
         classic,
         bestEffort,
+        inMemory,
+        reportsEvents: onEvent !== undefined,
+        withProvider: [...providers.keys()].filter((place) => providers[place]),
         nodeTimeout: this.#settings.nodeTimeout ?? timeout,
         keyPrefix: keyPrefix + (this.#settings.keyPrefix ?? ''),
       });
+      this.#callbacks = new Callbacks(this.#client, onEvent, providers);
     } catch (error) {
       throw translated(error);
     }
@@ -191,6 +228,8 @@ class Redlock extends EventEmitter {
       // npm's redlock rejects with this name whatever the cause, and its programs test for it.
       if (this.#ioredis.length > 0 && error instanceof ExecutionError) error.name = 'ExecutionError';
       throw error;
+    } finally {
+      this.#callbacks.report();
     }
   };
 
@@ -215,12 +254,7 @@ class Redlock extends EventEmitter {
       }
     }
     signal?.throwIfAborted();
-    let acquisition;
-    try {
-      acquisition = this.#client.lock(resources, duration, others);
-    } catch (error) {
-      throw translated(error);
-    }
+    const acquisition = now(() => this.#client.lock(resources, duration, others));
     const cancel = () => acquisition.cancel();
     signal?.addEventListener('abort', cancel, { once: true });
     const passWarning = () => {
@@ -228,8 +262,19 @@ class Redlock extends EventEmitter {
       if (warning) warn(warning);
     };
     const warnings = setInterval(passWarning, WARNING_INTERVAL_MS).unref();
+    const run = async () => {
+      try {
+        return await call(acquisition.run(renewed));
+      } catch (error) {
+        // Not enumerable, because logs would show the passwords of the nodes.
+        const value = attempts(acquisition, this.#nodes, error);
+        throw error instanceof ExecutionError ? Object.defineProperty(error, 'attempts', { value, enumerable: false }) : error;
+      }
+    };
     try {
-      return await this.#watched(call(acquisition.run(renewed)));
+      const held = await this.#watched(run());
+      attemptsOf.set(held, () => attempts(acquisition, this.#nodes));
+      return held;
     } catch (error) {
       signal?.throwIfAborted();
       throw error;
@@ -289,11 +334,36 @@ class Redlock extends EventEmitter {
     const { controller } = scope;
     // npm's redlock has the reason there.
     Object.defineProperty(controller.signal, 'error', { get: () => controller.signal.reason });
-    held.lost().then(() => {
-      if (!released.has(held)) warn(`the lock on ${JSON.stringify(resources)} was lost: stop touching the resource`);
-      if (scope.entries > 0) controller.abort(lost());
-    });
+    this.#scopes.add(scope);
+    held.lost().then(() => this.#end(scope));
     return scope;
+  }
+
+  /** Tells the routines of a scope that its lock has ended. */
+  #end(scope) {
+    if (!this.#scopes.delete(scope)) return;
+    if (!released.has(scope.held)) warn(`the lock on ${JSON.stringify(scope.resources)} was lost: stop touching the resource`);
+    if (scope.entries > 0) scope.controller.abort(lost());
+  }
+
+  /** The counters of this client, such as `acquired`, `contended` and `lost`. */
+  stats() {
+    const camelCase = (name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
+    const counters = now(() => this.#client.stats());
+    return Object.fromEntries(counters.map(({ name, value }) => [camelCase(name), value]));
+  }
+
+  /** Lets a test make a lock busy, take it away, or let its time run out. Needs `inMemory`. */
+  get simulator() {
+    const simulator = now(() => this.#client.simulator());
+    const noticed = (change) => (argument) => {
+      now(() => simulator[change](argument));
+      for (const scope of this.#scopes) {
+        if (scope.held.remaining === 0) this.#end(scope);
+      }
+      this.#callbacks.report();
+    };
+    return { occupy: noticed('occupy'), takeAway: noticed('takeAway'), advance: noticed('advance') };
   }
 
   /** A decorator that runs each call of a function or method as the routine of `using`. */

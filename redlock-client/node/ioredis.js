@@ -1,15 +1,18 @@
 'use strict';
-// Finds out which server a client of ioredis talks to, and how.
+// Finds out which server a client of ioredis or node-redis talks to, and how.
 //
 // Invariant: the result names the same server with the same credentials, or there is an error. A
 // lock on any other server would exclude nobody.
 
 const { resolve } = require('node:path');
 
+const { asIoredis, isNodeRedis } = require('./node-redis.js');
+
 /**
  * @typedef {Record<string, any>} Options
  * @typedef {{ ca?: string, cert?: string, key?: string, verify: boolean }} Tls
- * @typedef {{ url: string, tls?: Tls, keyPrefix: string }} Node
+ * @typedef {import('./callbacks.js').Provider} Provider
+ * @typedef {{ url: string, tls?: Tls, keyPrefix: string, provider?: Provider }} Node
  */
 
 /** Options of TLS that have a counterpart here. */
@@ -87,10 +90,21 @@ function masterOf(options, query) {
  */
 function nodeOf(client) {
   if (typeof client === 'string') return { url: client, keyPrefix: '' };
+  if (isNodeRedis(client)) {
+    const options = asIoredis(client.options);
+    return { ...nodeWith(options), provider: options.provider };
+  }
   if (client?.isCluster) throw refusal('a Cluster of ioredis is not supported');
   // Clients of other packages and mocks have `options` too, but no connector.
-  if (!client?.connector || !client.options) throw refusal('a node is a URL or a client of ioredis');
-  const { options } = client;
+  if (!client?.connector || !client.options) throw refusal('a node is a URL or a client of one server, of ioredis or node-redis');
+  return nodeWith(client.options);
+}
+
+/**
+ * @param {Options} options
+ * @returns {Node}
+ */
+function nodeWith(options) {
   if (options.Connector) throw refusal('the option Connector is not supported');
   const keyPrefix = options.keyPrefix ?? '';
   // A user without a password logs in with an empty one.
@@ -108,12 +122,12 @@ function nodeOf(client) {
 
 /**
  * The URLs of the nodes, and the settings that they share.
- * @param {unknown[]} clients URLs, or clients of ioredis.
- * @returns {{ urls: string[], tls?: Tls, keyPrefix: string }}
+ * @param {unknown[]} clients URLs, or clients of ioredis or node-redis.
+ * @returns {{ urls: string[], providers: (Provider | undefined)[], tls?: Tls, keyPrefix: string }}
  */
 function resolveNodes(clients) {
   const nodes = clients.map(nodeOf).filter(({ url }) => url.trim() !== '');
-  const encrypted = nodes.filter(({ url }) => url.trim().startsWith('rediss'));
+  const encrypted = nodes.filter(({ url }) => /^(redis|valkey)s/.test(url.trim()));
   if (new Set(encrypted.map(({ tls }) => JSON.stringify(tls ?? { verify: true }))).size > 1) {
     throw new Error('config:all nodes must have the same settings for TLS');
   }
@@ -121,7 +135,8 @@ function resolveNodes(clients) {
     throw new Error('config:all nodes must have the same keyPrefix');
   }
   const urls = nodes.map(({ url }) => url);
-  return { urls, tls: encrypted[0]?.tls, keyPrefix: nodes[0]?.keyPrefix ?? '' };
+  const providers = nodes.map(({ provider }) => provider);
+  return { urls, providers, tls: encrypted[0]?.tls, keyPrefix: nodes[0]?.keyPrefix ?? '' };
 }
 
 module.exports = { resolveNodes };

@@ -5,7 +5,10 @@
 const OF_NPM = ['retryCount', 'retryDelay', 'retryJitter', 'driftFactor', 'automaticExtensionThreshold'];
 const OF_ACQUIRE = [...OF_NPM, 'signal', 'shared', 'limit', 'permits', 'value', 'fenced', 'atLeast'];
 const OF_USING = [...OF_ACQUIRE, 'reentrant'];
-const OF_CLIENT = [...OF_USING, 'cluster', 'classic', 'bestEffort', 'nodeTimeout', 'keyPrefix', 'ca'];
+const OF_CLIENT = [
+  ...OF_USING, 'cluster', 'classic', 'bestEffort', 'nodeTimeout', 'keyPrefix', 'ca', 'credentials', 'onEvent', 'inMemory',
+];
+const FUNCTIONS = ['credentials', 'onEvent'];
 
 const KNOWN = {
   'the constructor': OF_CLIENT, using: OF_USING, acquire: OF_ACQUIRE, extend: OF_NPM, release: OF_NPM,
@@ -21,6 +24,8 @@ function checkSettings(settings, place) {
   // The prefix is the kind of error, as in those of the binding.
   if (typeof (settings ?? {}) !== 'object') throw new Error(`config:the settings of ${place} must be an object`);
   const given = Object.entries(settings ?? {}).filter(([, value]) => value !== undefined && value !== null);
+  const [notCallable] = given.find(([name, value]) => FUNCTIONS.includes(name) && typeof value !== 'function') ?? [];
+  if (notCallable) throw new Error(`config:${notCallable} must be a function`);
   const [wrong] = given.find(([name]) => !KNOWN[place].includes(name)) ?? [];
   if (wrong === undefined) return Object.fromEntries(given);
   const [right] = Object.entries(KNOWN).reverse().find(([, names]) => names.includes(wrong)) ?? [];

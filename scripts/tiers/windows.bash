@@ -20,7 +20,7 @@ install_windows_languages() {
     micromamba create -y -q -p "$windows_languages" --platform win-64 -c conda-forge python=3.15 nodejs=26 &&
         python3 -m pip -q install --target "$windows_languages/packages" --platform win_amd64 --python-version 3.15 \
             --only-binary :all: -r redlock-client/python/tests/requirements.txt cffi colorama &&
-        npm install --silent --no-save --prefix "$windows_languages/packages" ioredis@6.2.0
+        npm install --silent --no-save --prefix "$windows_languages/packages" ioredis@6.2.0 @prometheus-io/client@0.16.1
 }
 
 # Puts stand-ins for the server $1 and for `kill` on the PATH of Wine.

@@ -10,7 +10,10 @@ use std::time::{Duration, SystemTime};
 use napi::{Error, Result};
 use napi_derive::napi;
 use parking_lot::Mutex as SyncMutex;
-use redlock_client::{Error as LockError, Guarantee, Guard, Kept, Lease, RedLock, Retry, Tls};
+use redlock_client::{
+    Attempts, Credentials, Error as LockError, Guarantee, Guard, Kept, Lease, Mailbox, NodeCause,
+    RedLock, Retry, Tls,
+};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, Notify};
 
@@ -28,6 +31,10 @@ fn failure(error: &LockError) -> Error {
 fn milliseconds(value: f64) -> Result<Duration> {
     Duration::try_from_secs_f64(value / 1000.0)
         .map_err(|_| Error::from_reason(format!("config:{value} is no length of time in ms")))
+}
+
+fn in_milliseconds(time: Duration) -> f64 {
+    time.as_secs_f64() * 1000.0
 }
 
 /// A count from JavaScript. The usual conversion would turn `Infinity` into 0, and cut fractions.
@@ -61,6 +68,10 @@ pub struct ClientSettings {
     pub cluster: Option<bool>,
     pub classic: Option<bool>,
     pub best_effort: Option<bool>,
+    pub in_memory: Option<bool>,
+    pub reports_events: bool,
+    /// The places of the nodes whose credentials come from a provider.
+    pub with_provider: Vec<u32>,
     pub node_timeout: Option<f64>,
     pub key_prefix: Option<String>,
     pub ca: Option<String>,
@@ -108,7 +119,31 @@ pub struct Holder {
     pub token: Option<i64>,
     pub value: String,
     pub since: Option<f64>,
+    pub remaining: Option<f64>,
     pub waiters: u32,
+}
+
+#[napi(object)]
+pub struct LockEvent {
+    pub kind: String,
+    pub name: String,
+    pub wait: f64,
+    pub hold: f64,
+    pub error: Option<String>,
+}
+
+#[napi(object)]
+pub struct Counter {
+    pub name: String,
+    pub value: f64,
+}
+
+/// The answers to one attempt.
+#[napi(object)]
+pub struct Attempt {
+    pub quorum: u32,
+    /// By node: an empty text for a grant, that of an error for a refusal, `None` for no answer.
+    pub votes: Vec<Option<String>>,
 }
 
 /// The nodes.
@@ -116,6 +151,7 @@ pub struct Holder {
 pub struct Client {
     /// `None` once it is closed.
     redlock: SyncMutex<Option<RedLock>>,
+    mailbox: Mailbox,
 }
 
 impl Client {
@@ -131,7 +167,15 @@ impl Client {
 impl Client {
     #[napi(constructor)]
     pub fn new(nodes: Vec<String>, settings: ClientSettings) -> Result<Self> {
-        let mut builder = RedLock::builder().nodes(nodes);
+        let mailbox = Mailbox::default();
+        let places: Vec<usize> = settings.with_provider.iter().map(|&node| node as usize).collect();
+        let mut builder = mailbox.add_nodes(RedLock::builder(), &nodes, &places);
+        if settings.reports_events {
+            builder = mailbox.collect_events(builder);
+        }
+        if settings.in_memory == Some(true) {
+            builder = builder.in_memory();
+        }
         if settings.cluster == Some(true) {
             builder = builder.cluster();
         }
@@ -151,7 +195,47 @@ impl Client {
             builder = builder.key_prefix(prefix);
         }
         let redlock = builder.build().map_err(|error| failure(&error))?;
-        Ok(Self { redlock: SyncMutex::new(Some(redlock)) })
+        Ok(Self { redlock: SyncMutex::new(Some(redlock)), mailbox })
+    }
+
+    #[napi]
+    pub fn stats(&self) -> Result<Vec<Counter>> {
+        let counter =
+            |(name, value): (&str, u64)| Counter { name: name.to_owned(), value: value as f64 };
+        Ok(self.redlock()?.stats().by_name().map(counter).collect())
+    }
+
+    #[napi]
+    pub fn simulator(&self) -> Result<Simulator> {
+        let simulator = self.redlock()?.simulator().map_err(|error| failure(&error))?;
+        Ok(Simulator { simulator })
+    }
+
+    #[napi]
+    pub fn take_events(&self) -> Vec<LockEvent> {
+        let events = self.mailbox.take_events().into_iter().map(|event| LockEvent {
+            kind: event.kind.as_str().to_owned(),
+            name: event.name,
+            wait: in_milliseconds(event.wait),
+            hold: in_milliseconds(event.hold),
+            error: event.error.map(|error| error.to_string()),
+        });
+        events.collect()
+    }
+
+    #[napi]
+    pub fn nodes_without_credentials(&self) -> Vec<u32> {
+        self.mailbox.nodes_without_credentials().into_iter().map(|node| node as u32).collect()
+    }
+
+    #[napi]
+    pub fn give_credentials(&self, node: u32, user: Option<String>, password: String) {
+        self.mailbox.answer(node as usize, &Ok(Credentials { user, password }));
+    }
+
+    #[napi]
+    pub fn deny_credentials(&self, node: u32, why: String) {
+        self.mailbox.answer(node as usize, &Err(why));
     }
 
     /// Closes the connections as soon as no lock needs them.
@@ -191,7 +275,10 @@ impl Client {
         let warning = Arc::new(SyncMutex::new(None));
         let latest = Arc::clone(&warning);
         lock = lock.on_warning(move |text| *latest.lock() = Some(text));
-        Ok(Acquisition { lock, cancelled: Notify::new(), warning })
+        let attempts = Attempts::default();
+        lock = lock.record_attempts(attempts.clone());
+        let lock = SyncMutex::new(Some(lock));
+        Ok(Acquisition { lock, attempts, cancelled: Notify::new(), warning })
     }
 
     #[napi]
@@ -205,6 +292,7 @@ impl Client {
                 let since = since.duration_since(SystemTime::UNIX_EPOCH).ok()?;
                 Some((since.as_secs_f64() * 1000.0).round())
             }),
+            remaining: holder.remaining.map(in_milliseconds),
             waiters: u32::try_from(holder.waiters).unwrap_or(u32::MAX),
         }))
     }
@@ -215,10 +303,37 @@ impl Client {
     }
 }
 
+/// What a test can do to locks in memory.
+#[napi]
+pub struct Simulator {
+    simulator: redlock_client::Simulator,
+}
+
+#[napi]
+impl Simulator {
+    #[napi]
+    pub fn occupy(&self, resource: String) {
+        self.simulator.occupy(resource);
+    }
+
+    #[napi]
+    pub fn take_away(&self, resource: String) {
+        self.simulator.take_away(resource);
+    }
+
+    #[napi]
+    pub fn advance(&self, duration: f64) -> Result<()> {
+        self.simulator.advance(milliseconds(duration)?);
+        Ok(())
+    }
+}
+
 /// One acquisition, which can be cancelled.
 #[napi]
 pub struct Acquisition {
-    lock: redlock_client::Lock,
+    /// `None` once it has begun. Whoever keeps the attempts must not keep the connections open.
+    lock: SyncMutex<Option<redlock_client::Lock>>,
+    attempts: Attempts,
     cancelled: Notify,
     warning: Arc<SyncMutex<Option<String>>>,
 }
@@ -229,14 +344,30 @@ impl Acquisition {
     #[napi]
     pub async fn run(&self, renewed: bool) -> Result<Held> {
         let runtime = keeper()?;
+        let lock = self.lock.lock().take();
+        let lock = lock.ok_or_else(|| Error::from_reason("an acquisition runs only once"))?;
         let guard = tokio::select! {
-            guard = self.lock.acquire() => guard.map_err(|error| failure(&error))?,
+            guard = lock.acquire() => guard.map_err(|error| failure(&error))?,
             () = self.cancelled.notified() => return Err(Error::from_reason("cancelled:")),
         };
         let lease = guard.lease();
         let _entered = runtime.enter();
         let state = if renewed { State::Renewed(guard.keep()) } else { State::Once(guard) };
         Ok(Held { lease, state: Mutex::new(Some(state)), runtime })
+    }
+
+    #[napi]
+    pub fn attempts(&self) -> Vec<Attempt> {
+        let text = |vote: std::result::Result<(), NodeCause>| match vote {
+            Ok(()) => String::new(),
+            Err(cause @ NodeCause::Held) => format!("locked:the node {cause}"),
+            Err(cause) => format!("unavailable:{cause}"),
+        };
+        let attempts = self.attempts.votes().into_iter().map(|attempt| Attempt {
+            quorum: attempt.quorum as u32,
+            votes: attempt.nodes.into_iter().map(|vote| vote.map(text)).collect(),
+        });
+        attempts.collect()
     }
 
     /// Returns the latest warning about the nodes, if there is a new one.
@@ -281,7 +412,7 @@ impl Held {
     /// Time in ms for which the lock is held without another extension.
     #[napi(getter)]
     pub fn remaining(&self) -> f64 {
-        self.lease.remaining().as_secs_f64() * 1000.0
+        in_milliseconds(self.lease.remaining())
     }
 
     /// Waits until the lock is no longer held.

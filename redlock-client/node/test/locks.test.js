@@ -176,6 +176,9 @@ test('the code in the README runs', options, async () => {
     const code = block
       .replace("['redis://a', 'redis://b', 'redis://c']", `${JSON.stringify(urls)}, { nodeTimeout: 2000 }`);
     // Inside this package, its name leads to itself.
-    execFileSync(process.execPath, ['--input-type=module'], { input: code, cwd: join(__dirname, '..') });
+    const type = block.includes('require(') ? 'commonjs' : 'module';
+    // The runner's variable would make the example's tests report to it instead of failing.
+    const env = { ...process.env, NODE_TEST_CONTEXT: undefined };
+    execFileSync(process.execPath, [`--input-type=${type}`], { input: code, cwd: join(__dirname, '..'), env });
   }
 });

@@ -30,6 +30,9 @@ export async function use(): Promise<number> {
   await extended[Symbol.asyncDispose]();
   await other.release(extended);
   await other.quit();
+  const tested = new Redlock([], { inMemory: true, onEvent: ({ kind, wait }) => console.log(kind, wait) });
+  tested.simulator.advance(tested.stats().tooSlow);
+  new Redlock(['redis://a'], { credentials: async () => ({ password: 'current' }) });
   // @ts-expect-error A duration is a number.
   await redlock.acquire(['a'], '1000');
   const error: unknown = new LockLostError();

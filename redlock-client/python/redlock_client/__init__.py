@@ -10,15 +10,17 @@
 """
 
 import functools
+import sys
 import threading
 from collections.abc import Callable
-from contextlib import suppress
-from types import SimpleNamespace, TracebackType
-from typing import Any, cast
+from types import TracebackType
+from typing import Any, Self, cast
 
-from ._acquisitions import Acquisition, current_owner
+from ._callbacks import LockEvent
+from ._holds import Hold
+from ._owners import begin_request
 from ._waiting import wait
-from .base import HELD_BY_ANOTHER, BaseClient, BaseLock, Holder, Name, to_bytes, to_holder
+from .base import BaseClient, BaseLock, Holder, Name, to_bytes, to_holder
 from .ending import Ending
 from .errors import (
     LockConfigError,
@@ -29,6 +31,7 @@ from .errors import (
     LockUnsupportedError,
 )
 from .fence import Fenced, StaleTokenError
+from .simulator import Simulator
 
 __all__ = [
     "Client",
@@ -39,9 +42,11 @@ __all__ = [
     "LockConfigError",
     "LockContendedError",
     "LockError",
+    "LockEvent",
     "LockNotOwnedError",
     "LockUnavailableError",
     "LockUnsupportedError",
+    "Simulator",
     "StaleTokenError",
 ]
 
@@ -67,24 +72,12 @@ def _also_in_the_order_of_redis_py[F: Callable[..., bool]](acquire: F) -> F:
 class Lock(BaseLock):
     """A lock with the interface of `redis.lock.Lock`, made by `Client.lock`.
 
-    Each thread that acquires it is an owner of its own, unless `thread_local` is false. While it is
-    held, it is renewed in the background. It ends `timeout` seconds after this process dies or
-    loses the nodes.
+    While it is held, it is renewed in the background. It ends `timeout` seconds after this process
+    dies or loses the nodes. `BaseLock` says whom it belongs to.
     """
 
-    def __init__(self, *args: Any) -> None:
-        super().__init__(*args)
-        self._local: Any = threading.local() if self.thread_local else SimpleNamespace()
-
-    @property
-    def _holds(self) -> list[Acquisition]:
-        """What the caller has acquired and not released. Several, if readers share this object."""
-        return cast(list[Acquisition], self._local.__dict__.setdefault("holds", []))
-
-    @property
-    def _acquisition(self) -> Acquisition | None:
-        holds = self._holds
-        return holds[-1] if holds else None
+    def _place(self) -> object:
+        return threading.current_thread()
 
     def owned(self) -> bool:
         """Whether the caller holds the lock."""
@@ -113,22 +106,18 @@ class Lock(BaseLock):
         """
         self._refuse_token(token)
         settings, limit = self._with(sleep), self._wait(blocking, blocking_timeout)
-        if self._refuses_its_holder and self.thread_local and not settings.reentrant and self.owned():
-            message = "this thread already holds the lock, and would wait for itself: pass reentrant=True"
-            raise LockError(message, lock_name=self.name)
-        owner = current_owner()
-        acquisition = self._enter_again(owner, settings, limit)
-        if acquisition is None:
-            try:
+        request = begin_request()
+        self._callbacks.start()
+        try:
+            acquisition = self._enter_again(request.owner, settings, limit)
+            if acquisition is None:
                 held = wait(self.name, self._client.acquire, settings, limit)
-            except LockContendedError:
-                return False
-            acquisition = self._receive(owner, held, settings)
-        holds = self._holds
-        for lost in [one for one in holds if one.is_over()]:
-            with suppress(ValueError):
-                holds.remove(lost)
-        holds.append(acquisition)
+                acquisition = self._receive(request, held, settings)
+            self._holds.add(Hold(acquisition, request, self._place()))
+        except LockContendedError:
+            return False
+        finally:
+            self._callbacks.report()
         return True
 
     def release(self) -> None:
@@ -136,20 +125,19 @@ class Lock(BaseLock):
 
         If too few nodes answer, that is only logged. The release is repeated in the background.
         """
-        try:
-            acquisition = self._holds.pop()
-        except IndexError:
-            message = "this thread does not hold the lock"
-            raise LockNotOwnedError(message, lock_name=self.name) from None
+        acquisition = self._give_up(self._find())
         try:
             if self._leave(acquisition):
                 wait(self.name, acquisition.held.release)
         except LockUnavailableError as failure:
             self._log_unconfirmed(failure)
+        finally:
+            self._callbacks.report()
 
     def locked(self) -> bool:
         """Whether anybody holds the lock. Asks the nodes."""
         names = self._with(None).names
+        self._callbacks.start()
         return any(wait(self.name, self._client.holder, name) is not None for name in names)
 
     def extend(self, additional_time: float = 0, replace_ttl: bool = False) -> bool:
@@ -168,11 +156,10 @@ class Lock(BaseLock):
         """Makes the lock last for its `timeout` from now."""
         return self.extend(self._with(None).timeout, replace_ttl=True)
 
-    def __enter__(self) -> Lock:
+    def __enter__(self) -> Self:
         if not self.acquire():
-            raise LockContendedError(HELD_BY_ANOTHER, lock_name=self.name)
-        self._watch()
-        return self
+            raise self._contended(wait(self.name, self._client.occupant, self._with(None)))
+        return self._enter_block(sys._getframe(1))
 
     def __exit__(
         self,
@@ -180,8 +167,9 @@ class Lock(BaseLock):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        hold = self._holds.leave_block(sys._getframe(1), self._place())
         try:
-            self.release()
+            self._of_block(hold).release()
         except LockError as failure:
             self._release_failed(failure, error)
 
@@ -192,8 +180,10 @@ class Client(BaseClient[Lock]):
 
     def holder(self, name: Name) -> Holder | None:
         """Returns who holds a lock or leads, if a majority of the nodes names the same one."""
+        self._callbacks.start()
         return to_holder(wait(name, self._native.holder, to_bytes(name)))
 
     def break_lock(self, name: Name) -> bool:
         """Takes a lock away from its holders. Returns whether there were any."""
+        self._callbacks.start()
         return bool(wait(name, self._native.break_lock, to_bytes(name)))

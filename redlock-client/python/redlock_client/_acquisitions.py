@@ -1,23 +1,33 @@
 """Knows which thread or task holds which lock, so that it can enter again, or is told that it cannot."""
 
-import asyncio
 import os
-import sys
-import threading
 from weakref import WeakValueDictionary
 
 from . import _native
+from ._callbacks import Callbacks
+from ._owners import Owner, Request, enclosing
 from ._settings import Settings
 from .errors import LockError, LockNotOwnedError
+
+# No error advises `reentrant=True`: requests that share a thread without contexts would then overlap.
+WAITS_FOR_ITSELF = (
+    "the caller already holds the lock, and would wait for itself: release it first, "
+    "or pass the held lock to the code that needs it"
+)
 
 
 class Acquisition:
     """A lock that the nodes have granted. Re-entrant locks share it."""
 
-    def __init__(self, name: object, held: _native.Held, settings: Settings) -> None:
+    def __init__(
+        self, name: object, held: _native.Held, settings: Settings, request: Request, callbacks: Callbacks
+    ) -> None:
         self.name = name
         self.held = held
         self.settings = settings
+        self.request = request
+        self.callbacks = callbacks
+        """A renewal may need credentials, also after the program has dropped the client."""
         self.entries = 1
         self.process = os.getpid()
 
@@ -45,47 +55,48 @@ class Acquisition:
         return not (own.shared and wanted.shared)
 
 
-def current_owner() -> object:
-    """The running task, greenlet or thread. Several of the first two can share one thread."""
-    try:
-        task = asyncio.current_task()
-    except RuntimeError:
-        task = None
-    if task is not None:
-        return task
-    greenlet = sys.modules.get("greenlet")
-    # A greenlet without a parent is the thread itself, which may have locked before the import.
-    if greenlet is not None and greenlet.getcurrent().parent is not None:
-        return greenlet.getcurrent()
-    return threading.current_thread()
-
-
 class Acquisitions:
     """The acquisitions of one client, by owner and resource."""
 
     def __init__(self) -> None:
-        self._known: WeakValueDictionary[tuple[object, bytes], Acquisition] = WeakValueDictionary()
+        self._known: WeakValueDictionary[tuple[Owner, bytes], Acquisition] = WeakValueDictionary()
 
-    def add(self, owner: object, acquisition: Acquisition) -> None:
+    def add(self, acquisition: Acquisition) -> None:
         for resource in acquisition.settings.names:
-            outer = self._known.get((owner, resource))
+            outer = self._known.get((acquisition.request.owner, resource))
             # Of nested readers, the outer one stays longest.
             if outer is None or outer.is_over():
-                self._known[owner, resource] = acquisition
+                self._known[acquisition.request.owner, resource] = acquisition
 
-    def enter(self, owner: object, name: object, wanted: Settings, wait: float | None) -> Acquisition | None:
+    def _of(self, owner: Owner, wanted: Settings) -> list[Acquisition]:
+        """What `owner` holds of the wanted resources."""
+        found = (self._known.get((owner, resource)) for resource in wanted.names)
+        # A forked child is another owner, although it runs in the same thread.
+        return [one for one in found if one is not None and one.entries > 0 and one.process == os.getpid()]
+
+    def enter(self, owner: Owner, name: object, wanted: Settings, wait: float | None) -> Acquisition | None:
         """Enters a lock that `owner` holds, if `wanted` allows that. Refuses a wait that could never end."""
-        for resource in wanted.names:
-            outer = self._known.get((owner, resource))
-            # A forked child is another owner, although it runs in the same thread.
-            if outer is None or outer.entries == 0 or outer.process != os.getpid():
-                continue
+        is_endless = wait is None and not wanted.at_least
+        for outer in self._of(owner, wanted):
             if wanted.reentrant and outer.covers(wanted):
                 if outer.is_over():
                     raise LockNotOwnedError("the lock was lost: leave it before you enter again", lock_name=name)
                 outer.entries += 1
                 return outer
-            if wait is None and not wanted.at_least and outer.blocks_for_ever(wanted):
-                remedy = "take all resources at once, in the strongest mode" if wanted.reentrant else "pass reentrant=True"
-                raise LockError(f"the caller already holds the lock, and would wait for itself: {remedy}", lock_name=name)
+            if is_endless and outer.blocks_for_ever(wanted):
+                remedy = "; take all resources at once, in the strongest mode" if wanted.reentrant else ""
+                raise LockError(WAITS_FOR_ITSELF + remedy, lock_name=name)
+        if is_endless and wanted.reentrant:
+            self._refuse_under_parent(owner, name, wanted)
         return None
+
+    def _refuse_under_parent(self, owner: Owner, name: object, wanted: Settings) -> None:
+        """A child must not enter, because it runs beside its parent and its siblings."""
+        for parent in enclosing(owner):
+            for outer in self._of(parent.owner, wanted):
+                if outer.request.number <= parent.number and outer.blocks_for_ever(wanted):
+                    raise LockError(
+                        "the task or thread that started this one holds the lock, and may wait for it: pass the "
+                        "held lock to this code, or give it a blocking_timeout to wait for its own turn",
+                        lock_name=name,
+                    )

@@ -1,4 +1,4 @@
-"""Finds out which server a client of redis-py talks to, and how.
+"""Finds out which server a client or pool of redis-py or valkey-py talks to, and how.
 
 Invariant: the result names the same server with the same credentials, or there is an error. A lock
 on any other server would exclude nobody.
@@ -36,27 +36,49 @@ class Tls(NamedTuple):
         return "Tls(...)"
 
 
+class Provider:
+    """A credential provider of redis-py, or a function like its `get_credentials`."""
+
+    def __init__(self, source: Any) -> None:
+        self._source = source
+        self._get = getattr(source, "get_credentials", source)
+        # That of the base class only raises an error.
+        if not callable(self._get) or getattr(self._get, "__qualname__", "") == "CredentialProvider.get_credentials":
+            raise LockConfigError("the credential_provider has no get_credentials(): give it one, or pass a function")
+
+    def login(self) -> tuple[str | None, str]:
+        """Asks for the user and the password."""
+        answer = self._get()
+        user, password = (None, answer) if isinstance(answer, str) else (None, *answer)[-2:]
+        return user or None, password or ""
+
+    # Clients are shared by their nodes, and not every provider can be hashed.
+    def __hash__(self) -> int:
+        return id(self._source)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Provider) and self._source is other._source
+
+
 class Node(NamedTuple):
-    """A server, and the settings for TLS if a client of redis-py has any."""
+    """A server, and what a client of redis-py has besides its URL."""
 
     url: str
     tls: Tls | None = None
+    provider: Provider | None = None
 
 
 def _refuse(what: str) -> LockConfigError:
     return LockConfigError(f"{what}: name the server by a URL such as redis://host:6379 instead")
 
 
-def _login(options: Mapping[str, Any]) -> tuple[str, str]:
-    user, password = options.get("username"), options.get("password")
-    provider = options.get("credential_provider")
-    if provider is not None:
-        if hasattr(provider, "on_next"):
-            raise _refuse("a streaming credential_provider is not supported")
-        try:
-            user, password = (None, *provider.get_credentials())[-2:]
-        except NotImplementedError:
-            raise _refuse("the credential_provider has no get_credentials()") from None
+def _provider(options: Mapping[str, Any]) -> Provider | None:
+    source = options.get("credential_provider")
+    return None if source is None else Provider(source)
+
+
+def _login(options: Mapping[str, Any], provider: Provider | None = None) -> tuple[str, str]:
+    user, password = provider.login() if provider else (options.get("username"), options.get("password"))
     return quote(user or "", safe=""), quote(password or "", safe="")
 
 
@@ -110,7 +132,7 @@ def _sentinels(pool: Any, tls: Tls | None) -> tuple[str, str]:
     if any(character in pool.service_name for character in "/?#"):
         raise _refuse("a master with /, ? or # in its name is not supported")
     pools = [sentinel.connection_pool for sentinel in manager.sentinels]
-    logins = {_login(one.connection_kwargs) for one in pools}
+    logins = {_login(one.connection_kwargs, _provider(one.connection_kwargs)) for one in pools}
     if len(logins) != 1:
         raise _refuse("there must be Sentinels, and all with the same credentials")
     if any(_tls(one) != tls for one in pools):
@@ -122,24 +144,27 @@ def _sentinels(pool: Any, tls: Tls | None) -> tuple[str, str]:
 
 
 def node_of(master: Any) -> Node:
-    """The server of a URL, or of a client of redis-py."""
+    """The server of a URL, or of a client or pool of redis-py."""
+    if isinstance(master, Node):
+        return master
     if isinstance(master, str):
         return Node(master)
-    pool = getattr(master, "connection_pool", None)
-    if pool is None or not hasattr(pool, "connection_class"):
+    pool = getattr(master, "connection_pool", master)
+    if not hasattr(pool, "connection_class"):
         raise _refuse(f"a {type(master).__name__} is no client of one server")
     options, tls = pool.connection_kwargs, _tls(pool)
     user, password = _login(options)
+    provider = _provider(options)
     database = options.get("db") or 0
     if "path" in options:
         login = f"&user={user}" * bool(user) + f"&pass={password}" * bool(user or password)
-        return Node(f"unix://{quote(str(Path(options['path']).absolute()))}?db={database}{login}")
+        return Node(f"unix://{quote(str(Path(options['path']).absolute()))}?db={database}{login}", None, provider)
     scheme = "redis" if tls is None else "rediss"
     login = f"{user}:{password}@" if user or password else ""
     if hasattr(pool, "sentinel_manager"):
         place, query = _sentinels(pool, tls)
-        return Node(f"{scheme}+sentinel://{login}{place}/{database}{query}", tls)
-    return Node(f"{scheme}://{login}{_place(options)}/{database}", tls)
+        return Node(f"{scheme}+sentinel://{login}{place}/{database}{query}", tls, provider)
+    return Node(f"{scheme}://{login}{_place(options)}/{database}", tls, provider)
 
 
 def several(masters: Any) -> tuple[Any, ...]:
@@ -148,10 +173,9 @@ def several(masters: Any) -> tuple[Any, ...]:
     return tuple(masters) if is_list else (masters,)
 
 
-def resolve(masters: Any) -> tuple[tuple[str, ...], Tls | None]:
-    """The URLs of the servers, and the settings for TLS that they share."""
-    nodes = [node_of(master) for master in several(masters)]
-    settings = {node.tls or Tls() for node in nodes if node.url.lstrip().startswith("rediss")}
+def shared_tls(nodes: Iterable[Node]) -> Tls | None:
+    """The settings for TLS that the servers share, unless they are the default."""
+    settings = {node.tls or Tls() for node in nodes if node.url.lstrip().startswith(("rediss", "valkeys"))}
     if len(settings) > 1:
         raise LockConfigError("all servers of a lock must have the same settings for TLS")
-    return tuple(node.url for node in nodes), settings.pop() if settings - {Tls()} else None
+    return settings.pop() if settings - {Tls()} else None

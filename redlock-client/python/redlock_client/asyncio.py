@@ -1,25 +1,18 @@
-"""The same locks for asyncio. Each task that calls `acquire` is an owner of its own."""
+"""The same locks for asyncio. What they say of threads holds for tasks here."""
 
 import asyncio
+import sys
 from collections.abc import Coroutine, Generator
-from types import TracebackType
-from typing import Any
+from types import FrameType, TracebackType
+from typing import Any, Self
 from weakref import ref
 
 from . import _losses, _native
-from ._acquisitions import Acquisition
+from ._holds import Hold
+from ._owners import Request, begin_request, current_task
 from ._settings import Settings
 from ._waiting import wait_async
-from .base import (
-    HELD_BY_ANOTHER,
-    LOST,
-    BaseClient,
-    BaseLock,
-    Holder,
-    Name,
-    to_bytes,
-    to_holder,
-)
+from .base import LOST, BaseClient, BaseLock, Holder, Name, to_bytes, to_holder
 from .ending import AsyncEnding
 from .errors import LockContendedError, LockError, LockNotOwnedError, LockUnavailableError
 
@@ -34,12 +27,12 @@ class Answer(int):
         return bool(self)
 
 
-class Hold:
-    """An acquired lock, and the task that it belongs to."""
+class _Interruption:
+    """Cancels the task of an `async with` block when its lock is lost."""
 
-    def __init__(self, task: asyncio.Task[Any], acquisition: Acquisition) -> None:
+    def __init__(self, task: asyncio.Task[Any], hold: Hold) -> None:
         self.task = ref(task)
-        self.acquisition = acquisition
+        self.hold = hold
         self.timer: asyncio.TimerHandle | None = None
         self.has_cancelled = False
         # Code that cleans up after a cancellation can take locks too.
@@ -47,44 +40,35 @@ class Hold:
 
     def cancel_at_loss(self) -> None:
         """Cancels the task as soon as the lock is lost, unless `timer` is cancelled first."""
-        remaining, task = self.acquisition.held.remaining(), self.task()
+        remaining, task = self.hold.acquisition.held.remaining(), self.task()
         if task is not None:
             self.timer = task.get_loop().call_later(min(remaining, _losses.INTERVAL), self._check)
 
     def _check(self) -> None:
         task = self.task()
-        if not self.acquisition.is_over():
+        if self.hold.is_released:
+            return
+        if not self.hold.acquisition.is_over():
             self.cancel_at_loss()
         elif task is not None:
-            _losses.settle(self.acquisition)
+            _losses.settle(self.hold.acquisition)
             self.has_cancelled = task.cancel()
 
-    def take_back_cancellation(self) -> bool:
+    def end(self) -> bool:
         """Returns whether the loss of the lock is the only reason why the task was cancelled."""
+        if self.timer is not None:
+            self.timer.cancel()
         task = self.task()
         if not self.has_cancelled or task is None:
             return False
         self.has_cancelled = False
         return task.uncancel() <= self.earlier_cancellations
 
-    def is_left(self) -> bool:
-        """Whether the task has ended without a release."""
-        task = self.task()
-        return task is None or task.done()
-
-
-def _caller() -> asyncio.Task[Any] | None:
-    try:
-        return asyncio.current_task()
-    except RuntimeError:
-        # No event loop is running yet, as in `asyncio.run(lock.acquire())`.
-        return None
-
 
 class Lock(BaseLock):
     """A lock with the interface of `redis.asyncio.lock.Lock`; see `redlock_client.Lock`.
 
-    It belongs to the task that calls `acquire`, also if another task awaits that, as in
+    What `acquire` takes belongs to the calling task, also if another task awaits that, as in
     `asyncio.wait_for(lock.acquire(), 5)`. If the task ends without a release, the lock stays held,
     and any task can use and release it.
 
@@ -93,23 +77,13 @@ class Lock(BaseLock):
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self._holds: list[Hold] = []
+        self._interruptions: dict[Hold, _Interruption] = {}
 
-    def _is_open_to_others(self) -> bool:
-        """Whether any task can use and release what another one has acquired."""
-        return not self.thread_local
+    def _place(self) -> object:
+        return current_task()
 
-    def _find(self, caller: asyncio.Task[Any] | None) -> Hold | None:
-        own = [hold for hold in self._holds if hold.task() is caller and caller is not None]
-        if own:
-            return own[-1]
-        free = [hold for hold in self._holds if self._is_open_to_others() or hold.is_left()]
-        return free[-1] if free else None
-
-    @property
-    def _acquisition(self) -> Acquisition | None:
-        hold = self._find(_caller())
-        return None if hold is None else hold.acquisition
+    def _is_open_to_others(self, hold: Hold) -> bool:
+        return not self.thread_local or hold.is_left()
 
     def owned(self) -> Answer:
         """Whether the caller holds the lock. Need not be awaited."""
@@ -132,55 +106,47 @@ class Lock(BaseLock):
         # redis-py has its `token` in the third place.
         self._refuse_token(sleep if isinstance(sleep, (str, bytes)) else token)
         wait = self._wait(blocking, blocking_timeout)
-        return self._acquire(_caller(), self._with(sleep), wait)
+        caller = current_task()
+        return self._acquire(caller, None if caller is None else begin_request(), self._with(sleep), wait)
 
     async def _acquire(
-        self, caller: asyncio.Task[Any] | None, settings: Settings, wait: float | None
+        self, caller: asyncio.Task[Any] | None, request: Request | None, settings: Settings, wait: float | None
     ) -> bool:
-        owner = caller or asyncio.current_task()
-        assert owner is not None, "a coroutine of asyncio runs in a task"
-        acquisition = None
-        # If another task awaits this, the owner goes on, and may release its lock meanwhile.
-        if owner is asyncio.current_task() or settings.reentrant:
-            is_inside = any(hold.task() is owner and not hold.acquisition.is_over() for hold in self._holds)
-            if is_inside and self._refuses_its_holder and self.thread_local and not settings.reentrant:
-                message = "this task already holds the lock, and would wait for itself: pass reentrant=True"
-                raise LockError(message, lock_name=self.name)
-            acquisition = self._enter_again(owner, settings, wait)
-        if acquisition is None:
-            try:
+        caller, request = caller or current_task(), request or begin_request()
+        self._callbacks.start()
+        try:
+            acquisition = None
+            # If another task awaits this, the caller goes on, and may release its lock meanwhile.
+            if caller is current_task() or settings.reentrant:
+                acquisition = self._enter_again(request.owner, settings, wait)
+            if acquisition is None:
                 held = await wait_async(self.name, self._client.acquire, settings, wait)
-            except LockContendedError:
-                return False
-            acquisition = self._receive(owner, held, settings)
-        # Other tasks that have lost the lock must hear of it from their own release.
-        self._holds = [
-            hold
-            for hold in self._holds
-            if not hold.acquisition.is_over() or hold.timer or not (hold.is_left() or hold.task() is owner)
-        ]
-        self._holds.append(Hold(owner, acquisition))
+                acquisition = self._receive(request, held, settings)
+            self._holds.add(Hold(acquisition, request, caller))
+        except LockContendedError:
+            return False
+        finally:
+            self._callbacks.report()
         return True
 
     def release(self) -> Coroutine[Any, Any, None]:
         """Releases the lock; see `redlock_client.Lock.release`."""
-        return self._release(_caller())
+        return self._release(self._find())
 
-    async def _release(self, caller: asyncio.Task[Any] | None) -> None:
-        hold = self._find(caller or asyncio.current_task())
-        if hold is None:
-            raise LockNotOwnedError("this task does not hold the lock", lock_name=self.name)
-        self._holds.remove(hold)
-        if hold.timer is not None:
-            hold.timer.cancel()
+    async def _release(self, hold: Hold | None) -> None:
+        # The task that has acquired the lock may have ended since the call.
+        acquisition = self._give_up(hold or self._find())
         try:
-            if self._leave(hold.acquisition):
-                await wait_async(self.name, hold.acquisition.held.release)
+            if self._leave(acquisition):
+                await wait_async(self.name, acquisition.held.release)
         except LockUnavailableError as failure:
             self._log_unconfirmed(failure)
+        finally:
+            self._callbacks.report()
 
     async def locked(self) -> bool:
         """Whether anybody holds the lock. Asks the nodes."""
+        self._callbacks.start()
         for name in self._with(None).names:
             if await wait_async(self.name, self._client.holder, name) is not None:
                 return True
@@ -205,17 +171,18 @@ class Lock(BaseLock):
         """Makes the lock last for its `timeout` from now."""
         return self.extend(self._with(None).timeout, replace_ttl=True)
 
-    async def __aenter__(self) -> Lock:
+    async def __aenter__(self) -> Self:
+        frame = sys._getframe(1)
         if not await self.acquire():
-            raise LockContendedError(HELD_BY_ANOTHER, lock_name=self.name)
-        self._watch()
-        return self
+            raise self._contended(await wait_async(self.name, self._client.occupant, self._with(None)))
+        return self._enter_block(frame)
 
-    def _watch(self) -> None:
-        super()._watch()
-        hold = self._find(_caller())
-        if hold is not None and self.raise_on_release_error:
-            hold.cancel_at_loss()
+    def _enter_block(self, frame: FrameType) -> Self:
+        lock, task = super()._enter_block(frame), current_task()
+        if lock._block is not None and task is not None and self.raise_on_release_error:
+            interruption = self._interruptions[lock._block] = _Interruption(task, lock._block)
+            interruption.cancel_at_loss()
+        return lock
 
     async def __aexit__(
         self,
@@ -223,10 +190,11 @@ class Lock(BaseLock):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        hold = self._find(_caller())
-        is_interrupted = hold is not None and hold.take_back_cancellation()
+        hold = self._holds.leave_block(sys._getframe(1), self._place())
+        interruption = None if hold is None else self._interruptions.pop(hold, None)
+        is_interrupted = interruption is not None and interruption.end()
         try:
-            await self.release()
+            await self._of_block(hold).release()
         except LockError as failure:
             self._release_failed(failure, error)
         if is_interrupted and isinstance(error, asyncio.CancelledError):
@@ -239,8 +207,10 @@ class Client(BaseClient[Lock]):
 
     async def holder(self, name: Name) -> Holder | None:
         """Returns who holds a lock or leads, if a majority of the nodes names the same one."""
+        self._callbacks.start()
         return to_holder(await wait_async(name, self._native.holder, to_bytes(name)))
 
     async def break_lock(self, name: Name) -> bool:
         """Takes a lock away from its holders. Returns whether there were any."""
+        self._callbacks.start()
         return bool(await wait_async(name, self._native.break_lock, to_bytes(name)))

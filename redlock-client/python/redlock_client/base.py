@@ -5,19 +5,29 @@ import functools
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
+from types import FrameType
+from typing import Any, NamedTuple, Self
 
 from . import _losses, _native
-from ._acquisitions import Acquisition, Acquisitions
+from ._acquisitions import WAITS_FOR_ITSELF, Acquisition, Acquisitions
+from ._callbacks import Callbacks, LockEvent
 from ._decorators import naming, under_lock
-from ._redis import Tls, resolve
-from ._settings import TIMEOUT, Settings
+from ._holds import Hold, Holds
+from ._owners import Owner, Request
+from ._redis import Node, Provider, Tls, node_of, several, shared_tls
+from ._settings import TIMEOUT, ClientSettings, Settings
+from ._settings import Name as Name
+from ._settings import to_bytes as to_bytes
 from ._waiting import translate
-from .errors import LockConfigError, LockError, LockNotOwnedError, LockUnavailableError, LockUnsupportedError
-
-Name = str | bytes
-
-HELD_BY_ANOTHER = "somebody else holds the lock, and the time to wait is over"
+from .errors import (
+    LockConfigError,
+    LockContendedError,
+    LockError,
+    LockNotOwnedError,
+    LockUnavailableError,
+    LockUnsupportedError,
+)
+from .simulator import Simulator
 
 LOST = "the lock was lost: stop touching the resource"
 
@@ -30,12 +40,6 @@ _EXTENSION_MIN = 0.01
 _logger = logging.getLogger("redlock_client")
 
 
-def to_bytes(text: Name | memoryview) -> bytes:
-    if isinstance(text, memoryview):
-        return text.tobytes()
-    return text.encode() if isinstance(text, str) else text
-
-
 class Holder(NamedTuple):
     """Who holds a lock."""
 
@@ -44,19 +48,28 @@ class Holder(NamedTuple):
     token: int | None
     """The fencing token, if the nodes give one."""
     value: bytes
-    """What the holder said about itself. Redis and Valkey do not store it."""
+    """What the holder said about itself, by default `host:pid`. Redis and Valkey do not store it."""
     since: float | None
     """Since when it holds the lock, like `time.time()`. Redis and Valkey do not know it, and Holdfast not
     of several resources that were locked together."""
     waiters: int
     """How many clients wait in the queues of the nodes. Redis and Valkey have none."""
+    remaining: float | None = None
+    """For how many seconds it holds the lock without another renewal. Only Holdfast tells it."""
 
 
 class BaseLock:
     """A lock. Locks nothing until it is acquired, which can be done any number of times.
 
     Once acquired, it ends by `release` or by its time, never with this object, a thread or a task.
+
+    A lock that `with` takes belongs to that block: leaving it releases the lock, and the value of `as`
+    works, on any thread or task. One that `acquire` takes belongs to the calling thread or task, unless
+    `thread_local` is false.
     """
+
+    # The value of `as` is a second object, which shares all attributes but this one.
+    __slots__ = ("__dict__", "__weakref__", "_block")
 
     _refuses_its_holder = True
     """Whether `acquire` by the holder is an error. Otherwise the holder waits like anybody else."""
@@ -70,7 +83,10 @@ class BaseLock:
         thread_local: bool,
     ) -> None:
         self._client = client._native
+        self._callbacks = client._callbacks
         self._acquisitions = client._acquisitions
+        self._holds = Holds()
+        self._block: Hold | None = None
         self._settings = settings
         self.name: Any = None
         """The resource or resources, as they were named."""
@@ -105,21 +121,77 @@ class BaseLock:
                 lock_name=self.name,
             )
 
-    def _enter_again(self, owner: object, settings: Settings, wait: float | None) -> Acquisition | None:
-        """Enters a re-entrant lock that `owner` holds. Refuses a wait for its own lock that has no limit."""
+    def _place(self) -> object:
+        """The calling thread, or task if the lock is for asyncio."""
+        raise NotImplementedError
+
+    def _is_open_to_others(self, hold: Hold) -> bool:
+        """Whether any thread or task can use and release it."""
+        return not self.thread_local
+
+    def _find(self) -> Hold | None:
+        """What the caller holds through this object, or has lost."""
+        if self._block is not None and not self._block.is_released:
+            return self._block
+        own = self._holds.of_caller(self._place())
+        # A block whose lock has been released must not take that of another block.
+        others = (hold for hold in self._holds.newest_first() if self._block is None or hold.frame is None)
+        return own or next(filter(self._is_open_to_others, others), None)
+
+    def _enter_again(self, owner: Owner, settings: Settings, wait: float | None) -> Acquisition | None:
+        """Enters a re-entrant lock that `owner` holds. Refuses a wait for its own lock."""
         if not self._refuses_its_holder:
             return None
+        if self.thread_local and not settings.reentrant:
+            for hold in self._holds.newest_first():
+                if hold.request.owner is owner and not hold.acquisition.is_over():
+                    raise LockError(WAITS_FOR_ITSELF, lock_name=self.name)
         return self._acquisitions.enter(owner, self.name, settings, wait)
 
-    def _receive(self, owner: object, held: _native.Held, settings: Settings) -> Acquisition:
+    def _receive(self, request: Request, held: _native.Held, settings: Settings) -> Acquisition:
         """Records a lock that the nodes have granted."""
-        acquisition = Acquisition(self.name, held, settings)
+        acquisition = Acquisition(self.name, held, settings, request, self._callbacks)
         # Without `thread_local`, somebody else may release the lock while its owner waits.
         if self._refuses_its_holder and (self.thread_local or settings.reentrant):
-            self._acquisitions.add(owner, acquisition)
+            self._acquisitions.add(acquisition)
         if settings.renew:
             _losses.watch(acquisition)
         return acquisition
+
+    def _contended(self, occupant: str) -> LockContendedError:
+        message = f"somebody else holds the lock{occupant}, and the time to wait is over"
+        return LockContendedError(message, lock_name=self.name)
+
+    def _enter_block(self, frame: FrameType) -> Self:
+        """Gives what the caller has just acquired to the `with` block in `frame`. Returns the value of `as`."""
+        hold = self._find_acquired()
+        if hold is not None:
+            self._holds.enter_block(hold, frame)
+            # A loss inside a block is logged also if the lock is not renewed.
+            _losses.watch(hold.acquisition)
+        return self._of_block(hold)
+
+    def _find_acquired(self) -> Hold | None:
+        """`None` if another thread or task has released it already."""
+        hold = self._holds.of_caller(self._place())
+        return hold if hold is not None and hold.frame is None else None
+
+    def _of_block(self, hold: Hold | None) -> Self:
+        """This lock, as an object that means `hold` on every thread and task."""
+        lock = object.__new__(type(self))
+        lock.__dict__ = self.__dict__
+        lock._block = hold
+        return lock
+
+    def _give_up(self, hold: Hold | None) -> Acquisition:
+        """Takes `hold` out of this object, for its release."""
+        if hold is None or not self._holds.remove(hold):
+            raise LockNotOwnedError(
+                "the caller does not hold the lock: to release it on another thread or task than the one "
+                "that has acquired it, use `with`, or thread_local=False",
+                lock_name=self.name,
+            )
+        return hold.acquisition
 
     def _leave(self, acquisition: Acquisition) -> bool:
         """Ends one entry. Returns whether it was the last, which must release the lock."""
@@ -134,11 +206,6 @@ class BaseLock:
         """The work is done. The error would look like one of `acquire`, and make callers repeat the work."""
         _logger.warning("the release of the lock %r is not confirmed, so it may have to expire: %s", self.name, failure)
 
-    def _watch(self) -> None:
-        """Logs a loss of the caller's lock, also if it is not renewed. For the start of a `with` block."""
-        if self._acquisition is not None:
-            _losses.watch(self._acquisition)
-
     def _release_failed(self, failure: LockError, error: BaseException | None) -> None:
         """Handles a failed release at the end of a `with` block, which `error` may have ended."""
         if not self.raise_on_release_error:
@@ -148,14 +215,10 @@ class BaseLock:
             raise failure
 
     @property
-    def _acquisition(self) -> Acquisition | None:
-        """What the calling thread or task has acquired."""
-        raise NotImplementedError
-
-    @property
     def _held(self) -> _native.Held | None:
-        acquisition = self._acquisition
-        return None if acquisition is None else acquisition.held
+        """The lock under which the caller works: its own, or that of the code that has started it."""
+        hold = self._find() or self._holds.around_caller()
+        return None if hold is None else hold.acquisition.held
 
     def _extension(
         self, held: _native.Held | None, additional_time: float, replace_ttl: bool
@@ -173,12 +236,18 @@ class BaseLock:
     def token(self) -> int | None:
         """The fencing token, to be sent with every read and write; `None` on Redis, Valkey and with `classic`.
 
-        Raises `LockNotOwnedError` once the lock is lost.
+        Raises `LockNotOwnedError` once the lock is lost. So it does for a caller who does not hold the
+        lock, if that is `fenced` or others hold it through this object.
         """
         held = self._held
-        if held is not None and held.remaining() == 0:
+        if held is None:
+            if self._settings.fenced or self._holds.newest_first():
+                message = "the caller does not hold the lock: pass it the value of `with … as`, or the token"
+                raise LockNotOwnedError(message, lock_name=self.name)
+            return None
+        if held.remaining() == 0:
             raise LockNotOwnedError(LOST, lock_name=self.name)
-        return None if held is None else held.token
+        return held.token
 
     @property
     def remaining(self) -> float:
@@ -186,37 +255,36 @@ class BaseLock:
 
         Check it before each effect: after a pause of this process the lock may be lost.
         """
-        return 0.0 if self._held is None else self._held.remaining()
-
-
-class _Resolved(NamedTuple):
-    """Nodes whose URLs are known."""
-
-    urls: tuple[str, ...]
-    tls: Tls | None
+        hold = self._find()
+        return 0.0 if hold is None else hold.acquisition.held.remaining()
 
 
 class BaseClient[L: BaseLock]:
     """The nodes. Connects when the first lock is acquired, and again in a forked process.
 
     `nodes` are URLs such as `redis://host:6379` or `rediss://user:password@host`. Every client must
-    name the same nodes. With `cluster` they are members of one Raft cluster. `node_timeout` is how
-    long to wait for the answer of one node, in seconds; by default it follows the `timeout` of the
+    name the same nodes. With `cluster` they are members of one Raft cluster, or one single server.
+    `node_timeout` is how long to wait for the answer of one node, in seconds; by default it follows the `timeout` of the
     lock and the measured round trips. `key_prefix` comes before every name.
     `ca_pem` holds the certificates to trust instead of those of the system, and turns TLS on for all nodes.
     With `classic`, locks on Holdfast are keys of `SET NX PX`, as on Redis, and have no token. Choose it
     while other libraries lock the same names.
     `best_effort` accepts locks that the nodes can drop, as behind Sentinels or by eviction.
 
-    A node can also be a client of redis-py. Its address, credentials and settings for TLS are used,
-    not its connections.
+    `credential_provider` is asked for each new connection. It is one of redis-py, or a function that
+    returns a password or `(user, password)`.
+    `on_event` gets a `LockEvent` whenever a wait or a lock ends. It runs on any thread, and must not block.
+    `in_memory` keeps the locks in this client, without nodes, for tests; see `simulator`.
+
+    A node can also be a client or pool of redis-py or valkey-py. Its address, credentials and settings
+    for TLS are used, not its connections.
     """
 
     _lock: Callable[..., L]
 
     def __init__(
         self,
-        nodes: str | Sequence[str] | Any,
+        nodes: str | Sequence[str] | Any = (),
         *,
         cluster: bool = False,
         node_timeout: float | None = None,
@@ -224,15 +292,47 @@ class BaseClient[L: BaseLock]:
         ca_pem: bytes | None = None,
         classic: bool = False,
         best_effort: bool = False,
+        credential_provider: Any = None,
+        on_event: Callable[[LockEvent], object] | None = None,
+        in_memory: bool = False,
     ) -> None:
-        urls, tls = nodes if isinstance(nodes, _Resolved) else resolve(nodes)
+        servers = [node_of(node) for node in several(nodes)]
+        tls = shared_tls(servers)
         if ca_pem is not None:
             tls = (tls or Tls())._replace(ca_pem=ca_pem, verify=True)
+        providers = {number: node.provider for number, node in enumerate(servers) if node.provider}
+        if credential_provider is not None:
+            providers = dict.fromkeys(range(len(servers)), Provider(credential_provider))
+        settings = ClientSettings(
+            nodes=[node.url for node in servers],
+            with_provider=list(providers),
+            cluster=cluster,
+            node_timeout=node_timeout,
+            key_prefix=to_bytes(key_prefix),
+            tls=tls,
+            classic=classic,
+            best_effort=best_effort,
+            reports_events=on_event is not None,
+            in_memory=in_memory,
+        )
         try:
-            self._native = _native.Client(urls, cluster, node_timeout, to_bytes(key_prefix), tls, classic, best_effort)
+            self._native = _native.Client(settings)
         except _native.Failure as failure:
             raise translate(failure) from None
+        self._callbacks = Callbacks(self._native, on_event, providers)
         self._acquisitions = Acquisitions()
+
+    def stats(self) -> dict[str, int]:
+        """The counters of this client, such as `acquired`, `contended` and `lost`. A forked child begins at 0."""
+        return dict(self._native.stats())
+
+    @property
+    def simulator(self) -> Simulator:
+        """Lets a test make a lock busy, take it away, or let its time run out. Needs `in_memory=True`."""
+        try:
+            return Simulator(self._native.simulator(), self._callbacks)
+        except _native.Failure as failure:
+            raise translate(failure) from None
 
     def lock(
         self,
@@ -266,27 +366,27 @@ class BaseClient[L: BaseLock]:
         asyncio is cancelled at the loss.
         `sleep`: mean time between two attempts, in seconds. Holdfast servers have queues instead.
         `blocking`, `blocking_timeout`: whether to wait for the lock, and for how many seconds at most.
-        `thread_local`: whether each thread that acquires the lock is an owner of its own. Otherwise
+        `thread_local`: whether each thread that calls `acquire` is an owner of its own. Otherwise
         any thread can use and release what another one has acquired. In asyncio this is about tasks.
         `shared`: readers hold the lock together, and exclude a writer, who does not set this.
         `permits`: `(count, limit)` makes it a semaphore. All users must name the same limit.
-        `value`: what `holder` tells others about this owner.
+        `value`: what `holder` tells others about this owner, instead of `host:pid`.
         `fenced`: acquire the lock only with a fencing token.
         `max_hold`: for how many seconds the lock is renewed at most.
         `at_least`: a lock that is released early stays taken until so many seconds after its grant,
         and then expires. `release` does not wait for that. Without a `blocking_timeout`, the others give
         up after a quarter of that time, and after 1 s at most.
         `reentrant`: a thread or task that holds the resource through this client enters its own lock,
-        with the same token. The last one to leave releases it.
+        with the same token. The last one to leave releases it. Tasks and threads that it starts do not enter.
         """
         given = name if names is None else names
         if given is None or (name is not None and names is not None):
             raise TypeError("lock() needs either names or name")
         if lock_class is not None:
             raise LockConfigError("lock_class is not supported: leave it out", lock_name=given)
-        several = [given] if isinstance(given, (str, bytes, memoryview)) else given
+        resources = [given] if isinstance(given, (str, bytes, memoryview)) else given
         settings = Settings(
-            [to_bytes(one) for one in several],
+            [to_bytes(one) for one in resources],
             TIMEOUT if timeout is None else timeout,
             shared,
             permits,
@@ -339,13 +439,13 @@ class BaseClient[L: BaseLock]:
 
 def shared_client(kind: Callable[..., Any], masters: Any, **options: Any) -> Any:
     """One client for all locks on the same servers: programs for other libraries have none of ours."""
-    urls, tls = resolve(masters)
-    return _cached_client(kind, _Resolved(tuple(sorted(urls)), tls), **options)
+    nodes = sorted(map(node_of, several(masters)), key=lambda node: node.url)
+    return _cached_client(kind, tuple(nodes), **options)
 
 
-# Bounded, because credentials can change all the time. A lock keeps its connections alive.
+# Bounded, because passwords can change all the time. A lock keeps its connections alive.
 @functools.lru_cache(maxsize=64)
-def _cached_client(kind: Callable[..., Any], nodes: _Resolved, **options: Any) -> Any:
+def _cached_client(kind: Callable[..., Any], nodes: tuple[Node, ...], **options: Any) -> Any:
     return kind(nodes, node_timeout=SHARED_NODE_TIMEOUT, **options)
 
 

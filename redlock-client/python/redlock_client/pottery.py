@@ -10,6 +10,7 @@ It uses the same keys, so both can be in use at the same time. As there, a lock 
 """
 
 import os
+import sys
 from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import Any
@@ -17,6 +18,7 @@ from typing import Any
 from . import Client, Lock, asyncio
 from ._decorators import under_lock
 from ._redis import node_of, several
+from ._waiting import wait, wait_async
 from .base import SHARED_NODE_TIMEOUT, shared_client
 from .errors import LockContendedError, LockError, LockNotOwnedError, LockUnavailableError
 
@@ -39,9 +41,9 @@ NODE_TIMEOUT = SHARED_NODE_TIMEOUT
 FAILURES = (LockNotOwnedError, LockUnavailableError)
 
 
-def _raises(blocking: bool, wait: float | None, wanted: bool | None) -> bool | None:
+def _raises(blocking: bool, limit: float | None, wanted: bool | None) -> bool | None:
     """A wait without a limit must never return `False`, because programs do not check its result."""
-    return True if blocking and wait is None else wanted
+    return True if blocking and limit is None else wanted
 
 
 class QuorumNotAchieved(LockContendedError, RuntimeError):
@@ -65,7 +67,7 @@ class ReleaseUnlockedLock(LockNotOwnedError, RuntimeError):
 
 
 def url_of(master: Any) -> str:
-    """The URL of a server, given as such or as a client of redis-py. It lacks the settings for TLS."""
+    """The URL of a server, given as such or as a client of redis-py. It lacks TLS settings and providers."""
     return node_of(master).url
 
 
@@ -143,13 +145,13 @@ class Redlock(_Base):
         raise_on_redis_errors: bool | None = None,
     ) -> bool:
         """Acquires the lock. Returns `False` if somebody else holds it and the time is over."""
-        wait = self._check(blocking, timeout)
+        limit = self._check(blocking, timeout)
         result: bool | LockError
         try:
-            result = self._lock.acquire(blocking, wait)
+            result = self._lock.acquire(blocking, limit)
         except LockUnavailableError as error:
             result = error
-        return self._acquired(result, _raises(blocking, wait, raise_on_redis_errors))
+        return self._acquired(result, _raises(blocking, limit, raise_on_redis_errors))
 
     def locked(self, *, raise_on_redis_errors: bool | None = None) -> float:
         """For how many more seconds this object holds the lock; 0 if it does not. Asks no server."""
@@ -174,8 +176,9 @@ class Redlock(_Base):
     def __enter__(self) -> Redlock:
         blocking, timeout = self.context_manager_blocking, self.context_manager_timeout
         if not self.acquire(blocking=blocking, timeout=timeout):
-            raise QuorumNotAchieved(f"{self.key} could not be locked")
-        self._lock._watch()
+            occupant = wait(self.key, self._lock._client.occupant, self._lock._with(None))
+            raise QuorumNotAchieved(f"{self.key} could not be locked{occupant}")
+        self._lock._enter_block(sys._getframe(1))
         return self
 
     def __exit__(
@@ -184,7 +187,11 @@ class Redlock(_Base):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        self.release()
+        hold = self._lock._holds.leave_block(sys._getframe(1), self._lock._place())
+        try:
+            self._lock._of_block(hold).release()
+        except LockNotOwnedError as lost:
+            raise ReleaseUnlockedLock(str(lost)) from lost
 
 
 class AIORedlock(_Base):
@@ -201,13 +208,13 @@ class AIORedlock(_Base):
         raise_on_redis_errors: bool | None = None,
     ) -> bool:
         """Acquires the lock. Returns `False` if somebody else holds it and the time is over."""
-        wait = self._check(blocking, timeout)
+        limit = self._check(blocking, timeout)
         result: bool | LockError
         try:
-            result = await self._lock.acquire(blocking, wait)
+            result = await self._lock.acquire(blocking, limit)
         except LockUnavailableError as error:
             result = error
-        return self._acquired(result, _raises(blocking, wait, raise_on_redis_errors))
+        return self._acquired(result, _raises(blocking, limit, raise_on_redis_errors))
 
     async def locked(self, *, raise_on_redis_errors: bool | None = None) -> float:
         """For how many more seconds this object holds the lock; 0 if it does not. Asks no server."""
@@ -232,8 +239,9 @@ class AIORedlock(_Base):
     async def __aenter__(self) -> AIORedlock:
         blocking, timeout = self.context_manager_blocking, self.context_manager_timeout
         if not await self.acquire(blocking=blocking, timeout=timeout):
-            raise QuorumNotAchieved(f"{self.key} could not be locked")
-        self._lock._watch()
+            occupant = await wait_async(self.key, self._lock._client.occupant, self._lock._with(None))
+            raise QuorumNotAchieved(f"{self.key} could not be locked{occupant}")
+        self._lock._enter_block(sys._getframe(1))
         return self
 
     async def __aexit__(

@@ -14,6 +14,7 @@ from typing import Any
 
 from . import Lock as _Lock
 from . import _native, asyncio
+from ._holds import Hold
 from ._redis import several
 from ._settings import Settings
 from .base import BaseClient, BaseLock, Name, shared_client, to_bytes
@@ -76,7 +77,7 @@ class _Base(BaseLock):
 
 
 class Lock(_Base, _Lock):
-    """`redis.lock.Lock`. `redis` is a client of redis-py, a URL, a list of those, or a `Client`."""
+    """`redis.lock.Lock`. `redis` is a client or pool of redis-py, a URL, a list of those, or a `Client`."""
 
     def acquire(  # type: ignore[override]
         self,
@@ -94,7 +95,7 @@ class Lock(_Base, _Lock):
 class AsyncLock(_Base, asyncio.Lock):
     """`redis.asyncio.lock.Lock`. As there, any task can release what another one has acquired."""
 
-    def _is_open_to_others(self) -> bool:
+    def _is_open_to_others(self, hold: Hold) -> bool:
         return True
 
     def acquire(  # type: ignore[override]

@@ -5,23 +5,22 @@
 //! interpreter lock. Tasks and greenlets poll it.
 
 mod call;
+mod client;
 mod driver;
 mod wakeup;
 
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use redlock_client::{Builder, Error, Guarantee, Guard, Kept, Lease, RedLock, Retry, Tls};
+use redlock_client::{Error, Guard, Kept, Lease};
 use tokio::sync::Mutex as AsyncMutex;
 
-use crate::call::{Call, Failure, Inbox, StillWaiting, failure};
+use crate::call::{Call, Failure, Inbox, StillWaiting};
+use crate::client::{Client, Simulator};
 use crate::driver::Driver;
-
-/// Shortest mean delay between two attempts, so that no program burdens the servers by mistake.
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(1);
 
 /// A value that belongs to one process.
 ///
@@ -85,170 +84,6 @@ fn seconds(value: f64) -> PyResult<Duration> {
 /// A limit on time. One that is too great for the clock, such as infinity, is never reached.
 fn limit(value: f64) -> PyResult<Duration> {
     seconds(value).or_else(|error| if value > 0.0 { Ok(Duration::MAX) } else { Err(error) })
-}
-
-/// What to lock, and how: the attributes of a Python object.
-#[derive(FromPyObject)]
-struct Settings {
-    names: Vec<Vec<u8>>,
-    timeout: f64,
-    shared: bool,
-    permits: Option<(u32, u32)>,
-    value: Vec<u8>,
-    fenced: bool,
-    max_hold: Option<f64>,
-    sleep: f64,
-    renew: bool,
-    at_least: f64,
-}
-
-impl Settings {
-    /// Describes the lock for a caller who waits for `wait` seconds, or has named no time.
-    fn lock(self, redlock: &RedLock, wait: Option<f64>) -> PyResult<redlock_client::Lock> {
-        let mut lock = redlock.lock_many(self.names, seconds(self.timeout)?);
-        if self.shared {
-            lock = lock.shared();
-        }
-        if let Some((count, limit)) = self.permits {
-            lock = lock.permits(count, limit);
-        }
-        if !self.value.is_empty() {
-            lock = lock.describe(self.value);
-        }
-        if self.fenced {
-            lock = lock.require(Guarantee::FencedQuorum);
-        }
-        if let Some(longest) = self.max_hold {
-            lock = lock.max_hold(limit(longest)?);
-        }
-        lock = lock.at_least(seconds(self.at_least)?);
-        if self.at_least > 0.0 && wait.is_none() {
-            // A shortest hold brings its own short wait.
-            return Ok(lock);
-        }
-        Ok(lock.retry(Retry::forever(seconds(self.sleep)?.max(RETRY_DELAY_MIN))))
-    }
-}
-
-/// The settings for `rediss://` nodes: the attributes of a Python object.
-#[derive(FromPyObject)]
-struct TlsSettings {
-    ca_pem: Option<Vec<u8>>,
-    identity: Option<(Vec<u8>, Vec<u8>)>,
-    verify: bool,
-}
-
-impl TlsSettings {
-    fn build(self) -> Result<Tls, Error> {
-        let tls = match self.ca_pem {
-            _ if !self.verify => Tls::insecure_without_verification()?,
-            Some(pem) => Tls::with_ca_pem(pem)?,
-            None => Tls::system()?,
-        };
-        match self.identity {
-            Some((certificate, key)) => tls.with_client_cert(certificate, key),
-            None => Ok(tls),
-        }
-    }
-}
-
-/// The nodes. A forked child makes its own connections.
-#[pyclass(frozen)]
-struct Client {
-    builder: Builder,
-    redlock: Mutex<Local<RedLock>>,
-}
-
-impl Client {
-    fn redlock(&self) -> PyResult<RedLock> {
-        let mut current = lock(&self.redlock);
-        if let Some(redlock) = current.get() {
-            return Ok(redlock.clone());
-        }
-        let redlock = self.builder.clone().build().map_err(|error| failure(&error))?;
-        *current = Local::new(redlock.clone());
-        Ok(redlock)
-    }
-}
-
-#[pymethods]
-impl Client {
-    #[new]
-    fn new(
-        nodes: Vec<String>,
-        cluster: bool,
-        node_timeout: Option<f64>,
-        key_prefix: Vec<u8>,
-        tls: Option<TlsSettings>,
-        classic: bool,
-        best_effort: bool,
-    ) -> PyResult<Self> {
-        let mut builder = RedLock::builder().nodes(nodes).key_prefix(key_prefix);
-        if cluster {
-            builder = builder.cluster();
-        }
-        if classic {
-            builder = builder.classic();
-        }
-        if best_effort {
-            builder = builder.best_effort();
-        }
-        if let Some(timeout) = node_timeout {
-            builder = builder.node_timeout(seconds(timeout)?);
-        }
-        if let Some(tls) = tls {
-            builder = builder.tls(tls.build().map_err(|error| failure(&error))?);
-        }
-        let redlock = builder.clone().build().map_err(|error| failure(&error))?;
-        Ok(Self { builder, redlock: Mutex::new(Local::new(redlock)) })
-    }
-
-    /// Acquires a lock and keeps it. Waits for `wait` seconds: 0 tries once, `None` has no limit
-    /// unless the lock has a shortest hold.
-    fn acquire(&self, settings: Settings, wait: Option<f64>) -> PyResult<Call> {
-        let renew = settings.renew;
-        let (warn, warnings) = tokio::sync::mpsc::unbounded_channel();
-        let lock =
-            settings.lock(&self.redlock()?, wait)?.on_warning(move |text| drop(warn.send(text)));
-        let wait = wait.map(limit).transpose()?;
-        Call::start(async move {
-            Ok(if renew {
-                Hold::Renewed(match wait {
-                    Some(Duration::ZERO) => lock.try_hold().await?,
-                    Some(wait) => lock.hold_for(wait).await?,
-                    None => lock.hold().await?,
-                })
-            } else {
-                let guard = match wait {
-                    Some(Duration::ZERO) => lock.try_acquire().await?,
-                    Some(wait) => lock.acquire_for(wait).await?,
-                    None => lock.acquire().await?,
-                };
-                Hold::Once(guard.lease(), Arc::new(AsyncMutex::new(Some(guard))))
-            })
-        })
-        .map(|call| call.with_warnings(warnings))
-    }
-
-    /// The result is the fields of `redlock_client.Holder`, or `None`.
-    fn holder(&self, name: Vec<u8>) -> PyResult<Call> {
-        let redlock = self.redlock()?;
-        Call::start(async move {
-            let holder = redlock.holder(name).await?;
-            Ok(holder.map(|holder| {
-                let since =
-                    holder.since.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
-                let since = since.map(|since| since.as_secs_f64());
-                (holder.owner, holder.token, holder.description, since, holder.waiters)
-            }))
-        })
-    }
-
-    /// Takes a lock away from its holders. The result is whether there were any.
-    fn break_lock(&self, name: Vec<u8>) -> PyResult<Call> {
-        let redlock = self.redlock()?;
-        Call::start(async move { redlock.break_lock(name).await })
-    }
 }
 
 /// How a lock is held. Dropping this releases it.
@@ -371,5 +206,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Call>()?;
     module.add_class::<Client>()?;
     module.add_class::<Held>()?;
+    module.add_class::<Simulator>()?;
     module.add_class::<Inbox>()
 }

@@ -34,7 +34,7 @@ def test_a_task_enters_again_but_its_children_do_not(urls):
             async with client.lock("task again", reentrant=True) as inner:
                 assert inner.token == outer.token
             assert outer.owned() and not await asyncio.create_task(child())
-            with pytest.raises(LockError, match="reentrant=True"):
+            with pytest.raises(LockError, match="would wait for itself"):
                 async with client.lock("task again"):
                     pass
 

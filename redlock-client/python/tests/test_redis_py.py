@@ -4,6 +4,7 @@ import asyncio
 import pickle
 import shutil
 import subprocess
+from urllib.parse import quote
 
 import pytest
 from support import eventually, free_port, run, running, server
@@ -177,6 +178,12 @@ def test_the_settings_for_tls_are_used(tmp_path):
         own = {"ssl": True, "ssl_certfile": certificate, "ssl_keyfile": key}
         trusting = redis.Redis("127.0.0.1", port, ssl_ca_certs=authority, **own)
         assert locks_on(trusting, redis.Redis("127.0.0.1", plain))
+        identity = f"ssl_certfile={quote(certificate)}&ssl_keyfile={quote(key)}"
+        for trust in (f"ssl_cert_reqs=required&ssl_ca_certs={quote(authority)}", "ssl_cert_reqs=CERT_NONE"):
+            with Client(f"valkeys://127.0.0.1:{port}?{identity}&{trust}", node_timeout=2).lock("by URL") as lock:
+                assert lock.token
+        with pytest.raises(redlock_client.LockUnavailableError, match="certificate"):
+            Client(f"valkeys://127.0.0.1:{port}?{identity}", node_timeout=2).lock("k").acquire(False)
         with pytest.raises(redlock_client.LockError):
             Client(redis.Redis("127.0.0.1", port, **own), node_timeout=2).lock("k").acquire(False)
         # An authority turns TLS on, which the plain port does not speak.
