@@ -158,7 +158,9 @@ install_pip_git() { have_maturin && pip_install "git+file://$repository#subdirec
 install_released_libraries() {
     local tool
     git clone -q "$repository" clone && clone/scripts/release --libraries && have_maturin && mkdir bin || return
-    for tool in node npm python3 sh env awk sed timeout; do ln -s "$(command -v "$tool")" bin/ || return; done
+    # The python3 in PATH may be a script of pyenv, which needs more tools.
+    ln -s "$(python3 -c 'import sys; print(sys.executable)')" bin/python3
+    for tool in node npm sh env awk sed timeout; do ln -s "$(command -v "$tool")" bin/ || return; done
     PATH=$PWD/bin
     ! command -v cargo && pip_install "$CARGO_TARGET_DIR"/dist/redlock_client-*.whl &&
         npm_install "$CARGO_TARGET_DIR"/dist/redlock-client-*.tgz
