@@ -191,11 +191,21 @@ impl Server {
     /// # Errors
     /// The server's log, if it does not start.
     pub fn start_again(&mut self, args: &[&str]) -> Result<(), String> {
+        self.start_again_under(&[], args)
+    }
+
+    /// Like [`Server::start_again`], through a command such as `unshare`.
+    ///
+    /// # Errors
+    /// The server's log, if it does not start.
+    pub fn start_again_under(&mut self, prefix: &[&str], args: &[&str]) -> Result<(), String> {
         // The configuration file, if any, must come before all directives.
         let conf_count = usize::from(args.first().is_some_and(|arg| !arg.starts_with("--")));
         let (conf, args) = args.split_at(conf_count);
         let addr = self.addr();
-        self.process.spawn_server(Command::new(&self.program).args(conf), addr, args);
+        let mut words = prefix.iter().map(Path::new).chain([self.program.as_path()]);
+        let mut command = Command::new(words.next().unwrap_or(&self.program));
+        self.process.spawn_server(command.args(words).args(conf), addr, args);
         self.process.wait_ready(addr)
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::AcqRel;
 use std::time::Duration;
 
-use holdfast_engine::time::{DateOffset, UnixMillis};
+use holdfast_engine::time::{DateOffset, SetBack, UnixMillis};
 use holdfast_raft::types::{Batch, LeaderId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
@@ -23,7 +23,7 @@ use crate::state::role::Role;
 /// Wall clocks agree if they differ by no more than this.
 pub(crate) const AGREEMENT_US: i64 = 1_000_000;
 /// Dates that are further from the wall clocks get another offset. A smaller gap is closed by slewing.
-pub const DATES_GAP_MAX_MS: u64 = 5_000;
+pub const DATES_GAP_MAX_MS: u64 = 1_000;
 /// How long a leader after an outage waits for wall clocks that agree. Members start at about the
 /// same time, and one of those that have elected it may be the one whose clock is wrong.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -221,14 +221,31 @@ impl Timekeeper {
             return Some(UnixMillis(0));
         };
         let began = Instant::now();
-        let step_ms = stamp.ms_since(self.replica.applied().now());
-        if stamp <= self.replica.clock() {
+        let keyspace = self.replica.engine().keyspace();
+        let outage_ms = stamp.ms_since(self.replica.clock());
+        // Several groups must all come to the same time, which only the wall clocks can give them.
+        let set_back = if keyspace.is_partial() { SetBack(0) } else { keyspace.set_back() };
+        let uncounted_ms = set_back.uncounted_ms(outage_ms);
+        let protocol = self.replica.applied().protocol();
+        let write = async |action: Action, at: UnixMillis| {
+            let header = Header { protocol, lag_ms: Some(lag_ms), ..Header::at(at) };
+            let entry = Batch(batch::encode(header, std::iter::once(&action.items())));
+            running.raft.client_write(entry).await.ok()
+        };
+        if uncounted_ms > 0 {
+            let offset_ms = keyspace.date_offset().0.saturating_add(uncounted_ms);
+            write(Action::SetDates { offset_ms }, self.replica.applied().now()).await?;
+            tracing::warn!(
+                "the system clocks have gone back before, so {uncounted_ms} ms of this outage do not count. \
+                 Keys and locks keep that much of their time to live"
+            );
+        }
+        if uncounted_ms == outage_ms {
             return Some(UnixMillis(0));
         }
-        let (items, protocol) = (Action::StepClock.items(), self.replica.applied().protocol());
-        let header = Header { protocol, lag_ms: Some(lag_ms), ..Header::at(stamp) };
-        let entry = Batch(batch::encode(header, std::iter::once(&items)));
-        running.raft.client_write(entry).await.ok()?;
+        let stamp = UnixMillis(stamp.0 - uncounted_ms);
+        let step_ms = stamp.ms_since(self.replica.applied().now());
+        write(Action::StepClock, stamp).await?;
         tracing::info!(
             "no member has kept the time in group {}: the clock is set forward by {step_ms} ms, and locks and \
              leases are lengthened by as much",

@@ -30,6 +30,9 @@ pub struct Date(pub i64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DateOffset(pub i64);
 
+/// A wall clock that is set by more than this was wrong. One that has drifted or paused needs less.
+const NEAR_MS_MAX: i64 = 60_000;
+
 impl DateOffset {
     /// For bytes that only return to the same clock.
     pub const NONE: Self = Self(0);
@@ -39,8 +42,13 @@ impl DateOffset {
     /// Whether a change between the two corrects a clock that was wrong, rather than one that has drifted or paused.
     #[must_use]
     pub fn is_far_from(self, other: Self) -> bool {
-        const NEAR_MS_MAX: u64 = 60_000;
-        self.0.abs_diff(other.0) > NEAR_MS_MAX
+        self.is_far_ahead_of(other) || other.is_far_ahead_of(self)
+    }
+
+    /// As [`DateOffset::is_far_from`], if this one gives the later dates.
+    #[must_use]
+    pub fn is_far_ahead_of(self, other: Self) -> bool {
+        self.0.saturating_sub(other.0) > NEAR_MS_MAX
     }
 
     /// The date of a time of the clock.
@@ -64,6 +72,22 @@ fn shifted(ms: i64, by_ms: i64) -> i64 {
     if is_fixed { ms } else { ms.saturating_add(by_ms) }
 }
 
+/// By how many milliseconds the wall clock was set back, and not forward again.
+///
+/// Only the wall clock tells how long a reboot took, and a reboot may undo this step. It would then look longer than
+/// it was, and end every time to live early.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct SetBack(pub i64);
+
+impl SetBack {
+    /// The part of an outage, as the wall clock measures it, that must not count. It is negative if the wall clock has
+    /// gone back, because keys that have expired would return.
+    #[must_use]
+    pub fn uncounted_ms(self, outage_ms: i64) -> i64 {
+        if self.0 > NEAR_MS_MAX { outage_ms } else { outage_ms.min(self.0) }
+    }
+}
+
 /// The number of a database, as in SELECT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct DbIndex(pub u16);
@@ -80,6 +104,16 @@ impl DbIndex {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_outage_counts_only_as_far_as_it_is_certain() {
+        for (set_back_s, outage_s, counted_s) in
+            [(0, 500, 500), (0, -500, 0), (3, 500, 497), (3, 2, 0), (61, 500, 0), (61, -500, 0)]
+        {
+            let uncounted_s = SetBack(set_back_s * 1000).uncounted_ms(outage_s * 1000) / 1000;
+            assert_eq!(outage_s - uncounted_s, counted_s, "{set_back_s} {outage_s}");
+        }
+    }
 
     #[test]
     fn a_time_comes_back_from_its_date_and_the_ends_stay() {

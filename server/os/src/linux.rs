@@ -70,11 +70,14 @@ pub fn boot_time_ns() -> i64 {
     time.tv_sec * 1_000_000_000 + time.tv_nsec
 }
 
-/// The kernel's id of this boot.
+/// An id of the boot from which [`boot_time_ns`] counts: the kernel's, and the shift of a time namespace, if any.
 #[must_use]
 pub fn boot_id() -> Option<String> {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    Some(id.trim().to_owned()).filter(|id| !id.is_empty())
+    let offsets = fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default();
+    let shift = offsets.lines().find_map(|line| line.strip_prefix("boottime")).unwrap_or_default();
+    let words = id.split_whitespace().chain(shift.split_whitespace().filter(|word| *word != "0"));
+    Some(words.collect::<Vec<_>>().join(" ")).filter(|id| !id.is_empty())
 }
 
 /// The machine's memory in bytes.

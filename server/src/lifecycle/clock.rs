@@ -1,13 +1,9 @@
 //! Keeps a server's dates at wall time, and carries its clock over a restart.
 
+use std::io;
 use std::sync::Arc;
 
-use holdfast_engine::CommandError;
-use holdfast_engine::context::Context;
-use holdfast_engine::effects::{Effects, EventClass};
-use holdfast_engine::host::Alone;
 use holdfast_engine::time::{DateOffset, UnixMillis};
-use holdfast_engine::value::lock;
 use holdfast_raft::runtime::threads::run_long;
 use holdfast_store::clock::kept;
 
@@ -57,37 +53,74 @@ pub fn correct_dates(node: &Arc<Node>) {
     tracing::warn!("The system clock was set {direction} by {} ms. {effect}", behind_ms.abs());
 }
 
+/// A journal with expiries has the time of at most this long ago.
+const RECORDED_EVERY_MS: i64 = 60_000;
+
+/// What [`record_time`] saw when it last gave the journal the time.
+#[derive(Debug, Default)]
+pub struct Recorded {
+    expired: u64,
+    at: Option<UnixMillis>,
+}
+
 /// Gives the journal the time whenever something has expired, because a reboot at an earlier date could otherwise bring
-/// that back. `expired` is the count at the last call. Must be called periodically.
-pub fn record_expiries(node: &Node, expired: &mut u64) {
-    let stats = &node.observe.stats;
-    let count = stats.get(Counter::ExpiredKeys) + stats.get(Counter::ExpiredFields);
-    if std::mem::replace(expired, count) != count && node.replica.log_time().is_none() {
-        node.persist.record_clock(node.now());
+/// that back. Also does so once a minute while anything expires, so that such a reboot is noticed. Must be called
+/// periodically.
+pub fn record_time(node: &Node, recorded: &mut Recorded) {
+    const EVER: UnixMillis = UnixMillis(DateOffset::NEVER_MS);
+    if node.replica.log_time().is_some() {
+        return;
+    }
+    let (stats, keyspace) = (&node.observe.stats, node.replica.engine.keyspace());
+    let expired = stats.get(Counter::ExpiredKeys) + stats.get(Counter::ExpiredFields);
+    let now = node.now();
+    let is_old = now.ms_since(*recorded.at.get_or_insert(now)) >= RECORDED_EVERY_MS;
+    let has_expiries = || keyspace.has_due(EVER) || keyspace.has_due_fields(EVER);
+    if expired != recorded.expired || is_old && has_expiries() {
+        node.persist.record_clock(now);
+        *recorded = Recorded { expired, at: Some(now) };
     }
 }
 
-/// Continues the clock of the journal that was just replayed, whose latest record is of `last`. Returns whether the
-/// journal still gives this data, and can go on.
-///
-/// A machine that has once booted far ahead may do so each time, as with a hardware clock in local time. Its reboots then
-/// do not count against native locks, as the outages of a cluster do not.
+/// Continues the clock of the journal that was just replayed, whose latest record is of `last`.
+pub(super) fn continue_journal(node: &Node, last: UnixMillis) {
+    let keyspace = node.replica.engine.keyspace();
+    log_uncounted(node.clock.continue_journal(keyspace.date_offset(), keyspace.set_back(), last));
+}
+
+/// Loads the dump. If Holdfast wrote it, the time since then counts as that of a journal's reboot does.
 ///
 /// # Errors
-/// If the shards cannot be locked.
-pub(super) fn continue_journal(node: &Arc<Node>, last: UnixMillis) -> Result<bool, CommandError> {
-    let (keyspace, offset) = (node.replica.engine.keyspace(), node.date_offset());
-    node.clock.continue_journal(offset, last);
-    let was_ahead = offset.0 < 0 && offset.is_far_from(DateOffset::NONE);
-    let has_locks = lock::count() > 0 || keyspace.locks().lease_count() > 0;
-    // A journal without records does not tell when its locks were last held.
-    let is_lengthened = was_ahead && has_locks && last.0 > 0 && !node.clock.is_resumed();
-    if is_lengthened && node.replica.log_time().is_none() {
-        let (context, effects) = (Context::at(last, 0), &mut Effects::new(EventClass::NONE));
-        keyspace.lengthen_locks(node.now().ms_since(last), context, &Alone, effects)?;
-        return Ok(false);
+/// When it is damaged or cannot be read; the text says what to do.
+pub(super) fn load_dump(node: &Node) -> io::Result<()> {
+    let engine = &node.replica.engine;
+    let (keyspace, own) = (engine.keyspace(), node.date_offset());
+    let highest = keyspace.highest_date_offset();
+    let dates = node.persist.dump_dates(engine).filter(|_| node.replica.log_time().is_none());
+    let Some((date, set_back)) = dates.and_then(|of| Some((of.date?, of.set_back()))) else {
+        return node.persist.load_dump(engine, node.now());
+    };
+    let uncounted_ms = set_back.uncounted_ms(node.date().0.saturating_sub(date.0));
+    let is_counted = node.clock.is_resumed() || uncounted_ms.abs() < GAP_MAX_MS;
+    let uncounted_ms = if is_counted { 0 } else { uncounted_ms };
+    log_uncounted(uncounted_ms);
+    // The file's dates become times by the offset that its writer would have now.
+    let writers = DateOffset(own.0.saturating_sub(uncounted_ms));
+    keyspace.set_date_offset(writers);
+    node.persist.load_dump(engine, node.now())?;
+    keyspace.set_date_offset(own);
+    let highest_ms = writers.0.saturating_add(set_back.0).max(highest.0);
+    keyspace.set_highest_date_offset(DateOffset(highest_ms));
+    Ok(())
+}
+
+fn log_uncounted(uncounted_ms: i64) {
+    if uncounted_ms.abs() >= GAP_MAX_MS {
+        tracing::warn!(
+            "The system clock has gone back, so it cannot tell how long the server was down. Keys and \
+             locks keep the time to live that they had"
+        );
     }
-    Ok(true)
 }
 
 /// Saves the clock if there is a journal, because its records use this clock. Must be called

@@ -87,17 +87,15 @@ pub(crate) fn load(node: &Arc<Node>) -> io::Result<()> {
     match (source, &redis) {
         (Source::Journal, _) => replayed = Some(persist.load_journal(engine)?),
         (Source::Dump, _) if import::is_needed(node) => import::load_core(node)?,
-        (Source::Dump, _) => persist.load_dump(engine, now)?,
+        (Source::Dump, _) => clock::load_dump(node)?,
         (Source::RedisAof, Some(files)) => redis_aof::load(node, files)?,
         (Source::RedisAof | Source::Empty, _) => {}
     }
     if dump_digest.is_some_and(|digest| digest != engine.keyspace().content_digest(now)) {
         return Err(refusal(node, source, redis.as_ref()));
     }
-    if let Some(journal) = &replayed
-        && !clock::continue_journal(node, journal.last).map_err(io::Error::other)?
-    {
-        replayed = None;
+    if let Some(journal) = &replayed {
+        clock::continue_journal(node, journal.last);
     }
     // Replaying a journal sets the limits of the time when it was written.
     limits::hand_over(node, &node.settings);

@@ -62,7 +62,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
     let mut next_round = Instant::now();
     let (mut next_tidy, mut next_shrink) = (next_round + TIDY_EVERY, next_round + SHRINK_EVERY);
     let mut clock_watch = ClockWatch::default();
-    let mut expired = 0;
+    let mut recorded_time = clock::Recorded::default();
     let deletions = Arc::default();
     let mut excess = Excess::default();
     let (mut next_ping, mut pressure) = (next_round, 1);
@@ -112,7 +112,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
                 node.clients.all().iter().for_each(|client| limit_clients(&node, client));
             }
             clock::correct_dates(&node);
-            clock::record_expiries(&node, &mut expired);
+            clock::record_time(&node, &mut recorded_time);
             clock_watch.look(&node);
         }
         if is_shrinking {

@@ -46,7 +46,7 @@ pub(super) struct Stream {
     position: Option<Position>,
     /// Whether the position in the log of a cluster is not valid.
     differs: bool,
-    /// The offset by which the source's dates have become the expiries here.
+    /// The highest offset by which the source's dates have become the expiries here.
     date_offset: DateOffset,
     /// When the changes in the input were made.
     time: SourceTime,
@@ -142,7 +142,9 @@ impl Stream {
         });
         let mut told = Instant::now();
         loop {
-            if node.date_offset().is_far_from(self.date_offset) {
+            // A new copy helps only if this server's dates were set back. Otherwise its keys would expire earlier.
+            self.date_offset = DateOffset(self.date_offset.0.max(node.date_offset().0));
+            if self.date_offset.is_far_ahead_of(node.date_offset()) {
                 return Failure::Differs("this server's dates were corrected".to_owned());
             }
             let applied = node.source.apply(self.turn, || self.apply_some(node, wire));

@@ -6,8 +6,8 @@
 //! journal continues its clock when it restarts in the same boot, see [`kept`].
 //!
 //! [`SlewClock`] is the arithmetic on readings; [`Clock`] reads this machine's clocks every 10 ms
-//! and extrapolates between with the CPU's time stamp counter. A wrong counter (suspend, migration)
-//! therefore misleads for 10 ms at most.
+//! and extrapolates between with the CPU's time stamp counter. A counter that jumps or restarts (suspend,
+//! migration) therefore misleads for 10 ms at most.
 //!
 //! Invariant: `now_ms` never decreases, across all threads. The only exception is
 //! [`Clock::continue_journal`], which runs before the first command.
@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_engine::time::{DateOffset, UnixMillis};
+use holdfast_engine::time::{DateOffset, SetBack, UnixMillis};
 use holdfast_os::boot_time_ns as boot_ns;
 use kept::Moment;
 use parking_lot::Mutex;
@@ -98,8 +98,10 @@ const EPOCH_SHIFT: u32 = 48;
 #[derive(Debug)]
 pub struct Clock {
     counter: quanta::Clock,
-    /// The counter's value when the clock was created.
-    origin: u64,
+    /// The counter's value when counter time was 0, in nanoseconds, wrapping. It changes if the counter restarts.
+    origin_ns: AtomicU64,
+    /// The boot clock minus counter time at the last refresh, wrapping.
+    boot_base_ns: AtomicU64,
     slew: Mutex<SlewClock>,
     is_resumed: bool,
     date_offset_ms: AtomicI64,
@@ -139,13 +141,16 @@ impl Clock {
     /// time.
     #[must_use]
     pub fn resumed_from(last: Option<Moment>) -> Self {
-        let counter = quanta::Clock::new();
-        let origin = counter.raw();
-        let (_, boot, wall) = readings(|| counter.delta_as_nanos(origin, counter.raw()));
+        Self::with_counter(quanta::Clock::new(), last)
+    }
+
+    fn with_counter(counter: quanta::Clock, last: Option<Moment>) -> Self {
+        let (origin_ns, boot, wall) = readings(|| counter.delta_as_nanos(0, counter.raw()));
         let begin = last.map_or((boot, wall), |last| (last.boot_ns, last.clock_ns));
         let clock = Self {
             counter,
-            origin,
+            origin_ns: AtomicU64::new(origin_ns),
+            boot_base_ns: AtomicU64::new(boot.cast_unsigned()),
             slew: Mutex::new(SlewClock::new(begin.0, begin.1)),
             is_resumed: last.is_some(),
             date_offset_ms: AtomicI64::new(last.map_or(0, |last| last.date_offset.0)),
@@ -166,7 +171,7 @@ impl Clock {
         // `base_ns`.
         let last = self.last.0.load(Acquire);
         let counted = self.counted_ns();
-        // Wrapping: a counter that went backwards looks far ahead and forces a refresh.
+        // Wrapping: if another thread has refreshed meanwhile, this looks far ahead and refreshes again.
         if counted.wrapping_sub(self.refreshed_ns.load(Relaxed)) > REFRESH_NS {
             return self.refresh();
         }
@@ -246,22 +251,27 @@ impl Clock {
 
     /// Becomes the clock of a journal that has this offset of dates, and whose latest record is of `last`.
     ///
-    /// After a reboot only wall time tells how long the server was down. If that is wrong, the clock still
-    /// does not go back, because keys that have expired would come back. Call it before the first command.
-    pub fn continue_journal(&self, offset: DateOffset, last: UnixMillis) {
+    /// After a reboot only wall time tells how long the server was down. Returns the part of that time which
+    /// does not count, in ms. Call it before the first command.
+    pub fn continue_journal(&self, offset: DateOffset, set_back: SetBack, last: UnixMillis) -> i64 {
         let mut slew = self.slew.lock();
         self.set_date_offset(offset);
         if self.is_resumed {
-            return;
+            return 0;
         }
         let (counted, boot, wall) = readings(|| self.counted_ns());
-        let now = self.aim_ns(wall).max(last.0.saturating_mul(MILLI_NS));
+        let aim = self.aim_ns(wall);
+        let outage_ms = (aim / MILLI_NS).saturating_sub(last.0);
+        // A journal without any time has no expiry that could end early.
+        let uncounted_ms = if last.0 > 0 { set_back.uncounted_ms(outage_ms) } else { 0 };
+        let now = aim.saturating_sub(uncounted_ms.saturating_mul(MILLI_NS));
         *slew = SlewClock::new(boot, now);
         let now = u64::try_from(now).unwrap_or(0);
         self.base_ns.store(now.wrapping_sub(counted), Relaxed);
         self.refreshed_ns.store(counted, Relaxed);
         let set = (self.last.0.load(Relaxed) >> EPOCH_SHIFT) + 1;
         self.last.0.store((set << EPOCH_SHIFT) | (now / 1_000_000), Release);
+        uncounted_ms
     }
 
     /// The time whose date is `wall_ns`.
@@ -275,9 +285,31 @@ impl Clock {
         offset_ms.unsigned_abs().saturating_mul(1000) / SLEW_PPM_MAX.unsigned_abs()
     }
 
+    /// Counter time, which begins at 0 and goes on if the counter restarts.
     #[inline]
     fn counted_ns(&self) -> u64 {
-        self.counter.delta_as_nanos(self.origin, self.counter.raw())
+        let refreshed = self.refreshed_ns.load(Acquire);
+        let origin = self.origin_ns.load(Acquire);
+        let counted = self.counter.delta_as_nanos(0, self.counter.raw()).wrapping_sub(origin);
+        let behind = refreshed.wrapping_sub(counted).cast_signed();
+        if behind <= 0 {
+            counted
+        } else if behind.unsigned_abs() <= REFRESH_NS {
+            // The counters of two cores may differ a little.
+            refreshed
+        } else {
+            self.follow_restart(origin, counted)
+        }
+    }
+
+    /// Moves the origin so that counter time agrees with the boot clock again. Returns counter time.
+    #[cold]
+    fn follow_restart(&self, origin: u64, counted: u64) -> u64 {
+        let right = boot_ns().cast_unsigned().wrapping_sub(self.boot_base_ns.load(Relaxed));
+        let moved = origin.wrapping_add(counted).wrapping_sub(right);
+        // If this fails, another thread has moved it.
+        let _ = self.origin_ns.compare_exchange(origin, moved, Release, Relaxed);
+        right
     }
 
     #[cold]
@@ -292,7 +324,8 @@ impl Clock {
         let now = slew.update(boot, self.aim_ns(wall));
         let now = u64::try_from(now).unwrap_or(0);
         self.base_ns.store(now.wrapping_sub(counted), Relaxed);
-        self.refreshed_ns.store(counted, Relaxed);
+        self.boot_base_ns.store(boot.cast_unsigned().wrapping_sub(counted), Relaxed);
+        self.refreshed_ns.store(counted, Release);
         // `Relaxed` suffices, because `continue_journal` stores `last` under this lock.
         self.advance(self.last.0.load(Relaxed), now / 1_000_000)
     }
@@ -419,7 +452,7 @@ mod tests {
             let clock = Clock::new();
             let before = clock.now_ms();
             let last = clock.last.0.load(Relaxed);
-            clock.continue_journal(DateOffset(offset_ms), UnixMillis(1));
+            clock.continue_journal(DateOffset(offset_ms), SetBack(0), UnixMillis(1));
             // A thread that read the old time before the step stores it afterwards.
             clock.advance(last, before);
             let moved = clock.now_ms() as i64 - before as i64;
@@ -434,11 +467,27 @@ mod tests {
     fn it_begins_no_earlier_than_its_journal_ends_and_a_resumed_one_stays() {
         let clock = Clock::new();
         let last = clock.now_ms() + 3_600_000;
-        clock.continue_journal(DateOffset::NONE, UnixMillis(last as i64));
+        clock.continue_journal(DateOffset::NONE, SetBack(0), UnixMillis(last as i64));
         assert!((last..last + 60_000).contains(&clock.now_ms()));
         let next = Clock::resumed_from(Some(clock.moment()));
-        next.continue_journal(DateOffset(-7_200_000), UnixMillis(1));
+        next.continue_journal(DateOffset(-7_200_000), SetBack(0), UnixMillis(1));
         assert!((last..last + 60_000).contains(&next.now_ms()));
+    }
+
+    #[test]
+    fn it_keeps_running_when_the_counter_restarts() {
+        let (counter, mock) = quanta::Clock::mock();
+        mock.increment(HOUR_NS as u64);
+        let clock = Clock::with_counter(counter, None);
+        mock.decrement(HOUR_NS as u64);
+        for _ in 0..3 {
+            let (before_ms, before_ns) = (clock.now_ms(), clock.monotonic_ns());
+            std::thread::sleep(Duration::from_millis(30));
+            mock.increment(Duration::from_millis(30));
+            let passed_ms = clock.now_ms() - before_ms;
+            assert!((28..60_000).contains(&passed_ms), "{passed_ms}");
+            assert!(clock.monotonic_ns() > before_ns);
+        }
     }
 
     #[test]

@@ -171,9 +171,23 @@ impl Persist {
         head.ok()?.aux.into_iter().find(|(name, _)| name == field).map(|(_, value)| value)
     }
 
+    /// The beginning of the dump, up to its first key.
+    fn dump_head(&self, engine: &Engine) -> Option<rdb::Loaded> {
+        let file = File::open(self.rdb_path()).ok()?;
+        let options = ReadOptions::new(UnixMillis(0), Expired::Kept);
+        rdb::read_picked(engine.stage().keyspace(), file, options, &mut |_, _| Pick::Stop).ok()
+    }
+
+    /// What the dump tells of its writer's clock; `None` if it cannot be read.
+    #[must_use]
+    pub fn dump_dates(&self, engine: &Engine) -> Option<rdb::WritersDates> {
+        Some(rdb::WritersDates::of(&self.dump_head(engine)?.aux))
+    }
+
     /// The second in which the dump says that it was made.
     fn dump_time(&self, engine: &Engine) -> Option<SystemTime> {
-        let seconds = self.dump_field(engine, b"ctime")?;
+        let mut fields = self.dump_head(engine)?.aux.into_iter();
+        let (_, seconds) = fields.find(|(name, _)| name == b"ctime")?;
         UNIX_EPOCH.checked_add(Duration::from_secs(str::from_utf8(&seconds).ok()?.parse().ok()?))
     }
 

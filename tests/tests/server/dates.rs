@@ -2,13 +2,15 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
+use std::process::Command;
 
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::dates::{self, TWO_HOURS_S};
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{self, Kind, Server};
 use holdfast_tests::wait::wait_until;
-use holdfast_tests::{program, wall_clock};
+use holdfast_tests::wire::Reply;
+use holdfast_tests::{program, skip, wall_clock};
 
 const JOURNAL: [&str; 2] = ["--appendonly", "yes"];
 
@@ -54,12 +56,7 @@ fn a_replay_gives_the_same_data_after_a_crash_and_after_a_reboot() {
         for step in ["crash", "reboot", "rewrite and reboot"] {
             let mut client = server.client();
             if step.contains("rewrite") {
-                client.line("BGREWRITEAOF");
-                wait_until("the journal is rewritten", || {
-                    ["aof_rewrite_scheduled", "aof_rewrite_in_progress"]
-                        .iter()
-                        .all(|field| client.info("persistence", field) == "0")
-                });
+                rewrite(&server);
                 dates::assert_right(&mut client, "");
             }
             let queries = ["PEXPIRETIME key", "PEXPIRETIME session", "XRANGE stream - +"];
@@ -190,28 +187,97 @@ fn a_reboot_with_the_old_error_frees_no_lock_and_brings_no_key_back() {
     }
 }
 
+const DAY_S: i64 = 86_400;
+const DUMPS: [&str; 4] = ["--appendonly", "no", "--save", "3600 1"];
+
+/// Stops a server in order, and starts it as on a machine that has booted with a wall clock this far ahead.
+fn reboot(clock: &Process, server: &mut Server, args: &[&str], ahead_s: i64) {
+    assert_eq!(server.stop(), Some(0));
+    forget_clock(server);
+    wall_clock::set(clock.dir(), ahead_s);
+    server.start_again(args).unwrap();
+}
+
+fn rewrite(server: &Server) {
+    let mut client = server.client();
+    client.line("BGREWRITEAOF");
+    wait_until("the journal is rewritten", || {
+        ["aof_rewrite_scheduled", "aof_rewrite_in_progress"]
+            .iter()
+            .all(|field| client.info("persistence", field) == "0")
+    });
+}
+
 #[test]
-fn a_replica_gets_its_keys_again_once_either_side_was_corrected() {
-    for wrong_s in [TWO_HOURS_S, -TWO_HOURS_S] {
-        for is_source_wrong in [true, false] {
-            let (clock, wrong) = start_wrong(wrong_s, &["--repl-ping-replica-period", "1"]);
+fn a_boot_with_an_old_date_and_one_with_the_right_one_end_no_ttl() {
+    // The second machine has been corrected forward before, so its offset of dates comes back to 0.
+    for (first_s, args, rewrites) in [
+        (0, &JOURNAL[..], false),
+        (-DAY_S, &JOURNAL, true),
+        (0, &DUMPS, false),
+        (-DAY_S, &DUMPS, false),
+    ] {
+        let (clock, mut server) = start_wrong(first_s, args);
+        correct(&clock, &server);
+        dates::write_deadlines(&mut server.client());
+        reboot(&clock, &mut server, args, -DAY_S);
+        dates::assert_deadlines_stay(&mut server.client());
+        assert!(server.client().line("SET later v EX 600").is_ok());
+        if rewrites {
+            rewrite(&server);
+        }
+        reboot(&clock, &mut server, args, 0);
+        assert_all_is_right(&server);
+        assert!((300..=600).contains(&server.client().line("TTL later").int()), "{args:?}");
+    }
+}
+
+#[test]
+fn a_reboot_counts_unless_the_wall_clock_was_set_back() {
+    for args in [&JOURNAL[..], &DUMPS] {
+        for (first_s, is_held) in [(0, 0), (3600, 1)] {
+            let (clock, mut server) = start_wrong(first_s, args);
+            correct(&clock, &server);
+            assert!(server.client().line("SET lock first NX EX 600").is_ok());
+            reboot(&clock, &mut server, args, 3600);
+            assert_eq!(server.client().line("EXISTS lock").int(), is_held, "{args:?}");
+        }
+    }
+}
+
+#[test]
+fn a_restart_under_another_boot_clock_ends_no_lock() {
+    let shifted = ["unshare", "--time", "--boottime", "3600"];
+    if !Command::new(shifted[0]).args(&shifted[1..]).arg("true").status().unwrap().success() {
+        return skip::unsupported("another boot clock: it needs a time namespace");
+    }
+    let mut server = Server::start(Kind::Ours, &JOURNAL);
+    assert!(server.client().line("SET lock first NX EX 600").is_ok());
+    for prefix in [&shifted[..], &shifted, &[]] {
+        server.crash();
+        server.start_again_under(prefix, &JOURNAL).unwrap();
+        assert!((300..=600).contains(&server.client().line("TTL lock").int()), "{prefix:?}");
+    }
+}
+
+/// A replica copies all data again only if that lets its keys live longer.
+#[test]
+fn no_step_of_either_wall_clock_takes_a_key_from_a_replica() {
+    for (from_s, to_s) in [(DAY_S, 0), (-DAY_S, 0), (0, DAY_S), (0, -DAY_S)] {
+        for is_source_set in [true, false] {
+            let (clock, set) = start_wrong(from_s, &["--repl-ping-replica-period", "1"]);
             let right = Server::start(Kind::Ours, &["--repl-ping-replica-period", "1"]);
-            let (source, replica) =
-                if is_source_wrong { (&wrong, &right) } else { (&right, &wrong) };
-            assert!(source.client().line("SET key v EX 1800").is_ok());
-            let mut reader = replica.client();
+            let (source, replica) = if is_source_set { (&set, &right) } else { (&right, &set) };
+            let (mut writer, mut reader) = (source.client(), replica.client());
+            assert!(writer.line("SET key v EX 1800").is_ok());
             assert!(reader.line(&format!("REPLICAOF 127.0.0.1 {}", source.addr().port())).is_ok());
             wait_until("the link is up", || {
                 reader.info("replication", "master_link_status") == "up"
             });
-            correct(&clock, &wrong);
-            wait_until("the TTL is right", || {
-                reader
-                    .line("TTL key")
-                    .text()
-                    .parse()
-                    .is_ok_and(|ttl: i64| (1200..=1803).contains(&ttl))
-            });
+            wall_clock::set(clock.dir(), to_s);
+            set.wait_logged("The system clock was set");
+            assert!(writer.line("SET later v").is_ok());
+            wait_until("the replica has both", || reader.line("EXISTS key later") == Reply::Int(2));
         }
     }
 }

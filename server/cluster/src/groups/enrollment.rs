@@ -213,9 +213,10 @@ impl Enrollment {
     /// expired go with it, or they could come back.
     fn forget_date_offset(&self) -> Result<(), OperationError> {
         let keyspace = self.home.engine().keyspace();
-        if keyspace.date_offset() != DateOffset::NONE {
+        if keyspace.date_offset() != DateOffset::NONE || keyspace.set_back().0 > 0 {
             let empty = keyspace.stage();
             empty.set_date_offset(DateOffset::NONE);
+            empty.set_highest_date_offset(DateOffset::NONE);
             keyspace.take_over(&empty, Context::at(self.home.clock(), 0)).map_err(refused)?;
         }
         Ok(())

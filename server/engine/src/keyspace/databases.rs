@@ -57,6 +57,7 @@ pub struct Keyspace {
     pub(super) hooks: AtomicU8,
     /// See [`Keyspace::date_offset`].
     pub(super) date_offset_ms: AtomicI64,
+    pub(super) highest_date_offset_ms: AtomicI64,
     pub(super) snapshotting: AtomicBool,
     pub(super) orphans: Mutex<Vec<Orphan>>,
     pub(super) listings: Mutex<Listings>,
@@ -200,6 +201,7 @@ impl Keyspace {
             priority: PriorityFlag::default(),
             hooks: AtomicU8::new(0),
             date_offset_ms: AtomicI64::new(0),
+            highest_date_offset_ms: AtomicI64::new(0),
             snapshotting: AtomicBool::new(false),
             orphans: Mutex::default(),
             listings: Mutex::default(),

@@ -10,7 +10,7 @@ use crate::effects::Effects;
 use crate::error::CommandError;
 use crate::host::{GrantKind, Host};
 use crate::record::{is_lock, iterate};
-use crate::time::{DateOffset, UnixMillis};
+use crate::time::{DateOffset, SetBack, UnixMillis};
 use crate::value::{Object, lock};
 
 impl Keyspace {
@@ -25,10 +25,28 @@ impl Keyspace {
     /// Sets that offset. No command may be writing: call it while loading, or within [`Keyspace::at_rest`].
     pub fn set_date_offset(&self, offset: DateOffset) {
         let before = DateOffset(self.date_offset_ms.swap(offset.0, Relaxed));
-        if self.has_replicas() && offset.is_far_from(before) {
-            // They have the wrong dates of all expiries.
+        self.highest_date_offset_ms.fetch_max(offset.0, Relaxed);
+        // Replicas have the old dates of all expiries. Later ones help them, but earlier ones could end their keys.
+        if self.has_replicas() && offset.is_far_ahead_of(before) {
             self.restart_replicas();
         }
+    }
+
+    /// The highest offset of dates that this data has had.
+    #[must_use]
+    pub fn highest_date_offset(&self) -> DateOffset {
+        DateOffset(self.highest_date_offset_ms.load(Relaxed))
+    }
+
+    /// Sets that offset, for data that is loaded or replaced.
+    pub fn set_highest_date_offset(&self, offset: DateOffset) {
+        self.highest_date_offset_ms.store(offset.0.max(self.date_offset().0), Relaxed);
+    }
+
+    /// How far the offset of dates is below its highest.
+    #[must_use]
+    pub fn set_back(&self) -> SetBack {
+        SetBack(self.highest_date_offset().0.saturating_sub(self.date_offset().0).max(0))
     }
 
     /// Lets every lock and lease that is held at `context.now` end later, because the clock of a cluster

@@ -189,6 +189,7 @@ impl Keyspace {
             staged.limits.set(name, value);
         });
         staged.set_date_offset(self.date_offset());
+        staged.set_highest_date_offset(self.highest_date_offset());
         staged
     }
 
@@ -206,6 +207,7 @@ impl Keyspace {
         effects.notices.extend((0..self.databases()).map(|db| Notice::ReadyDb(DbIndex(db))));
         effects.notices.push(Notice::Flushed(None));
         self.set_date_offset(staged.date_offset());
+        self.set_highest_date_offset(staged.highest_date_offset());
         self.restart_replicas();
         Ok(effects)
     }

@@ -20,7 +20,7 @@ use super::manifest::{Location, Manifest};
 use super::origin::Origin;
 use super::repair::cut_off;
 use crate::files;
-use crate::rdb::{self, Loaded, ReadOptions};
+use crate::rdb::{self, Loaded, ReadOptions, WritersDates};
 
 /// A record with this time contains settings, each as `name value`, instead of changes. They are
 /// the size limits of compact encodings from here on, because the order of a set's members depends
@@ -190,6 +190,7 @@ pub fn replay(
 ) -> io::Result<Replayed> {
     let mut told = Replaying::default();
     let mut base_len = 0;
+    let mut base_time = None;
     engine.keyspace().set_date_offset(DateOffset::NONE);
     if let Some(number) = manifest.base {
         let path = location.dir.join(location.names.base(number));
@@ -203,9 +204,12 @@ pub fn replay(
             invalid(format!("{} is damaged {error}. {}", path.display(), advice(location)))
         })?;
         told = Replaying::of_file(base_len, &loaded);
+        let dates = WritersDates::of(&loaded.aux);
+        base_time = dates.date.map(|date| dates.offset.time(date));
     }
     let keys = told.items;
     let mut player = Player::new(engine);
+    player.last = base_time.unwrap_or_default();
     let mut torn: Option<(PathBuf, u64)> = None;
     let origin = Origin::of(location);
     let mut resumed = None;

@@ -10,6 +10,12 @@ pub(super) const AUX_PLACEMENT: &[u8] = b"holdfast-placement";
 /// AUX field: the offset by which the writer has made dates of its times, as text. It is missing if that is 0.
 pub(super) const AUX_DATE_OFFSET: &[u8] = b"holdfast-date-offset";
 
+/// AUX field: the highest offset that the data has had, as text. It is missing if that is 0 or the present one.
+pub(super) const AUX_HIGHEST_DATE_OFFSET: &[u8] = b"holdfast-highest-date-offset";
+
+/// AUX field: the date of the writer's data in ms, as text. Unlike `ctime`, it agrees with the file's expiries.
+pub(crate) const AUX_DATE: &[u8] = b"holdfast-date";
+
 /// AUX field: the token counter and the lock leases. See `Locks::save`.
 pub(super) const AUX_LOCKS: &[u8] = b"holdfast-locks";
 

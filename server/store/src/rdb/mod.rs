@@ -5,6 +5,7 @@
 //! read if all types in them are known. What RDB cannot express is kept in AUX fields, which Redis
 //! skips. This module must not depend on the node.
 
+mod dates;
 mod fields;
 mod input;
 mod read;
@@ -13,6 +14,8 @@ mod tests;
 mod verify;
 mod write;
 
+pub use dates::WritersDates;
+pub(crate) use fields::AUX_DATE;
 pub use read::{Expired, Loaded, Pick, RdbError, ReadOptions, read, read_picked};
 pub use verify::verify;
 pub(crate) use write::mark_field_expiries;

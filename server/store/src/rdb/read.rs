@@ -19,6 +19,7 @@ use holdfast_engine::script::{Collision, add_library};
 use holdfast_engine::time::{Date, DateOffset, DbIndex, UnixMillis};
 use holdfast_engine::value::{Object, integer_text};
 
+use super::dates::WritersDates;
 use super::fields::{
     AUX_DATE_OFFSET, AUX_GROUP_LOCKS, AUX_JOB_DEADLINES, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT,
     AUX_UNCONFIRMED, MAGIC,
@@ -233,6 +234,10 @@ fn read_any<'a>(
     };
     match reader.run(&mut progress) {
         Ok(()) => {
+            if options.continues_clock {
+                let highest = WritersDates::of(&reader.loaded.aux).highest_offset;
+                keyspace.set_highest_date_offset(highest);
+            }
             if reader.loaded.same_placement {
                 reader.marks.iter().for_each(|marks| keyspace.set_marks(marks));
             }
@@ -477,6 +482,7 @@ impl<R: Read> Reader<'_, R> {
                 let offset = integer_text(&value)
                     .ok_or(DumpError::Damaged("the field holdfast-date-offset is not valid"))?;
                 self.note_writers_offset(DateOffset(offset));
+                self.loaded.aux.push((name, value));
             }
             AUX_LOCK => self.read_lock(&value)?,
             AUX_PLACEMENT => {

@@ -13,8 +13,8 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DateOffset;
 
 use super::fields::{
-    AUX_DATE_OFFSET, AUX_GROUP_LOCKS, AUX_JOB_DEADLINES, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT,
-    AUX_UNCONFIRMED, MAGIC,
+    AUX_DATE_OFFSET, AUX_GROUP_LOCKS, AUX_HIGHEST_DATE_OFFSET, AUX_JOB_DEADLINES, AUX_LOCKS,
+    AUX_MARKS, AUX_PLACEMENT, AUX_UNCONFIRMED, MAGIC,
 };
 
 /// Size of a written snapshot.
@@ -103,6 +103,11 @@ pub fn write<W: Write>(
 ) -> io::Result<Written> {
     let mut out = Output { inner: out, len: 0, crc: checksum.then_some(0) };
     let mut sink = head(aux, snapshot.date_offset(), snapshot.locks());
+    // It only grows, so a value from after the cut does no harm.
+    let highest_ms = keyspace.highest_date_offset().0;
+    if highest_ms > snapshot.date_offset().0.max(0) {
+        push_aux(&mut sink, AUX_HIGHEST_DATE_OFFSET, highest_ms.to_string().as_bytes());
+    }
     if !snapshot.unconfirmed().is_empty() {
         push_aux(&mut sink, AUX_UNCONFIRMED, snapshot.unconfirmed());
     }

@@ -83,3 +83,11 @@ fn data_with_an_offset_of_dates_opens() {
     wait_until_serving(&node);
     assert_dates(&mut node.client());
 }
+
+/// Its writer's wall clock was set ahead by a day and back by two hours. The session then had ten minutes left.
+#[test]
+fn the_age_of_a_dump_from_a_clock_that_was_set_back_does_not_count() {
+    let dump = include_bytes!("../../../releases/set-back-1.rdb.bin");
+    let server = Server::start_with_files(Kind::Ours, &[], &[("dump.rdb", dump)]);
+    assert!((500..=600).contains(&server.client().line("TTL session").int()));
+}

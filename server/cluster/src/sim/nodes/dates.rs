@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use holdfast_engine::time::DateOffset;
 use holdfast_raft::sim::executor::{self, below, sleep_below};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -48,7 +49,7 @@ async fn play(cluster: Arc<Nodes>) {
 
         // An outage must not undo it.
         cluster.ids().into_iter().for_each(|id| cluster.crash(id));
-        futures_util::future::join_all(cluster.ids().into_iter().map(|id| cluster.start(id))).await;
+        join_all(cluster.ids().into_iter().map(|id| cluster.start(id))).await;
         cluster.settle().await;
         sleep(Duration::from_secs(1)).await;
         assert_dates(&cluster, ahead_ms);
@@ -92,5 +93,37 @@ fn one_wrong_clock_changes_nothing_and_neither_does_a_majority_that_keeps_changi
             assert_eq!(cluster.node(1).home().date_offset(), DateOffset::NONE);
         }
         assert_dates(&cluster, 0);
+    });
+}
+
+#[test]
+fn a_step_of_a_few_seconds_is_followed_too() {
+    with_one_and_several(3, |cluster, _| async move {
+        for ahead_ms in [-4000, -2500] {
+            cluster.ids().into_iter().for_each(|id| cluster.set_clock(id, ahead_ms));
+            sleep(Duration::from_secs(45)).await;
+            assert_dates(&cluster, ahead_ms);
+        }
+    });
+}
+
+#[test]
+fn an_outage_that_undoes_a_step_back_ends_no_key() {
+    crate::sim::play_seeds(SEEDS, |seed| {
+        executor::run(seed, async move {
+            let cluster = Nodes::form(3, 1).await;
+            cluster.settle().await;
+            insist(&cluster, &format!("set session x px {TTL_MS}")).await;
+            for ahead_ms in [-HOURS_MS, 0] {
+                cluster.ids().into_iter().for_each(|id| cluster.crash(id));
+                cluster.ids().into_iter().for_each(|id| cluster.set_clock(id, ahead_ms));
+                join_all(cluster.ids().into_iter().map(|id| cluster.start(id))).await;
+                cluster.settle().await;
+                sleep(Duration::from_secs(if ahead_ms == 0 { 1 } else { 60 })).await;
+                assert_dates(&cluster, ahead_ms);
+                let left_ms = numbers(&insist(&cluster, "pttl session").await)[0] as u64;
+                assert!((TTL_MS - 90_000..TTL_MS).contains(&left_ms), "{left_ms}");
+            }
+        });
     });
 }
