@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_blocking::PauseScope;
 use holdfast_cluster::Paused;
@@ -560,24 +560,41 @@ fn save_for_end(node: &Arc<Node>, flags: ShutdownFlags, journal: DeletedJournal)
 
 /// Rewrites the journal of a cache, because only its base tells the next start which keys are hot. A failure loses no data.
 fn keep_uses(node: &Arc<Node>) {
+    /// Docker kills a server 10 s after SIGTERM, and its replicas, locks and backup need an orderly end more.
+    const PATIENCE: Duration = Duration::from_secs(5);
     let is_cache = node.memory_limit().is_some_and(|limit| limit.policy.is_by_use());
     if is_cache && node.persist.journal.is_on() && !node.persist.loading.is_active() {
+        let until = Instant::now() + PATIENCE;
         // A job that is running has older idle times.
         node.persist.cancel(true);
-        wait_for_place(node, Job::Rewrite);
-        node.persist.cancel(false);
-        rewrite_now(node);
+        if has_no_job_by(node, until)
+            && node.persist.begin(Job::Rewrite, node.clock.monotonic_us()).is_ok()
+        {
+            node.persist.cancel(false);
+            let _ = in_background(node, Job::Rewrite, Purpose::Persistence);
+        }
+        if !has_no_job_by(node, until) {
+            tracing::warn!("the rewrite takes too long, so the next start knows fewer hot keys");
+        }
     }
+}
+
+/// Waits for the end of the running job, and returns whether that has come in time.
+fn has_no_job_by(node: &Node, until: Instant) -> bool {
+    while node.persist.report().running.is_some() {
+        if Instant::now() >= until {
+            return false;
+        }
+        std::thread::sleep(STEP);
+    }
+    true
 }
 
 /// Syncs the journal and cancels a running snapshot. Returns whether every change is on disk.
 pub fn at_end(node: &Node) -> bool {
     node.persist.cancel(true);
     node.persist.journal.end();
-    let since = std::time::Instant::now();
-    while node.persist.report().running.is_some() && since.elapsed() < GIVE_UP_PATIENCE {
-        std::thread::sleep(STEP);
-    }
+    has_no_job_by(node, Instant::now() + GIVE_UP_PATIENCE);
     node.persist.journal.failure().is_none()
 }
 

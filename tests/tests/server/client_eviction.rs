@@ -10,7 +10,6 @@ use holdfast_tests::wire::Protocol;
 
 const KEYS: usize = 2_000;
 
-/// Long, so that few invalidations fill a socket.
 fn key(number: usize) -> String {
     format!("{number:01000}")
 }
@@ -52,32 +51,30 @@ fn subscriber(server: &Server, channel: &str) -> Client {
 fn listeners_that_read_nothing_go_and_the_data_and_slow_readers_stay() {
     let check = |mode: &[&str]| {
         let (server, mut client) = start_cache(mode);
+        let mut slow = subscriber(&server, "news");
+        // Short messages are copied for each reader, and long ones are shared.
+        let payloads = [10_000, 100_000].map(|len| "x".repeat(len));
+        for payload in payloads.iter().cycle().take(200) {
+            client.cmd(&["PUBLISH", "news", payload]);
+        }
+        // It is busy for 6 s with what it has read, while further messages come.
+        for _ in 0..30 {
+            std::thread::sleep(Duration::from_millis(200));
+            assert_eq!(client.line("PUBLISH news more").int(), 1, "{mode:?}");
+        }
+        (0..230).for_each(|_| assert_eq!(slow.read().texts()[0], "message"));
+
         let mut tracker = server.client();
         tracker.hello(Protocol::Resp3);
         assert!(tracker.line("CLIENT TRACKING on BCAST").is_ok());
-        let (mut idle, mut slow) = (subscriber(&server, "news"), subscriber(&server, "news"));
-        (0..6).for_each(|_| write_keys(&mut client));
-        // Short messages are copied for each reader, and long ones are shared.
-        let payloads = [10_000, 100_000].map(|len| "x".repeat(len));
-        let mut unread = 0;
-        for (nth, payload) in payloads.iter().cycle().take(200).enumerate() {
-            client.cmd(&["PUBLISH", "news", payload]);
-            unread += 1;
-            if nth % 20 == 0 {
-                slow.read();
-                unread -= 1;
-            }
-        }
-        wait_until("both are closed", || {
-            slow.read();
-            slow.read();
-            unread -= 2;
-            std::thread::sleep(Duration::from_millis(400));
-            figure(&mut client, "evicted_clients") >= 2
+        let key = "k".repeat(400_000);
+        wait_until("the tracking client is closed", || {
+            assert!(client.cmd(&["SET", &key, "v"]).is_ok());
+            std::thread::sleep(Duration::from_millis(20));
+            figure(&mut client, "evicted_clients") == 1
         });
-        (0..unread).for_each(|_| assert_eq!(slow.read().texts()[0], "message"));
+        assert!(tracker.closed_within(TIME_LIMIT));
         assert_eq!(slow.line("PING").texts()[0], "pong");
-        assert!(tracker.closed_within(TIME_LIMIT) && idle.closed_within(TIME_LIMIT));
         assert_eq!(figure(&mut client, "evicted_keys"), 0, "{mode:?}");
         assert!(server.log().contains("does not read its messages"));
     };
@@ -113,4 +110,17 @@ fn maxmemory_clients_closes_the_largest_clients_that_allow_it() {
         assert_eq!(protected.line("EXEC").elements().len(), 20);
         assert!(server.log().contains("'maxmemory-clients'"));
     }
+}
+
+#[test]
+fn maxmemory_clients_spares_a_pool_whose_replies_are_read() {
+    let server = Server::start(Kind::Ours, &["--maxmemory-clients", "4mb"]);
+    let mut client = server.client();
+    assert!(client.cmd(&["SET", "k", &"x".repeat(15_000)]).is_ok());
+    let mut pool: Vec<Client> = (0..100).map(|_| server.client()).collect();
+    for member in &mut pool {
+        member.send_raw(&b"GET k\r\n".repeat(7)).unwrap();
+        (0..7).for_each(|_| assert_eq!(member.read().text().len(), 15_000));
+    }
+    assert_eq!(figure(&mut client, "evicted_clients"), 0);
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::modes::each_mode;
+use holdfast_tests::process::Process;
 use holdfast_tests::server::{self, Kind, Server};
+use holdfast_tests::slow_disk;
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Protocol;
 
@@ -528,6 +530,42 @@ fn hot_keys_survive_a_restart() {
             }
         }
     });
+}
+
+#[test]
+fn a_cache_stops_in_order_although_its_rewrite_does_not_end() {
+    let disk = Process::new("the disk");
+    let environment = slow_disk::environment(disk.dir()).unwrap();
+    let args = ["--appendonly", "yes", "--maxmemory", LIMIT, "--maxmemory-policy", "allkeys-lru"];
+    let mut server = Server::start_in(Kind::Ours, &args, &environment);
+    assert!(server.client().line("SET k v").is_ok());
+    slow_disk::stall_files(disk.dir(), ".rdb");
+    assert_eq!(server.stop(), Some(0));
+    assert!(server.log().contains("the rewrite takes too long"));
+    slow_disk::set_delay(disk.dir(), 0);
+    server.start_again(&args).unwrap();
+    assert_eq!(server.client().line("GET k").text(), "v");
+}
+
+/// Redis reads them in any order, but tools such as redis-replicator do not.
+#[test]
+fn a_dump_has_the_use_of_a_key_between_its_expiry_and_its_type() {
+    const EXPIRE_MS: u8 = 252;
+    const FREQ: u8 = 249;
+    for kind in server::available() {
+        let args = ["--appendonly", "no", "--maxmemory-policy", "allkeys-lfu"];
+        let server = Server::start(kind, &args);
+        let mut c = server.client();
+        c.line("SET small v EX 1000");
+        c.cmd(&["EVAL", "for i = 1, 20000 do redis.call('hset', KEYS[1], i, i) end", "1", "large"]);
+        c.line("EXPIRE large 1000");
+        assert!(c.line("SAVE").is_ok());
+        let dump = std::fs::read(server.dir().join("dump.rdb")).unwrap();
+        for key in [b"\x05small", b"\x05large"] {
+            let at = dump.windows(key.len()).position(|bytes| bytes == key).unwrap();
+            assert_eq!([dump[at - 12], dump[at - 3]], [EXPIRE_MS, FREQ], "{kind:?}");
+        }
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use holdfast_alloc::cow::{BlockImage, CowBytes, Frozen};
 use super::encode::{encode_node, expiry_distance, kind_of};
 use super::record::{
     AUX_FIELD_EXPIRIES, AUX_MEMBER_EXPIRIES, AUX_STREAM, Chunk, Detail, Label, begin_aux,
-    expiring_hash, push_active_times, push_expiries, write_head, write_record,
+    push_active_times, push_expiries, write_head, write_lead, write_record,
 };
 use super::sink::Streaming;
 use super::spool::Spool;
@@ -35,9 +35,9 @@ enum Content {
     /// A string, a lock, or a collection in one allocation.
     Whole(Record),
     Collection {
-        head: Spool,
-        /// For a hash with expiring fields: the head that it has in a dump.
-        dump_head: Option<Spool>,
+        lead: Spool,
+        kind: u8,
+        key: Box<[u8]>,
         elements: Box<Elements>,
     },
 }
@@ -54,9 +54,13 @@ impl Image {
     pub(crate) fn of(record: &Record, offset: DateOffset) -> Self {
         let content = Frozen::new(|| match Elements::of(record, offset).map(Box::new) {
             Some(elements) => {
-                let head = |kind| Spool::of(offset, |out| write_head(record, kind, out));
-                let dump_head = expiring_hash(record).map(|_| head(kind::HASH_METADATA));
-                Content::Collection { head: head(kind_of(record)), dump_head, elements }
+                let lead = Spool::of(offset, |out| write_lead(record, out));
+                Content::Collection {
+                    lead,
+                    kind: kind_of(record),
+                    key: record.key().into(),
+                    elements,
+                }
             }
             None => Content::Whole(record.copy_under(record.key())),
         });
@@ -65,20 +69,23 @@ impl Image {
 
     /// Gives `put` the bytes of `chunk`, with this record as its last key.
     pub(crate) fn stream(self, chunk: &mut Chunk, put: &mut dyn FnMut(&[u8])) {
-        chunk.count(self.label, self.access);
-        let detail = chunk.detail();
+        chunk.count(self.label);
+        let (detail, used) = (chunk.detail(), chunk.saved_use(self.access));
+        let has_expiries = matches!(self.label, Label::ExpiringHash { .. });
         chunk.stream(put, |out| {
             self.content.consume(|content| match content {
-                Content::Whole(record) => write_record(&record, detail, out),
-                Content::Collection { dump_head: Some(head), elements, .. }
-                    if detail == Detail::Dump =>
+                Content::Whole(record) => write_record(&record, detail, used, out),
+                Content::Collection { lead, key, elements, .. }
+                    if has_expiries && detail == Detail::Dump =>
                 {
-                    head.write(out);
+                    lead.write(out);
+                    write_head(used, kind::HASH_METADATA, &key, out);
                     elements.write_with_expiries(out);
                 }
-                Content::Collection { head, elements, .. } => {
+                Content::Collection { lead, kind, key, elements } => {
                     elements.write_extras(out);
-                    head.write(out);
+                    lead.write(out);
+                    write_head(used, kind, &key, out);
                     elements.write(out);
                 }
             });
@@ -120,7 +127,7 @@ impl Elements {
     /// Writes a hash with expiring fields as Redis 7.4 does.
     fn write_with_expiries(self, out: &mut Streaming<'_>) {
         let Self::Hash { pairs, mut expiries } = self else {
-            unreachable!("Invariant: only a hash has a head for dumps")
+            unreachable!("Invariant: only a hash has expiring fields")
         };
         let earliest = expiries.iter().map(|(_, at)| *at).min().unwrap_or(UnixMillis(0));
         expiries.sort_unstable();

@@ -1,6 +1,6 @@
 //! A key with its value and expiry in RDB's format, and the extra data that Holdfast adds.
 //!
-//! Format: `[EXPIRETIME_MS, i64 LE]? [type] [key] [value]`. AUX fields, which Redis skips, contain
+//! Format: `[EXPIRETIME_MS, i64 LE]? [IDLE or FREQ]? [type] [key] [value]`. AUX fields, which Redis skips, contain
 //! what RDB cannot express. One before a run of keys has their forms and, for replicas, their
 //! versions. One before a hash has the expiries of its fields.
 
@@ -177,12 +177,17 @@ impl Chunk {
 
     /// Adds a key.
     pub fn push(&mut self, record: &Record) {
-        self.count(Label::of(record), record.access());
-        write_record(record, self.detail, &mut self.keys);
+        self.count(Label::of(record));
+        write_record(record, self.detail, self.saved_use(record.access()), &mut self.keys);
     }
 
-    /// Adds the next key to the run's AUX field, and writes its use.
-    pub(super) fn count(&mut self, label: Label, access: u32) {
+    /// What this run says about the use of a key with this access value.
+    pub(super) fn saved_use(&self, access: u32) -> Option<SavedUse> {
+        self.uses.map(|uses| uses.saved(access))
+    }
+
+    /// Adds a key to the run's AUX field.
+    pub(super) fn count(&mut self, label: Label) {
         let (form, version) = match label {
             Label::Lock => return self.locks += 1,
             Label::Value { form, version } => (form, version),
@@ -195,14 +200,6 @@ impl Chunk {
         self.forms.push(form as u8);
         if self.detail == Detail::Replica {
             self.versions.extend_from_slice(&version.to_le_bytes()[..VERSION_LEN]);
-        }
-        match self.uses.map(|uses| uses.saved(access)) {
-            Some(SavedUse::Idle(seconds)) => {
-                self.keys.byte(opcode::IDLE);
-                self.keys.len(seconds);
-            }
-            Some(SavedUse::Frequency(counter)) => self.keys.raw(&[opcode::FREQ, counter]),
-            None => {}
         }
     }
 
@@ -269,8 +266,13 @@ pub(super) fn expiring_hash(record: &Record) -> Option<(&Hash, UnixMillis)> {
     Some((hash, hash.expiries()?.first()?))
 }
 
-/// Writes a key with its value, its expiry and the AUX fields that precede it.
-pub(super) fn write_record(record: &Record, detail: Detail, out: &mut Sink<impl Drain>) {
+/// Writes a key with its value, its expiry, its use and the AUX fields that precede it.
+pub(super) fn write_record(
+    record: &Record,
+    detail: Detail,
+    used: Option<SavedUse>,
+    out: &mut Sink<impl Drain>,
+) {
     if let Some(lock) = lock_of(record) {
         let mut told = record.version().to_le_bytes().to_vec();
         told.extend_from_slice(&(record.key().len() as u32).to_le_bytes());
@@ -289,11 +291,13 @@ pub(super) fn write_record(record: &Record, detail: Detail, out: &mut Sink<impl 
     if detail == Detail::Dump
         && let Some((hash, earliest)) = expiring_hash(record)
     {
-        write_head(record, kind::HASH_METADATA, out);
+        write_lead(record, out);
+        write_head(used, kind::HASH_METADATA, record.key(), out);
         return encode_hash_with_expiries(hash, earliest, out);
     }
     push_extras(record, NotDue::Included, out);
-    write_head(record, kind_of(record), out);
+    write_lead(record, out);
+    write_head(used, kind_of(record), record.key(), out);
     encode(record, out);
 }
 
@@ -303,8 +307,8 @@ pub(super) fn push_active_times(stream: &Stream, out: &mut Sink<impl Drain>) {
     }
 }
 
-/// Writes what stands between the extras of a value and the value itself.
-pub(super) fn write_head(record: &Record, kind: u8, out: &mut Sink<impl Drain>) {
+/// Writes what stands between the extras of a value and its head.
+pub(super) fn write_lead(record: &Record, out: &mut Sink<impl Drain>) {
     if let Some((_, rule)) = feed_of(record) {
         push_aux(AUX_FEED, &rule.encode(), out);
     }
@@ -312,8 +316,20 @@ pub(super) fn write_head(record: &Record, kind: u8, out: &mut Sink<impl Drain>) 
         out.byte(opcode::EXPIRE_MS);
         out.time(at);
     }
+}
+
+/// Writes what stands right before a value. Some tools accept a use only here, where Redis puts it.
+pub(super) fn write_head(used: Option<SavedUse>, kind: u8, key: &[u8], out: &mut Sink<impl Drain>) {
+    match used {
+        Some(SavedUse::Idle(seconds)) => {
+            out.byte(opcode::IDLE);
+            out.len(seconds);
+        }
+        Some(SavedUse::Frequency(counter)) => out.raw(&[opcode::FREQ, counter]),
+        None => {}
+    }
     out.byte(kind);
-    out.string(record.key());
+    out.string(key);
 }
 
 /// Whether the delayed messages of a stream are written.

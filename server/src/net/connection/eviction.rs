@@ -12,15 +12,16 @@ use crate::observe::Counter;
 use crate::session::Client;
 use crate::session::outbox::BACKLOG_LEN_MIN;
 
-/// A listener that takes no byte for this long has stopped reading. Its messages cost no key meanwhile.
-const STALL_TIME: Duration = Duration::from_secs(5);
-/// The same once the unread messages of all clients are about to cost keys.
-const URGENT_STALL_TIME: Duration = Duration::from_secs(1);
+/// With more unread messages than this, they are about to cost keys. No listener is closed before, because one that works
+/// through what it has read looks like one that has stopped.
+const HARMLESS_BYTES_MAX: u64 = MESSAGES_BYTES_MAX / 2;
+/// From then on, a listener that has taken no byte for this long counts as stopped.
+const STALL_TIME: Duration = Duration::from_secs(1);
 /// How often the system is asked how far a listener has read.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Connection {
-    /// Ends the connection of a listener that has stopped reading, if the data and the unread messages exceed `maxmemory`.
+    /// Ends the connection of a listener that has stopped reading, if the unread messages are about to cost keys.
     pub(super) fn check_listener(&mut self) -> Result<(), End> {
         let client = &self.session.client;
         if self.output.len() <= BACKLOG_LEN_MIN || !self.session.is_listener() {
@@ -40,8 +41,8 @@ impl Connection {
         let since = stall.map_or(now, |stall| stall.since);
         self.stall = Some(Box::new(Stall { progress, since, looked: now }));
         let messages = Buffer::Messages.bytes();
-        let time = if messages > MESSAGES_BYTES_MAX / 2 { URGENT_STALL_TIME } else { STALL_TIME };
-        if now < since + time
+        if now < since + STALL_TIME
+            || messages <= HARMLESS_BYTES_MAX
             || holdfast_alloc::counted_memory() + messages <= limit.bytes
             || client.shown.no_evict.load(Relaxed)
         {

@@ -274,7 +274,9 @@ impl Connection {
     pub(super) fn check_output_limit(&mut self) -> Result<(), End> {
         let len = self.output.len() + self.held_len;
         self.session.client.shown.output_len.store(len, Relaxed);
-        self.session.client.shown.output_free.store(self.output.spare_len(), Relaxed);
+        // The empty buffers of a pool of idle connections must not fill `maxmemory-clients`.
+        let spare_len = if len == 0 { 0 } else { self.output.spare_len() };
+        self.session.client.shown.output_free.store(spare_len, Relaxed);
         limit_clients(&self.node, &self.session.client);
         if len == 0 {
             self.over_soft_limit = None;
