@@ -51,6 +51,8 @@ mod tests {
         portable::drop_cached_pages(&file);
         portable::overwrite_in_place(&file);
         assert!(!portable::is_open_only_here(&file) && portable::clear_file(&file, 0..1).is_err());
+        let here = std::path::Path::new(".");
+        assert!(!portable::is_open_for_writing(here) && portable::programs_in(here).is_empty());
     }
 
     #[test]
