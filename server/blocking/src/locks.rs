@@ -214,8 +214,25 @@ impl LockQueues {
         self.count.fetch_sub(left, SeqCst);
     }
 
+    /// Number of waits that have ended without the lock. A client that waits in slices asks again at once,
+    /// so a wait counts only when its owner has stayed away for a few seconds.
+    #[must_use]
+    pub fn given_up(&self) -> u64 {
+        let mut inner = self.inner();
+        inner.polls.sweep(self.now_us());
+        inner.polls.given_up
+    }
+
+    /// Counts the wait of an owner that has got the lock between two of its slices, and so without a queue.
+    pub fn note_grant(&self, db: DbIndex, key: &[u8], owner: &[u8]) {
+        if let Some(timeouts) = self.take_timeouts(&(db, key.to_vec()), owner) {
+            self.count_served(timeouts.first_wait_us);
+        }
+    }
+
     /// Counts a client that has got its lock.
-    pub(crate) fn count_served(&self, waited_us: u64) {
+    pub(crate) fn count_served(&self, began_us: i64) {
+        let waited_us = self.now_us().abs_diff(began_us);
         self.served.fetch_add(1, Relaxed);
         self.waited_us.fetch_add(waited_us, Relaxed);
         self.waits.note(Duration::from_micros(waited_us));

@@ -34,7 +34,7 @@ impl Attempts {
 /// The waits of one owner for a lock, which have ended without it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timeouts {
-    first_wait_us: i64,
+    pub(crate) first_wait_us: i64,
     last_us: i64,
     count: u32,
 }
@@ -66,6 +66,8 @@ pub(crate) struct Polls {
     attempts: BTreeMap<Key, Attempts>,
     /// By lock and owner.
     timeouts: BTreeMap<(Key, Vec<u8>), Timeouts>,
+    /// Number of waits that have ended without the lock, and that their owners have not resumed.
+    pub(crate) given_up: u64,
 }
 
 impl Polls {
@@ -122,6 +124,8 @@ impl Polls {
     pub(crate) fn note_timeouts(&mut self, key: Key, owner: Vec<u8>, timeouts: Timeouts) {
         if self.timeouts.len() < REMEMBERED_MAX {
             self.timeouts.insert((key, owner), timeouts);
+        } else {
+            self.given_up += 1;
         }
     }
 
@@ -134,14 +138,18 @@ impl Polls {
         if self.timeouts.is_empty() {
             return None;
         }
-        self.timeouts
-            .remove(&(key.clone(), owner.to_vec()))
-            .filter(|timeouts| !timeouts.is_over(now_us))
+        let timeouts = self.timeouts.remove(&(key.clone(), owner.to_vec()))?;
+        if timeouts.is_over(now_us) {
+            self.given_up += 1;
+            return None;
+        }
+        Some(timeouts)
     }
 
     /// Forgets the clients that have given up.
     pub(crate) fn sweep(&mut self, now_us: i64) {
         self.attempts.retain(|_, attempts| !attempts.is_over(now_us));
-        self.timeouts.retain(|_, timeouts| !timeouts.is_over(now_us));
+        let over = self.timeouts.extract_if(.., |_, timeouts| timeouts.is_over(now_us));
+        self.given_up += over.count() as u64;
     }
 }

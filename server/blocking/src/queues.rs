@@ -27,7 +27,7 @@ use holdfast_engine::record::Record;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, Interval, sleep, timeout};
+use tokio::time::{Interval, sleep, timeout};
 
 use crate::awaited::{Awaited, AwaitedKeys};
 use crate::elsewhere::Elsewhere;
@@ -61,7 +61,8 @@ struct Entry {
     keys: Vec<Key>,
     lane: Lane,
     rank: Rank,
-    arrived: Instant,
+    /// When its client began to wait, which for a lock may be before this command.
+    began_us: i64,
     claim: Option<Claim>,
     reply: oneshot::Sender<Served>,
 }
@@ -261,15 +262,15 @@ impl Queues {
         waiter.notify(Progress::Queued);
 
         let (mut state, (sender, reply)) = (self.state.lock(), oneshot::channel());
-        let (rank, is_reader) =
-            (self.enqueue(&mut state, &keys, &lane, &waiter), lane == Lane::Readers);
+        let (rank, began_us) = self.enqueue(&mut state, &keys, &lane, &waiter);
+        let is_reader = lane == Lane::Readers;
         let waiter = Arc::new(waiter);
         let entry = Entry {
             waiter: Arc::clone(&waiter),
             keys: keys.clone(),
             lane,
             rank,
-            arrived: Instant::now(),
+            began_us,
             claim: None,
             reply: sender,
         };
@@ -291,15 +292,24 @@ impl Queues {
     }
 
     /// Adds a waiter at the end of the lines of its keys. Those for a lock are ordered by the time that they have waited.
-    fn enqueue(&self, state: &mut State, keys: &[Key], lane: &Lane, waiter: &Waiter) -> Rank {
+    /// Also returns [`Entry::began_us`].
+    fn enqueue(
+        &self,
+        state: &mut State,
+        keys: &[Key],
+        lane: &Lane,
+        waiter: &Waiter,
+    ) -> (Rank, i64) {
         state.arrivals += 1;
         let (arrival, mut since_us) = (state.arrivals, self.locks.now_us());
+        let mut began_us = since_us;
         if *lane == Lane::Lock
             && let Some(patience) = patience(&waiter.command.arg_slices())
         {
             let age_us = i64::try_from(patience.age_ms.saturating_mul(1000)).unwrap_or(i64::MAX);
             since_us = since_us.saturating_sub(age_us);
             let timeouts = self.locks.take_timeouts(&keys[0], patience.owner);
+            began_us = timeouts.map_or(since_us, |earlier| earlier.first_wait_us.min(since_us));
             since_us =
                 since_us.min(timeouts.and_then(Timeouts::waiting_since_us).unwrap_or(since_us));
             let (owner, delegation) = (patience.owner.to_vec(), waiter.delegation().cloned());
@@ -315,7 +325,7 @@ impl Queues {
         }
         let rank = Rank { since_us, arrival };
         keys.iter().for_each(|key| state.by_key.entry(key.clone()).or_default().join(lane, rank));
-        rank
+        (rank, began_us)
     }
 
     /// Takes a waiter out of the lines of its keys.
@@ -368,7 +378,7 @@ impl Queues {
         let Some(entry) = self.remove(state, arrival) else { return };
         let command = &entry.waiter.command;
         if command.is_lock() && !reply.is_error() {
-            self.locks.count_served(entry.arrived.elapsed().as_micros() as u64);
+            self.locks.count_served(entry.began_us);
         }
         entry.waiter.notify(Progress::Served { command, took_us });
         let _ = entry.reply.send(Served { reply, took_us: took_us.unwrap_or(0) });

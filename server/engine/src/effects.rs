@@ -102,6 +102,8 @@ pub struct KeyEvent {
     pub key: Blob,
     /// Whether the key's content has changed.
     pub change: Change,
+    /// The owner and the token, for the event of a lock. In a box, because most events have none.
+    pub holder: Option<Box<(Blob, u64)>>,
 }
 
 /// A keyspace event as change feeds get it.
@@ -301,7 +303,7 @@ impl Effects {
         }
     }
 
-    /// Records an event of a lock. Change feeds also get the holder that it is about.
+    /// Records an event of a lock, with the holder that it is about.
     #[inline]
     pub fn lock_event(
         &mut self,
@@ -315,6 +317,11 @@ impl Effects {
             && let Some(change) = self.key_changes.last_mut()
         {
             change.holder = Some((Blob::copy_from(owner), token));
+        }
+        if self.published.intersects(EventClass::LOCK)
+            && let Some(Notice::Event(event)) = self.notices.last_mut()
+        {
+            event.holder = Some(Box::new((Blob::copy_from(owner), token)));
         }
     }
 
@@ -360,7 +367,14 @@ impl Effects {
             self.key_changes.push(KeyChange { class, name, db, key: key.clone(), holder: None });
         }
         if self.published.intersects(class) {
-            self.notices.push(Notice::Event(KeyEvent { class, name, db, key, change }));
+            self.notices.push(Notice::Event(KeyEvent {
+                class,
+                name,
+                db,
+                key,
+                change,
+                holder: None,
+            }));
         }
     }
 

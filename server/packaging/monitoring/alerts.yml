@@ -186,8 +186,8 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} locks on {{ $labels.instance }} expired in 5 minutes"
           description: >-
-            Their holders neither released nor renewed them. A holder that is still at work needs a longer
-            lease, or must renew it in time.
+            Their holders came too late to renew or release them, and so have worked without the lock. They need
+            a longer lease, or must renew it in time.
 
       - alert: HoldfastLockQuarantine
         expr: holdfast_lock_quarantine_left_seconds > 0

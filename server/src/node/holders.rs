@@ -4,6 +4,7 @@
 //! node. The leader of a cluster also asks the other members for theirs, because LOCK.INFO runs
 //! there. Invariant: it is asked under a shard's lock and takes no lock but its own.
 
+use std::collections::HashSet;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,6 +17,7 @@ use holdfast_cluster::protocol::held_lock::HeldLock;
 use holdfast_engine::host::LockHolder;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::lock::Mode;
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use crate::session::Client;
@@ -28,6 +30,9 @@ const SPARE_MAX: usize = 1024;
 const LOCKS_MAX: usize = 200;
 /// The same on a server with an admin port, whose console shows the clients.
 const SHOWN_MAX: usize = 50_000;
+
+/// At least this many holds are remembered after they have expired, and at most twice as many.
+const EXPIRED_MIN: usize = 4096;
 
 /// One answer to another member lists at most this many locks. The next answer has the rest.
 const NEWS_MAX: usize = 2000;
@@ -51,6 +56,25 @@ struct Hold {
     number: u64,
     /// Whether the lock may have further holders.
     is_shared: bool,
+    /// Whether its owner has found it gone, before the event of its end has arrived.
+    is_missed: bool,
+}
+
+impl Hold {
+    /// Whether a client of this node has it for the owner with this hash.
+    fn is_of(&self, owner: u64) -> bool {
+        matches!(self.by, By::Here(_, known) if known == owner)
+    }
+}
+
+/// An exclusive hold of a client of this node that has ended.
+#[derive(Debug)]
+pub struct Ended {
+    /// When it began.
+    pub since: UnixMillis,
+    is_missed: bool,
+    /// A hash of the lock and the owner.
+    id: u64,
 }
 
 /// The clients that hold locks.
@@ -63,6 +87,8 @@ pub struct Holders {
     by_lock: DashMap<Key, SmallVec<Hold, 1>, RandomState>,
     /// The number of locks. The map would have to count them.
     len: AtomicUsize,
+    /// The [`Ended::id`]s of expired holds that nobody has missed yet: the newer ones, and the older ones.
+    expired: Mutex<[HashSet<u64, RandomState>; 2]>,
 }
 
 impl Holders {
@@ -71,7 +97,7 @@ impl Holders {
     pub fn new(are_shown: bool) -> Self {
         let max = if are_shown { SHOWN_MAX } else { LOCKS_MAX };
         let (number, len) = (AtomicU64::new(0), AtomicUsize::new(0));
-        Self { number, max, by_lock: DashMap::default(), len }
+        Self { number, max, by_lock: DashMap::default(), len, expired: Mutex::default() }
     }
 
     /// Remembers that a client was granted a lock in this mode at `now`. A repeated grant of the
@@ -91,9 +117,8 @@ impl Holders {
     /// Remembers that FENCE has given the hold of `owner` another token.
     pub fn note_fence(&self, db: DbIndex, key: &[u8], owner: &[u8], token: u64) {
         let owner = self.by_lock.hasher().hash_one(owner);
-        let is_owners = |hold: &&mut Hold| matches!(hold.by, By::Here(_, known) if known == owner);
         if let Some(mut holds) = self.by_lock.get_mut(&(db, key.into()))
-            && let Some(hold) = holds.iter_mut().rfind(is_owners)
+            && let Some(hold) = holds.iter_mut().rfind(|hold| hold.is_of(owner))
         {
             hold.token = token;
             hold.number = self.number.fetch_add(1, Relaxed) + 1;
@@ -165,11 +190,15 @@ impl Holders {
             return;
         }
         if !is_shared {
+            // At a follower, a waiter's grant overtakes the event that ends the hold before it.
+            let awaits_event = |hold: &Hold| self.max == SHOWN_MAX && !hold.is_shared;
+            let previous = holds.pop().filter(awaits_event);
             holds.clear();
+            holds.extend(previous);
         } else if holds.len() >= HOLDERS_MAX {
             holds.remove(0);
         }
-        holds.push(Hold { token, since, by, number, is_shared });
+        holds.push(Hold { token, since, by, number, is_shared, is_missed: false });
     }
 
     /// The client that was granted a lock under this token, if it is known.
@@ -184,17 +213,46 @@ impl Holders {
         })
     }
 
-    /// Forgets the only holder of a lock, whose hold has ended. Returns its client, if it is one of
-    /// this node's, and since when it had the lock. If a lock has several holders, nothing says whose
-    /// hold has ended.
-    pub fn end(&self, db: DbIndex, key: &[u8]) -> Option<(Arc<Client>, UnixMillis)> {
-        let place: Key = (db, key.into());
-        let (_, mut holds) = self.by_lock.remove_if(&place, |_, holds| holds.len() == 1)?;
-        self.len.fetch_sub(1, Relaxed);
-        match holds.pop()? {
-            Hold { by: By::Here(client, _), since, .. } => Some((client, since)),
-            _ => None,
+    /// Forgets the hold with this token. Returns it, if it was an exclusive one of this node's clients.
+    pub fn end(&self, db: DbIndex, key: &[u8], token: u64) -> Option<Ended> {
+        let Entry::Occupied(mut entry) = self.by_lock.entry((db, key.into())) else { return None };
+        let at = entry.get().iter().position(|hold| hold.token == token)?;
+        let Hold { by, since, is_shared, is_missed, .. } = entry.get_mut().remove(at);
+        if entry.get().is_empty() {
+            entry.remove();
+            self.len.fetch_sub(1, Relaxed);
         }
+        let By::Here(_, owner) = by else { return None };
+        let id = self.by_lock.hasher().hash_one((db, key, owner));
+        (!is_shared).then_some(Ended { since, is_missed, id })
+    }
+
+    /// Notes that a hold has ended by expiry. Returns whether its owner has already missed it.
+    ///
+    /// An expiry alone shows no fault: a client that wants a shortest hold lets its lock expire.
+    pub fn note_expiry(&self, ended: &Ended) -> bool {
+        if !ended.is_missed {
+            let [newer, older] = &mut *self.expired.lock();
+            if newer.len() >= EXPIRED_MIN {
+                *older = std::mem::take(newer);
+            }
+            newer.insert(ended.id);
+        }
+        ended.is_missed
+    }
+
+    /// Notes that `owner` wanted to renew or release a lock that it does not hold. Returns whether its
+    /// hold is known to have expired, but only once.
+    pub fn note_miss(&self, db: DbIndex, key: &[u8], owner: &[u8]) -> bool {
+        let owner = self.by_lock.hasher().hash_one(owner);
+        if let Some(mut holds) = self.by_lock.get_mut(&(db, key.into()))
+            && let Some(hold) = holds.iter_mut().rfind(|hold| hold.is_of(owner))
+        {
+            hold.is_missed = true;
+            return false;
+        }
+        let id = self.by_lock.hasher().hash_one((db, key, owner));
+        self.expired.lock().iter_mut().any(|ids| ids.remove(&id))
     }
 
     /// Forgets locks that do not exist any more, once there may be many. `held` is the number of
@@ -237,8 +295,8 @@ mod tests {
         assert!(holders.find(db, key, 1).is_some() && holders.find(db, key, 2).is_some());
         holders.note((db, key), (3, Mode::Exclusive), &client(1), b"me", UnixMillis(400));
         assert!(holders.find(db, key, 2).is_none() && holders.find(DbIndex(1), key, 3).is_none());
-        let ended = holders.end(db, key).map(|(client, since)| (client.id, since));
-        assert_eq!(ended, Some((1, UnixMillis(400))));
+        assert!(holders.end(db, key, 2).is_none(), "the late end of an earlier hold");
+        assert_eq!(holders.end(db, key, 3).map(|ended| ended.since), Some(UnixMillis(400)));
         assert!(holders.find(db, key, 3).is_none());
     }
 
@@ -256,7 +314,7 @@ mod tests {
         assert_eq!((found.addr.as_str(), found.since), ("10.0.0.1:1", UnixMillis(100)));
         // Its own client got the lock after that of the other member.
         assert!(there.find(db, b"b", 3).is_some() && there.find(db, b"b", 2).is_none());
-        assert!(there.end(db, b"a").is_none() && there.find(db, b"a", 1).is_none());
+        assert!(there.end(db, b"a", 1).is_none() && there.find(db, b"a", 1).is_none());
         // Readers on two members do not replace each other.
         let reader = |token| {
             let readers = Holders::new(true);
@@ -302,7 +360,7 @@ mod tests {
         }
         assert_eq!(holders.by_lock.len(), SHOWN_MAX);
         // When one ends, there is room for another.
-        assert!(holders.end(DbIndex(0), &7_u64.to_le_bytes()).is_some());
+        assert!(holders.end(DbIndex(0), &7_u64.to_le_bytes(), 7).is_some());
         holders.note((DbIndex(0), b"k"), (1, Mode::Exclusive), &client, b"me", now);
         assert!(holders.find(DbIndex(0), b"k", 1).is_some());
     }

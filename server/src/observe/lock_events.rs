@@ -39,7 +39,7 @@ pub struct LockEvents {
     ring: Mutex<Ring>,
     /// How long exclusive locks were held by clients of this node.
     pub held: Durations,
-    /// Number of these locks that expired while their client was still connected.
+    /// Number of these locks that expired before their client came to renew or release them.
     pub lost: AtomicU64,
 }
 

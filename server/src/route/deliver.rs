@@ -9,7 +9,7 @@ use holdfast_blocking::{Attempt, BlockingCommand, Key, Served};
 use holdfast_cluster::host::Changes;
 use holdfast_cluster::protocol::message::Publication;
 use holdfast_commands::lock::acquire::ACQUIRE;
-use holdfast_commands::lock::hold::RENEW;
+use holdfast_commands::lock::hold::{RELEASE, RENEW};
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::context::Touch;
@@ -251,12 +251,13 @@ fn note_lock_event(node: &Node, event: &KeyEvent) {
         &event.key,
         event.name,
     );
-    if event.name != "lock.granted"
-        && let Some((client, since)) = node.holders.end(event.db, &event.key)
-    {
-        let held_ms = u64::try_from(node.now().ms_since(since)).unwrap_or(0);
+    let Some((owner, token)) = event.holder.as_deref() else { return };
+    if event.name == "lock.granted" {
+        node.replica.blocked.locks().note_grant(event.db, &event.key, owner);
+    } else if let Some(ended) = node.holders.end(event.db, &event.key, *token) {
+        let held_ms = u64::try_from(node.now().ms_since(ended.since)).unwrap_or(0);
         events.held.note(Duration::from_millis(held_ms));
-        if event.name == "lock.expired" && node.clients.get(client.id).is_some() {
+        if event.name == "lock.expired" && node.holders.note_expiry(&ended) {
             events.lost.fetch_add(1, Relaxed);
         }
     }
@@ -276,6 +277,7 @@ pub fn note_uncovered_pop(node: &Node, row: &Command, db: DbIndex, reply: &Reply
 }
 
 /// Remembers which client got a lock, if `reply` says that the command has granted or fenced one.
+/// Counts a lock as lost if its holder finds that it has expired.
 #[inline]
 pub fn note_grant(
     node: &Node,
@@ -290,7 +292,16 @@ pub fn note_grant(
         Reply::Integer(token) if args.len() == 6 && row.is(&RENEW) => {
             node.holders.note_fence(db, args[1], args[2], token.unsigned_abs());
         }
+        Reply::Nil | Reply::Integer(0) if row.is(&RENEW) || row.is(&RELEASE) => {
+            note_miss(node, db, args);
+        }
         _ => {}
+    }
+}
+
+fn note_miss(node: &Node, db: DbIndex, args: Args<'_>) {
+    if node.settings.admin_port() != 0 && node.holders.note_miss(db, args[1], args[2]) {
+        node.observe.lock_events.lost.fetch_add(1, Relaxed);
     }
 }
 

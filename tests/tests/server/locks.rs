@@ -1,6 +1,8 @@
 //! Native locks under load, from many connections at once.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+mod shown;
+
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};

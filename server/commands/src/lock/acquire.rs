@@ -237,6 +237,9 @@ fn acquire(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     match standing {
         Standing::Closed(until) => {
             note_poll(LockPoll::Taken);
+            if wish.block.is_none() && !view.host().is_replica() {
+                locks::count(&view.locks().counts.refused, 1);
+            }
             Ok(wish.contended(until, effects))
         }
         Standing::Held(token) => again(view, &wish, &term, token, effects),

@@ -13,7 +13,7 @@ use holdfast_engine::value::lock::{Holder, Lock, Mode};
 use super::{find, lock_in};
 use crate::keys::browse::{matches, parse_cursor};
 
-/// Number of keys that LOCK.LIST visits if COUNT is not given.
+/// Number of locks that LOCK.LIST visits if COUNT is not given.
 const LIST_COUNT: usize = 10;
 
 type Fields = Vec<(Reply, Reply)>;
@@ -99,9 +99,9 @@ fn info(view: &View<'_>, args: Args<'_>) -> CommandResult {
 }
 
 /// `LOCK.LIST cursor [MATCH pattern] [COUNT count]`: the next cursor, 0 at the end, and some locks,
-/// each with its key and the fields of LOCK.INFO. O(1) per call, O(N) for a whole iteration.
+/// each with its key and the fields of LOCK.INFO. O(1) per call, O(N) in the locks for a whole iteration.
 ///
-/// COUNT is the number of keys to visit, of any type, as with SCAN … TYPE. Locks whose keys the
+/// COUNT is the number of locks to visit, before MATCH is applied. Locks whose keys the
 /// user may not read are left out.
 fn list(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let cursor = parse_cursor(args[1])?;
@@ -121,7 +121,7 @@ fn list(view: &View<'_>, args: Args<'_>) -> CommandResult {
         }
     }
     let mut found = Vec::new();
-    let next = view.scan(cursor, count, |record| {
+    let next = view.scan_locks(cursor, count, |record| {
         let key = record.key();
         if pattern.as_ref().is_none_or(|pattern| matches(pattern, key))
             && let Ok((lock, ends_at)) = lock_in(record)
@@ -154,7 +154,7 @@ pub const ROWS: &[Command] = &[
         .flags(Flags::UNORDERED.with(Flags::LEADER).with(Flags::FILTERS_KEYS))
         .doc(
             "holdfast 0.1",
-            "O(1) for every call. O(N) for a complete iteration, N being the number of keys.",
+            "O(1) for every call. O(N) for a complete iteration, N being the number of locks.",
             "cursor [MATCH pattern] [COUNT count]",
             "Iterates over the locks of the database.",
         )

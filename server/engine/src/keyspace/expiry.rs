@@ -64,6 +64,7 @@ impl Keyspace {
                     });
                     if let Some((record, _)) = expired {
                         inner.fields.set(hash, None);
+                        inner.locks.remove(hash);
                         self.tell_expired(db_index, &record);
                         drop_expired(self, record, db_index, effects);
                     }

@@ -86,6 +86,8 @@ pub struct LockCounts {
     pub expired: AtomicU64,
     /// Locks removed by DEL.
     pub broken: AtomicU64,
+    /// Requests without BLOCK that found the lock taken.
+    pub refused: AtomicU64,
 }
 
 /// The token counter, the leases and the statistics.

@@ -6,6 +6,7 @@
 //! the shard has an index of its hashes in scan order, so that a call costs only what it returns.
 //! Inserts update the index.
 
+use super::capture::each_of_hash;
 use super::databases::Keyspace;
 use super::scan_index::{SCAN_CURSOR_BITS, ScanCursor, ScanIndex};
 use super::side::Side;
@@ -16,6 +17,16 @@ use crate::time::UnixMillis;
 
 /// A shard with fewer keys has no index: its hashes are sorted again at every call.
 const INDEX_FROM: usize = 64;
+
+/// Visits some records of a shard from a cursor on. Returns the next position; `None` at the shard's end.
+type ShardStep = fn(
+    &Keyspace,
+    &Table,
+    &Side,
+    (ScanCursor, usize),
+    UnixMillis,
+    &mut dyn FnMut(&Record),
+) -> Option<u64>;
 
 impl View<'_> {
     /// Visits the live keys of the current database from `cursor` on and returns the next cursor; 0
@@ -28,6 +39,29 @@ impl View<'_> {
         &self,
         cursor: ScanCursor,
         count: usize,
+        found: impl FnMut(&Record),
+    ) -> Result<ScanCursor, CommandError> {
+        self.scan_with(scan_shard, cursor, count, found)
+    }
+
+    /// As [`Self::scan`], but visits and counts only locks.
+    ///
+    /// # Errors
+    /// `BUSY …` if a script holds a shard for too long.
+    pub fn scan_locks(
+        &self,
+        cursor: ScanCursor,
+        count: usize,
+        found: impl FnMut(&Record),
+    ) -> Result<ScanCursor, CommandError> {
+        self.scan_with(scan_shard_locks, cursor, count, found)
+    }
+
+    fn scan_with(
+        &self,
+        step: ShardStep,
+        cursor: ScanCursor,
+        count: usize,
         mut found: impl FnMut(&Record),
     ) -> Result<ScanCursor, CommandError> {
         let mut cursor = ScanCursor(cursor.0 & ((1 << SCAN_CURSOR_BITS) - 1));
@@ -36,7 +70,7 @@ impl View<'_> {
         loop {
             let shard = cursor.shard();
             let next = self.with_shard(shard as u16, |keyspace, table, side| {
-                scan_shard(keyspace, table, side, (cursor, left), now, &mut |record| {
+                step(keyspace, table, side, (cursor, left), now, &mut |record| {
                     left = left.saturating_sub(1);
                     if self.shows(record) {
                         found(record);
@@ -52,6 +86,21 @@ impl View<'_> {
             }
         }
     }
+}
+
+fn scan_shard_locks(
+    keyspace: &Keyspace,
+    table: &Table,
+    side: &Side,
+    (cursor, count): (ScanCursor, usize),
+    _: UnixMillis,
+    found: &mut dyn FnMut(&Record),
+) -> Option<u64> {
+    let (hashes, next) = side.inner().locks.step(cursor, count);
+    for hash in hashes {
+        each_of_hash(&|key| keyspace.hash(key), table, hash, &mut *found);
+    }
+    next
 }
 
 fn scan_shard(

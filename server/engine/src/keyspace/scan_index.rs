@@ -1,11 +1,16 @@
 //! The order in which SCAN visits the keys of a shard.
 
+use std::collections::BTreeSet;
+
 use super::place::{SHARD_BITS, SHARDS};
 use crate::record::{Table, iterate};
 use crate::time::UnixMillis;
 
 /// Bits of a cursor. Clients may store cursors as doubles, which are exact up to 2^53.
 pub const SCAN_CURSOR_BITS: u32 = 53;
+
+/// The highest bits of a hash do not take part in its position.
+const UNUSED_BITS: u32 = 7;
 
 /// Time after which the index of an abandoned scan is dropped, ms.
 pub(super) const SCAN_INDEX_IDLE_MS: i64 = 60_000;
@@ -29,7 +34,7 @@ impl ScanCursor {
 
 /// The position of a hash: the bits that choose the shard, then the bits below them.
 pub(super) fn position(hash: u64) -> u64 {
-    (hash << 7) >> (64 - SCAN_CURSOR_BITS)
+    (hash << UNUSED_BITS) >> (64 - SCAN_CURSOR_BITS)
 }
 
 /// The hashes of a shard in scan order.
@@ -77,5 +82,37 @@ impl ScanIndex {
             return (&rest[..end], rest.get(end).map(|hash| position(*hash)));
         }
         (&rest[..len], Some(next))
+    }
+}
+
+/// The locks of a shard, so that LOCK.LIST need not visit its other keys. Invariant: it has the hash of
+/// every stored lock.
+///
+/// Each hash is rotated, so that its position comes first.
+#[derive(Debug, Default)]
+pub(super) struct LockIndex(BTreeSet<u64>);
+
+impl LockIndex {
+    pub(super) fn insert(&mut self, hash: u64) {
+        self.0.insert(hash.rotate_left(UNUSED_BITS));
+    }
+
+    pub(super) fn remove(&mut self, hash: u64) {
+        self.0.remove(&hash.rotate_left(UNUSED_BITS));
+    }
+
+    /// About `count` hashes from `cursor` on, and the next position (`None` at the end of the
+    /// shard). Hashes with the same position are returned together.
+    pub(super) fn step(&self, cursor: ScanCursor, count: usize) -> (Vec<u64>, Option<u64>) {
+        let mut hashes: Vec<u64> = Vec::new();
+        for rotated in self.0.range(cursor.0 << (u64::BITS - SCAN_CURSOR_BITS)..) {
+            let hash = rotated.rotate_right(UNUSED_BITS);
+            let is_tied = hashes.last().is_some_and(|last| position(*last) == position(hash));
+            if hashes.len() >= count && !is_tied {
+                return (hashes, Some(position(hash)));
+            }
+            hashes.push(hash);
+        }
+        (hashes, None)
     }
 }

@@ -10,7 +10,8 @@ use super::evictable::Index;
 use super::expiry_index::ExpiryIndex;
 use super::fields::{Due, FieldExpiries};
 use super::recent::RecentChanges;
-use crate::record::{Record, Table};
+use super::scan_index::LockIndex;
+use crate::record::{Record, Table, is_lock};
 use crate::time::UnixMillis;
 
 /// Length of the result of [`Side::marks`]: the deletion marks and the last SWAPDB.
@@ -88,6 +89,8 @@ pub(super) struct Inner {
     sum_ms: i128,
     /// When fields of hashes expire.
     pub(super) fields: FieldExpiries,
+    /// The keys that are locks.
+    pub(super) locks: LockIndex,
     /// Hashes of the shard's keys in scan order, while a scan is in this shard.
     pub(super) scan: Option<super::scan_index::ScanIndex>,
     /// The keys that `evictable-keys` may let go, once eviction has looked for them.
@@ -118,8 +121,11 @@ impl Inner {
         }
     }
 
-    /// Enters the expiries of a record.
+    /// Enters a record in the indexes.
     pub(super) fn add_record(&mut self, hash: u64, record: &Record) {
+        if is_lock(record) {
+            self.locks.insert(hash);
+        }
         if let Some(at) = record.expires_at() {
             self.add_expiry(at, hash);
         }
@@ -155,16 +161,17 @@ impl Inner {
         self.expiries.at_or_after((at, random)).or(self.expiries.first())
     }
 
-    /// Removes all expiries, the index of evictable keys, and what listings know of the old table.
+    /// Removes all expiries, the indexes of locks and of evictable keys, and what listings know of the old table.
     pub(super) fn clear_expiries(&mut self) {
         self.listings.clear();
         self.evictable = None;
         self.expiries = ExpiryIndex::default();
         self.sum_ms = 0;
+        self.locks = LockIndex::default();
         self.fields = FieldExpiries::default();
     }
 
-    /// Exchanges the expiries of two shards (SWAPDB), and drops their indexes of evictable keys and
+    /// Exchanges the expiries and the locks of two shards (SWAPDB), and drops their indexes of evictable keys and
     /// what listings know of their old tables.
     pub(super) fn swap_expiries(&mut self, other: &mut Self) {
         self.listings.clear();
@@ -173,6 +180,7 @@ impl Inner {
         std::mem::swap(&mut self.expiries, &mut other.expiries);
         std::mem::swap(&mut self.sum_ms, &mut other.sum_ms);
         std::mem::swap(&mut self.fields, &mut other.fields);
+        std::mem::swap(&mut self.locks, &mut other.locks);
         std::mem::swap(&mut self.uncut, &mut other.uncut);
     }
 }
@@ -228,11 +236,28 @@ impl Side {
         self.note_next(&inner);
     }
 
+    /// Must be called for every record that is stored.
+    #[inline]
+    pub(super) fn add_if_lock(&self, hash: u64, record: &Record) {
+        if is_lock(record) {
+            self.inner().locks.insert(hash);
+        }
+    }
+
+    /// Must be called for every record that is removed or replaced.
+    #[inline]
+    pub(super) fn remove_if_lock(&self, hash: u64, record: &Record) {
+        if is_lock(record) {
+            self.inner().locks.remove(hash);
+        }
+    }
+
     /// Updates the index after a record was removed.
     #[inline]
     pub(super) fn note_removed(&self, hash: u64, record: &Record) {
         self.move_expiry(hash, record.expires_at(), None);
         self.note_fields(hash, Due::of(record), None);
+        self.remove_if_lock(hash, record);
     }
 
     /// [`Side::note_removed`] for an expired record. It stays due until `free` has returned, so that no other thread
@@ -240,6 +265,7 @@ impl Side {
     pub(super) fn note_expired(&self, hash: u64, record: Record, free: impl FnOnce(Record)) {
         let expiry = record.expires_at();
         self.note_fields(hash, Due::of(&record), None);
+        self.remove_if_lock(hash, &record);
         free(record);
         self.move_expiry(hash, expiry, None);
     }

@@ -186,6 +186,7 @@ impl Halves {
             if record.first_field_expiry().is_some() {
                 lower_index.fields.set(hash, None);
             }
+            lower_index.locks.remove(hash);
             upper_index.add_record(hash, &record);
             upper.insert(hash, (record, SharedValue::new(())), rehash);
         }

@@ -12,7 +12,7 @@ import { denial, may } from "./console-user.js";
 const ROWS_FIRST = 10;
 /** Rows that "Show more" adds. */
 const ROWS_STEP = 100;
-/** Keys that one LOCK.LIST visits. */
+/** Locks that one LOCK.LIST visits. */
 const LIST_COUNT = 1000;
 /** Leases to show: as many commands as one request may have. */
 const LEASES_MAX = 64;
@@ -20,7 +20,7 @@ const LEASES_MAX = 64;
 const LEASE_KEYS_MAX = 20;
 /** The shortest pause between two readings of all locks. */
 const PAUSE_MS = 2000;
-/** With many keys a reading takes long. The pause is this many times longer, to spare the server. */
+/** With many locks a reading takes long. The pause is this many times longer, to spare the server. */
 const PAUSE_FACTOR = 4;
 /** A name that every keyboard can type. For any other, the operator confirms with the word "break". */
 const TYPABLE = /^[ -~]{1,60}$/;
@@ -188,7 +188,7 @@ async function readLocks(db) {
     for (const listed of found) {
       const lock = { ...listed, db, readAt: performance.now() };
       seen.set(plain(lock.key), lock);
-      // Locks among many keys appear as soon as they are found.
+      // Of many locks, each appears as soon as it is found.
       locks.set(plain(lock.key), lock);
     }
     if (cursor === "0") {

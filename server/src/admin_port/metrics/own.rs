@@ -148,13 +148,23 @@ fn locks(node: &Node, out: &mut Families) {
         ("holdfast_locks_expired_total", "Locks that ended without a release", &counts.expired),
         ("holdfast_locks_broken_total", "Locks that somebody deleted", &counts.broken),
         (
+            "holdfast_locks_refused_total",
+            "Requests without BLOCK that found the lock taken",
+            &counts.refused,
+        ),
+        (
             "holdfast_locks_expired_under_client_total",
-            "Exclusive locks that expired while their client was still connected",
+            "Exclusive locks that expired before their client came to renew or release them",
             &node.observe.lock_events.lost,
         ),
     ] {
         out.counter(name, help, count.load(Relaxed));
     }
+    out.counter(
+        "holdfast_lock_timeouts_total",
+        "Waits that ended without the lock, and that their owner did not resume within 3 s",
+        groups::sum(node, |replica| replica.blocked.locks().given_up()),
+    );
     out.add(
         "holdfast_lock_wait_duration_seconds",
         "How long clients have waited for the locks that they got",

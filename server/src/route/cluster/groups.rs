@@ -72,6 +72,7 @@ pub fn lock_counts(home: &Node) -> LockCounts {
         released: total(|counts| &counts.released),
         expired: total(|counts| &counts.expired),
         broken: total(|counts| &counts.broken),
+        refused: total(|counts| &counts.refused),
     }
 }
 

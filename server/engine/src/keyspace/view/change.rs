@@ -225,6 +225,8 @@ impl View<'_> {
             let concerns_readers = is_stream(place) || is_stream(&record);
             let old = std::mem::replace(place, record);
             let side = &shard.db.sides[usize::from(shard.place.shard)];
+            side.remove_if_lock(hash, &old);
+            side.add_if_lock(hash, place);
             side.set_expiry(hash, (before, after), context.sequence);
             side.note_fields(hash, fields.0, fields.1);
             if concerns_readers && self.host.has_blocked_clients() {
@@ -250,6 +252,7 @@ impl View<'_> {
         let side = &shard.db.sides[usize::from(shard.place.shard)];
         side.set_expiry(hash, (None, record.expires_at()), context.sequence);
         side.note_fields(hash, None, Due::of(&record));
+        side.add_if_lock(hash, &record);
         if side.is_scanning()
             && let Some(scan) = &mut side.inner().scan
         {

@@ -162,6 +162,7 @@ impl<'k> View<'k> {
             }
             side.set_expiry(hash, (None, old.expires_at()), 0);
             side.note_fields(hash, None, Due::of(&old));
+            side.add_if_lock(hash, &old);
             table.insert(hash, (old, SharedValue::new(())), |(of, _)| keyspace.hash(of.key()));
         }
         side.deletions.restore(hash, marks);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_cluster::protocol::message::Publication;
 use holdfast_cluster::{Cluster, CommandResult, Completion, Queued, Reason, Refusal, liveness};
-use holdfast_commands::lock::hold::RENEW;
+use holdfast_commands::lock::hold::{RELEASE, RENEW};
 use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::park_while;
@@ -141,7 +141,8 @@ impl Connection {
         if tally::is_slow(node, took_us) {
             tally::note_duration(node, &session.client, entry.row, &command.args(), took_us);
         }
-        if matches!(reply, Reply::Record(_)) || entry.row.is(&RENEW) {
+        let is_missed = matches!(reply, Reply::Integer(0)) && entry.row.is(&RELEASE);
+        if matches!(reply, Reply::Record(_)) || entry.row.is(&RENEW) || is_missed {
             deliver::note_grant(node, &session.client, (entry.row, &command.args()), db, reply);
         }
     }
