@@ -192,6 +192,16 @@ impl Stream {
         holdfast_os::tcp_input_age(self.socket()?.as_raw_fd())
     }
 
+    /// For how long at most a client that has closed has waited after its last input.
+    pub(crate) fn close_delay(&self) -> Option<Duration> {
+        let since_close = match self {
+            // Its close may be input itself.
+            Self::Tls(_) => Duration::ZERO,
+            _ => holdfast_os::tcp_silence(self.socket()?.as_raw_fd())?.duration,
+        };
+        Some(self.input_age()?.saturating_sub(since_close))
+    }
+
     /// Lets the close of the socket reset the connection.
     pub(crate) fn reset_on_close(&self) {
         if let Some(socket) = self.socket() {

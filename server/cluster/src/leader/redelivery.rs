@@ -118,7 +118,9 @@ impl Redelivery {
             ahead.append(Kind::Calls, |out| record.write(now, out));
         });
         let (ran, tenure) = confirmed.await?.ok_or(Refusal::NotLeader)?;
-        tenure.settled_within(ran.last, self.replica.peers().wait_timeout()).await;
+        // A stall of the disks must not prolong this wait, because the node renews its other deliveries only after it.
+        let limit = self.replica.peers().wait_timeout();
+        _ = timeout_at(Instant::now() + limit, tenure.settled_within(ran.last, limit)).await;
         if tenure.progress().committed >= ran.last { Ok(()) } else { Err(Refusal::Unknown) }
     }
 
@@ -155,9 +157,7 @@ impl Redelivery {
 
     fn tick(&self) {
         let replica = &self.replica;
-        // While the disks stall, a node's next report waits for the commit of its last one.
-        let now = Instant::now();
-        let gets_reports = may_propose(replica).is_ok() && replica.peers().postponed(now) == now;
+        let gets_reports = may_propose(replica).is_ok();
         let running_since =
             replica.applied().access.tenure().and_then(|tenure| tenure.running_since());
         let new = Countdown { ticks: TIMEOUT_TICKS, began: replica.clock() };

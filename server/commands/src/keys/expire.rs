@@ -124,9 +124,10 @@ fn persist(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     spare_lock(view, key)?;
     let expires =
         view.uncounted(|view| view.get(key)).is_some_and(|record| record.own_expiry().is_some());
+    // As for EXPIRE, a pop may have emptied the key.
+    view.retime_jobs(key, None);
     if expires {
         view.set_expiry(key, None, effects);
-        view.retime_jobs(key, None);
         effects.changed(1);
         effects.event(EventClass::GENERIC, "persist", view.db(), key);
     }

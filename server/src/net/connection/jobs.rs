@@ -95,7 +95,7 @@ fn decide(transfer: Transfer, sign: Sign, members: Members) -> Option<DeliveryEn
 /// What it means if a client closes without the reply to its pop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pop {
-    /// It may have given up: the pop is a blocking one, or its reply was late.
+    /// It may have given up: the pop is a blocking one, or it has waited for the reply.
     Awaited,
     /// It has not wanted the reply, as when it trims a list.
     Prompt,

@@ -18,6 +18,8 @@ use holdfast_tests::wait::wait_until;
 const LATE: i64 = 4_102_444_800;
 /// A server has run what it was sent within this time.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
+/// No usual client gives up sooner.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(100);
 
 fn with_slow_disks(nodes: usize) -> Option<Cluster> {
     let place = Place { slow_disk: true, ..Place::default() };
@@ -38,7 +40,7 @@ fn a_plain_pop_is_final_although_its_client_closes_at_once() {
         &["PING", "RPOP queue:list", "LMPOP 1 queue:list LEFT"],
     ];
     for node in &cluster.nodes {
-        // A busy machine can delay a reply for a second, which counts as a fault.
+        // A busy machine can delay a close, which then counts as a timeout.
         wait_until("no element comes back", || {
             run(client, &["RPUSH queue:list a b c", "ZADD queue:set 1 a"]);
             let returned = client.info("stats", "returned_jobs");
@@ -66,11 +68,50 @@ fn a_job_returns_if_its_worker_gives_up_a_plain_pop_while_the_disks_stall() {
         worker.send(&["LPOP", "queue:mail"]).unwrap();
         // INFO waits for no commit.
         wait_until("the pop has run", || client.info("keyspace", "db0").starts_with("keys=1,"));
-        sleep(Duration::from_millis(1100));
+        sleep(SHORT_TIMEOUT);
         drop(worker);
         cluster.nodes.iter().for_each(|node| slow_disk::set_delay(node.dir(), 0));
         wait_until("the job is back", || client.line("LLEN queue:mail").int() == 1);
     }
+}
+
+#[test]
+fn a_job_returns_if_its_worker_gives_up_a_plain_pop_while_its_node_is_paused() {
+    let mut cluster = Cluster::new(2, &[]);
+    let client = &mut cluster.client();
+    for node in &cluster.nodes {
+        run(client, &["FLUSHALL", "RPUSH queue:mail job"]);
+        let mut worker = node.client();
+        run(&mut worker, &["PING"]);
+        node.signal("STOP");
+        worker.send(&["LPOP", "queue:mail"]).unwrap();
+        sleep(SHORT_TIMEOUT);
+        drop(worker);
+        node.signal("CONT");
+        // Nothing shows that the pop has run, because after a pause of seconds it does not.
+        sleep(SETTLE_TIME);
+        wait_until("the job is back", || client.line("LLEN queue:mail").int() == 1);
+    }
+}
+
+#[test]
+fn the_job_of_a_dead_node_returns_although_another_disk_is_slow_and_its_key_had_an_expiry() {
+    let Some(mut cluster) = with_slow_disks(3) else { return };
+    let leader = cluster.leader();
+    let (dead, slow) = ((leader + 1) % 3, (leader + 2) % 3);
+    let client = &mut cluster.nodes[leader].client();
+    // The worker does not read, and its socket cannot hold the job, so nothing confirms it.
+    assert_eq!(client.cmd(&["RPUSH", "queue:mail", &"j".repeat(8 << 20)]).int(), 1);
+    let mut worker = cluster.nodes[dead].client();
+    worker.send(&["LPOP", "queue:mail"]).unwrap();
+    wait_until("the job is popped", || client.line("LLEN queue:mail").int() == 0);
+    cluster.nodes[dead].signal("KILL");
+    run(client, &["MULTI", "EXPIRE queue:mail 1", "PERSIST queue:mail", "EXEC"]);
+    slow_disk::set_delay(cluster.nodes[slow].dir(), 600);
+    wait_until("the job is back", || {
+        run(client, &["INCR load"]);
+        client.line("LLEN queue:mail").int() == 1
+    });
 }
 
 /// `client` is at the server that runs writes, and `connect` makes the clients that give up.

@@ -10,7 +10,9 @@ use crate::net::connection::state::Connection;
 /// Commands that have arrived this recently show that the way from their client works, so that a close would arrive too.
 const RECENT: Duration = Duration::from_secs(1);
 
-/// A client may give up on a reply that takes longer than this. Without a fault, none does.
+/// A client that wants no reply closes within this time. One that closes later may have timed out.
+const CLOSE_TIME_MAX: Duration = Duration::from_millis(50);
+/// Only a fault makes a reply take longer than this, and it may have delayed the command too.
 const REPLY_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Watches a client for as long as it has commands without replies.
@@ -22,6 +24,7 @@ pub(super) struct ClientWatch {
     /// When its last results came.
     answered: Moment,
     has_waited_long: bool,
+    has_closed: bool,
     /// Whether a load balancer drops the client when this node is isolated.
     is_balanced: bool,
     may_be_dropped: bool,
@@ -38,6 +41,7 @@ impl ClientWatch {
             checked: arrived,
             answered: arrived,
             has_waited_long: false,
+            has_closed: false,
             is_balanced,
             may_be_dropped: false,
         }
@@ -58,10 +62,22 @@ impl ClientWatch {
         }
     }
 
+    /// Notes for how long the client has waited by the last check.
+    #[inline]
+    pub(super) fn note_wait(&mut self, connection: &Connection) {
+        let limit = if self.has_closed { REPLY_TIME_MAX } else { CLOSE_TIME_MAX };
+        let mut waited = self.checked.since(self.answered);
+        if !self.has_closed && connection.departure.has_input_ended() {
+            self.has_closed = true;
+            // A process that was paused reads a command and a much later close at once.
+            waited = waited.max(connection.stream.close_delay().unwrap_or_default());
+        }
+        self.has_waited_long |= waited > limit;
+    }
+
     /// Notes that results have come since the last check began.
     #[inline]
     pub(super) fn note_results(&mut self) {
-        self.has_waited_long |= self.checked.since(self.answered) > REPLY_TIME_MAX;
         self.answered = self.checked;
     }
 

@@ -90,6 +90,7 @@ impl InFlight {
     fn check_client(&mut self, connection: &Connection) {
         let Some(watch) = &mut self.watch else { return };
         let delay = watch.check(self.cluster.home().peers().outages());
+        watch.note_wait(connection);
         let stage = if self.pipeline.control().is_paused() { Stage::Paused } else { Stage::Ready };
         // Every batch passes here, so the kernel is asked only when its answer can matter.
         let verdict = if delay.held > HELD_MAX {
