@@ -45,12 +45,15 @@ pub fn correct_dates(node: &Arc<Node>) {
     } else {
         node.clock.set_date_offset(offset);
     }
-    let direction = if behind_ms > 0 { "ahead" } else { "back" };
+    let direction = if behind_ms > 0 { "ahead of" } else { "behind" };
     let effect = match is_single {
         true => "Dates follow it, and keys and locks keep their time to live",
         false => "The cluster's dates follow the system clocks of most members",
     };
-    tracing::warn!("The system clock was set {direction} by {} ms. {effect}", behind_ms.abs());
+    tracing::warn!(
+        "The system clock is {} ms {direction} this server's date. {effect}",
+        behind_ms.abs()
+    );
 }
 
 /// A journal with expiries has the time of at most this long ago.

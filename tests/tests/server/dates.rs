@@ -275,7 +275,7 @@ fn no_step_of_either_wall_clock_takes_a_key_from_a_replica() {
                 reader.info("replication", "master_link_status") == "up"
             });
             wall_clock::set(clock.dir(), to_s);
-            set.wait_logged("The system clock was set");
+            set.wait_logged("this server's date");
             assert!(writer.line("SET later v").is_ok());
             wait_until("the replica has both", || reader.line("EXISTS key later") == Reply::Int(2));
         }

@@ -366,9 +366,9 @@ impl<'a> Run<'a> {
         self.last_record = self.last_record.max(lookups.last_record);
     }
 
-    /// Whether the leader of the only group runs a command of `request::give_back`, whose tags have an empty user.
+    /// Whether the leader of the only group runs a command of `request::give_back`.
     fn gives_back(&self, client: &[u8]) -> bool {
-        client.starts_with(b"\0")
+        client.starts_with(once::GIVE_BACK_USER)
             && self.log.is_some()
             && !self.node.engine().keyspace().is_partial()
     }

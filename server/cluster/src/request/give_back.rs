@@ -27,13 +27,18 @@ const PASSING_ERRORS: [&str; 5] = ["CLUSTERDOWN", "TRYAGAIN", "MISCONF", "OOM", 
 pub fn give_back(router: &Arc<Router>, undo: BlockingCommand) {
     let (router, began) = (Arc::clone(router), Instant::now());
     tasks::spawn(async move {
-        // The write has a tag of RAFT.ONCE, so that it can be repeated if its own outcome is unknown. No user has an
-        // empty name, so the leader also knows by the tag that the write must not revive a key.
+        // The write has a tag of RAFT.ONCE, so that it can be repeated if its own outcome is unknown. The leader
+        // also knows by the tag's user that the write must not revive a key.
         let mut name = Some(tasks::random().to_le_bytes());
         let why = loop {
             let mut items = Items::default();
             match &name {
-                Some(name) => items.once((undo.db, undo.touch), b"", (name, 1), &undo.arg_slices()),
+                Some(name) => items.once(
+                    (undo.db, undo.touch),
+                    once::GIVE_BACK_USER,
+                    (name, 1),
+                    &undo.arg_slices(),
+                ),
                 None => items.command(undo.db, undo.touch, &undo.arg_slices()),
             }
             let Err(error) = router.run_one(Access::Write, items).await.into_reply() else {

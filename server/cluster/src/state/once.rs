@@ -31,6 +31,8 @@ const REPLY_LEN_MAX: usize = 64 << 10;
 const LEN_MAX: usize = 64 << 20;
 /// How the names of the default user's clients begin.
 const DEFAULT_USER: &[u8] = b"default\0";
+/// The user in the tags of `request::give_back`. No real user has a space in its name.
+pub(crate) const GIVE_BACK_USER: &[u8] = b" ";
 
 #[derive(Debug, Clone)]
 struct Answered {

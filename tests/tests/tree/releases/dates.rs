@@ -60,11 +60,18 @@ fn write_fixtures() {
     pack(&node, &archive("raft"));
 }
 
-/// No deadline has moved, so each key expires as much earlier as the clock was ahead when it was written.
+/// No deadline has moved, so each key expires as much earlier as the clock was ahead when it was written. That clock
+/// was set back, so the time since the recording does not count.
 fn assert_dates(client: &mut Client) {
+    /// When the fixtures were written, to within a few minutes.
+    const RECORDED_MS: i64 = 1_799_176_361_000;
+    let left_ms = client.line("PTTL 2").int();
+    assert!((left_ms - (DATE_MS - RECORDED_MS)).abs() < 600_000, "{left_ms}");
+    let last_ms = client.line("PEXPIRETIME 2").int();
+    assert!((last_ms - left_ms - real_ms()).abs() < 60_000, "{last_ms}");
     for (key, wrong_s) in WRONG_S.into_iter().enumerate() {
         let date_ms = client.line(&format!("PEXPIRETIME {key}")).int();
-        assert!((date_ms + wrong_s * 1000 - DATE_MS).abs() < 1000, "{key}: {date_ms}");
+        assert!((date_ms + wrong_s * 1000 - last_ms).abs() < 1000, "{key}: {date_ms}");
     }
 }
 
