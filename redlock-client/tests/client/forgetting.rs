@@ -182,6 +182,8 @@ async fn a_server_that_tells_no_age_is_best_effort() {
             add_user(server, "+@all -@dangerous").await;
         }
         assert_refused(as_user(&servers[..1]), &servers[0], Risk::UnknownAge).await;
+        let error = client(as_user(&servers[..1]).cluster()).holder("k").await.unwrap_err();
+        assert!(error.to_string().contains("give the user +info"), "{error}");
         servers[2].kill();
         assert_refused(as_user(&servers), &servers[1], Risk::UnknownAge).await;
         let guard =
@@ -222,6 +224,7 @@ async fn a_replica_that_can_take_over_stops_new_clients_but_no_running_one() {
 
         let mut replica = replica_of(&servers[0], &binary, &[]).await;
         assert_refused(defaults(&servers), &servers[0], Risk::Replica).await;
+        assert_refused(defaults(&servers).cluster(), &servers[0], Risk::Replica).await;
         let late = client(defaults(&servers)).lock("late", LONG);
         late.try_acquire().await.unwrap_err();
 

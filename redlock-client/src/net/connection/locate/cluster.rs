@@ -26,9 +26,10 @@ impl Member {
         let mut link = greet(route, config.tls.as_ref()).await?;
         let status = match link.ask(&[b"RAFT.STATUS"]).await? {
             Reply::List(fields) => fields,
-            // A single server shares its locks with no other, so it can be a cluster of its own.
+            // A single server can be a cluster of its own. Redis does not say that it has no Raft,
+            // and would otherwise pass for a cluster whose replicas lose no write.
             Reply::Error(text) if text.starts_with("ERR") && config.addresses.len() == 1 => {
-                link.identity.cluster = link.identity.server;
+                link.identity.state.get_or_insert(RaftState::Off);
                 Vec::new()
             }
             Reply::Error(text) if text.starts_with("ERR") => {
@@ -58,6 +59,10 @@ impl Member {
                 let why = "it does not say to which cluster it belongs, and two clusters would \
                            both grant a lock";
                 return Err(LinkError::denial(why, "give the user +raft.status"));
+            }
+            None if link.identity.state == Some(RaftState::Off) => {
+                let why = "it is a single server, and does not say which one";
+                return Err(LinkError::denial(why, "give the user +info"));
             }
             // It has neither the cluster's permissions nor an id to compare.
             _ => return Err("it belongs to no cluster yet".into()),
