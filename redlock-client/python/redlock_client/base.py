@@ -58,6 +58,12 @@ class Holder(NamedTuple):
     """For how many seconds it holds the lock without another renewal. Only Holdfast tells it."""
 
 
+@functools.cache
+def _without_finalizer(kind: type) -> type:
+    """A subclass may release the lock in `__del__`. That must not run when the value of `as` is dropped."""
+    return type(kind.__name__, (kind,), {"__del__": lambda _: None})
+
+
 class BaseLock:
     """A lock. Locks nothing until it is acquired, which can be done any number of times.
 
@@ -178,7 +184,8 @@ class BaseLock:
 
     def _of_block(self, hold: Hold | None) -> Self:
         """This lock, as an object that means `hold` on every thread and task."""
-        lock = object.__new__(type(self))
+        kind: type = type(self)
+        lock: Self = object.__new__(_without_finalizer(kind) if hasattr(kind, "__del__") else kind)
         lock.__dict__ = self.__dict__
         lock._block = hold
         return lock

@@ -115,6 +115,18 @@ def test_a_block_that_has_lost_its_lock_leaves_that_of_the_next(wrap):
     assert client.holder("k") is None
 
 
+def test_a_finalizer_of_a_subclass_does_not_end_the_block():
+    class Tidy(redis_py.Lock):
+        def __del__(self):
+            if self.owned():
+                self.release()
+
+    client = Client(in_memory=True)
+    with Tidy(client, "k"):
+        assert client.holder("k")
+    assert client.holder("k") is None
+
+
 def test_each_reader_releases_its_own_share():
     client = Client(in_memory=True)
     lock = client.lock("k", shared=True)
