@@ -51,15 +51,16 @@ pub fn path_of(file: &fs::File) -> Option<PathBuf> {
     fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
 }
 
-/// The names of the other programs that work in a directory, as far as this process may look at them.
+/// The names and the executables of the other programs that work in a directory, as far as this process may look at
+/// them.
 #[must_use]
-pub fn programs_in(dir: &Path) -> Vec<String> {
+pub fn programs_in(dir: &Path) -> Vec<(String, PathBuf)> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
     let program = |process: &Path| fs::read_link(process.join("exe")).ok();
     processes
         .filter(|process| fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd == dir))
         .filter(|process| program(process) != program(Path::new("/proc/self")))
-        .filter_map(|process| fs::read_to_string(process.join("comm")).ok())
+        .filter_map(|process| fs::read_to_string(process.join("comm")).ok().zip(program(&process)))
         .collect()
 }
 

@@ -71,7 +71,7 @@ pub fn is_open_for_writing(_: &Path) -> bool {
 
 /// Other processes are unknown.
 #[must_use]
-pub fn programs_in(_: &Path) -> Vec<String> {
+pub fn programs_in(_: &Path) -> Vec<(String, PathBuf)> {
     Vec::new()
 }
 

@@ -112,7 +112,11 @@ pub(crate) fn load(node: &Arc<Node>) -> io::Result<()> {
         if source == Source::Empty && node.date_offset() != DateOffset::NONE {
             persist.record_date_offset(node.date_offset());
         }
+        // Whoever names a file and asks for no journal is looking at a backup or a fixture.
+        let is_named =
+            node.config.is_given("dbfilename") && journaling(node) == Journaling::Default;
         if !node.settings.raft()
+            && !is_named
             && let Err(error) = persist.retire_dump(engine, source)
         {
             tracing::warn!("the snapshot is not kept up to date, so do not back it up: {error}");

@@ -27,8 +27,13 @@ pub fn check_unused(paths: impl IntoIterator<Item = PathBuf>) -> io::Result<()> 
 /// Whether Redis or Valkey is running on this directory, which it makes its working directory.
 #[must_use]
 pub fn is_redis_in(dir: &Path) -> bool {
-    let is_redis = |name: &String| matches!(name.trim_end(), "redis-server" | "valkey-server");
-    holdfast_os::programs_in(dir).iter().any(is_redis)
+    holdfast_os::programs_in(dir).iter().any(|(name, executable)| {
+        // A script that starts Holdfast may have Redis's name, but its executable is a shell. Debian's is
+        // `redis-check-rdb`.
+        let file = executable.file_name().unwrap_or_default().to_string_lossy();
+        matches!(name.trim_end(), "redis-server" | "valkey-server")
+            && (file.starts_with("redis") || file.starts_with("valkey"))
+    })
 }
 
 /// `path` with `.ending`, and with a number if that exists.

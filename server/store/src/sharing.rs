@@ -10,7 +10,7 @@
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_config::settings::path;
 use holdfast_config::{Config, Settings};
@@ -24,6 +24,8 @@ use super::tenant::{
 
 /// A server writes its names into the lock file just after it has locked that.
 const NAMING_TIME: Duration = Duration::from_millis(100);
+/// A server that stops closes its connections a moment before it ends, and a script goes on at once.
+const ENDING_TIME: Duration = Duration::from_secs(5);
 
 /// Whether a single server with these settings keeps data on disk by itself.
 #[must_use]
@@ -78,9 +80,11 @@ pub fn settle(config: &Config, choice: DirChoice) -> io::Result<Claims> {
     let mut folder = own_folder().filter(|_| is_taken || has_folder(&settings.dbfilename()));
     let place = dir.join(folder.clone().unwrap_or_default());
     let is_cache = !settings.raft() && !keeps_data(settings);
+    // A replica would replace the data, and keep its source from starting there.
+    let wants_no_data = is_cache || config.source().is_some();
     let stays_with_other_port = choice == DirChoice::WorkingDirectory
         && names_another(&read(&place, OWNER_FILE), &port_line(settings))
-        && (is_cache || place.join(RUNNING_FILE).exists());
+        && (wants_no_data || place.join(RUNNING_FILE).exists());
     if may_add_port && stays_with_other_port
         || is_cache && has_other_users_journal(settings, &place)
     {
@@ -94,7 +98,7 @@ pub fn settle(config: &Config, choice: DirChoice) -> io::Result<Claims> {
         if is_cache && !Quarantine::was_used(&state_dir) {
             return Ok(claims);
         }
-        let busy = match claims.take(&state_dir) {
+        let busy = match take_after_stop(&claims, &state_dir) {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => error,
             taken => return taken.map(|_| claims),
         };
@@ -116,6 +120,22 @@ pub fn settle(config: &Config, choice: DirChoice) -> io::Result<Claims> {
         } else {
             return Err(busy);
         }
+    }
+}
+
+/// Claims `state_dir`, and waits for an owner that holds it without serving.
+fn take_after_stop(claims: &Claims, state_dir: &Path) -> io::Result<bool> {
+    let until = Instant::now() + ENDING_TIME;
+    loop {
+        let has_stopped =
+            state_dir.join(OWNER_FILE).exists() && !state_dir.join(RUNNING_FILE).exists();
+        let taken = claims.take(state_dir);
+        let is_busy =
+            taken.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ResourceBusy);
+        if !is_busy || !has_stopped || Instant::now() > until {
+            return taken;
+        }
+        std::thread::sleep(NAMING_TIME);
     }
 }
 

@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::process::{Process, signal};
@@ -144,10 +145,12 @@ fn the_data_follows_to_another_port_only_after_an_orderly_stop() {
             assert!(first.client().line("SET report worker-1 NX PX 600000").is_ok());
             assert_eq!(first.process.stop(), Some(0));
 
-            let mut second = Bare::spawn(dir.dir(), args);
+            let second = Bare::spawn(dir.dir(), args);
             assert!(second.client().line("SET report worker-2 NX PX 600000").is_nil(), "{args:?}");
-            second.client().send(&["SHUTDOWN"]).unwrap();
-            wait_until("it ends", || !second.process.is_alive());
+            // As `redis-cli shutdown` does, this waits only for the connection to close.
+            let mut client = second.client();
+            client.send(&["SHUTDOWN"]).unwrap();
+            assert!(client.closed_within(Duration::from_secs(30)));
 
             let mut third = Bare::spawn(dir.dir(), args);
             assert_eq!(third.client().line("GET report").text(), "worker-1", "{args:?}");
@@ -234,6 +237,43 @@ fn a_redis_that_runs_in_the_working_directory_can_start_again() {
         assert_eq!(redis.stop(), Some(0));
         assert_eq!(ours.start_again().line("GET k").text(), "v");
     }
+}
+
+#[test]
+fn a_script_by_the_name_of_redis_is_not_taken_for_it() {
+    let dir = Process::new("the working directory");
+    let (script, port) = (dir.dir().join("redis-server"), free_port());
+    // Another process writes it, or a test that forks meanwhile could keep it from being run.
+    let write = r#"printf '#!/bin/sh\n"$@"\nexit $?\n' >"$0"; chmod +x "$0""#;
+    assert!(Command::new("sh").args(["-c", write]).arg(&script).status().unwrap().success());
+    let mut command = Command::new(script);
+    command.current_dir(dir.dir()).arg(Kind::Ours.binary().unwrap());
+    command.args(["--port", &port.to_string(), "--bind", "127.0.0.1"]);
+    let mut server = Bare { process: Process::new("a script"), command, port };
+    server.start_again().send(&["SHUTDOWN"]).unwrap();
+    assert_eq!(server.process.wait_exit(Duration::from_secs(30)), Some(0));
+}
+
+#[test]
+fn a_replica_leaves_the_directory_to_its_source_that_starts_later() {
+    let dir = Process::new("the working directory");
+    let mut source = Bare::spawn(dir.dir(), &[]);
+    assert!(source.client().line("SET k v").is_ok());
+    assert_eq!(source.process.stop(), Some(0));
+    let replica = Bare::spawn(dir.dir(), &["--replicaof", "127.0.0.1", &source.port.to_string()]);
+    assert_eq!(replica.client().line("DBSIZE").int(), 0);
+    assert_eq!(source.start_again().line("GET k").text(), "v");
+}
+
+#[test]
+fn a_backup_that_is_opened_by_its_name_keeps_it() {
+    let dir = Process::new("the working directory");
+    let mut writer = Bare::spawn(dir.dir(), &["--save", "", "--dbfilename", "monday.rdb"]);
+    assert!(writer.client().line("SET k v").is_ok() && writer.client().line("SAVE").is_ok());
+    assert_eq!(writer.process.stop(), Some(0));
+    let reader = Bare::spawn(dir.dir(), &["--dir", ".", "--dbfilename", "monday.rdb"]);
+    assert_eq!(reader.client().line("GET k").text(), "v");
+    assert!(dir.dir().join("monday.rdb").exists());
 }
 
 /// The command for a server that the modes of files bind.
