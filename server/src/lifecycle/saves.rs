@@ -28,7 +28,7 @@ use crate::node::Node;
 use crate::observe::CommandId;
 use crate::route::deliver;
 use crate::route::live::Live;
-use crate::route::table::{At, table};
+use crate::route::table::table;
 use crate::session::SnapshotContent;
 
 /// Delay before the next save after one that failed.
@@ -375,12 +375,11 @@ pub fn tick(node: &Arc<Node>) {
     }
 }
 
-/// The time of all writes so far. A script counts by its calls, as in the journal. A transaction counts whole,
-/// because the statistics spread its time evenly over its reads and writes.
+/// The time of all writes so far. A script counts by its calls, as in the journal. A transaction counts by the
+/// share of its writes, because many clients wrap every pipeline of reads in one.
 fn writes_us(node: &Node) -> u64 {
     let entries = table().entries().iter().flat_map(|entry| entry.children.iter().chain([entry]));
-    let writes = entries
-        .filter(|entry| matches!(entry.row.handler, Handler::Write(_)) || entry.at == At::Exec);
+    let writes = entries.filter(|entry| matches!(entry.row.handler, Handler::Write(_)));
     node.observe.commands.lifetime_us(writes.map(|entry| CommandId(entry.id)))
 }
 

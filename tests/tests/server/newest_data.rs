@@ -308,8 +308,19 @@ fn slow_commands_cause_a_rewrite_by_their_time_also_after_a_restart() {
     for key in ["a", "b"] {
         assert!(client.cmd(&["EVAL", FILL, "1", key]).is_nil());
     }
+    // A replay repeats no reads, not even those of a transaction.
+    wait_until("transactions have taken 3 s", || {
+        let reads = ["EVAL redis.call('zunion',2,'a','b') 0"; 20];
+        for line in [&["MULTI"][..], &reads, &["EXEC", "INCR n"]].concat() {
+            assert!(!client.line(line).is_any_error(), "{line}");
+        }
+        let stats = client.info("commandstats", "cmdstat_exec");
+        let took_us = stats.split(',').find_map(|field| field.strip_prefix("usec="));
+        took_us.unwrap().parse::<u64>().unwrap() > 3_000_000
+    });
+    assert_eq!(client.info("persistence", "aof_rewrites"), "0");
     wait_until("the journal is rewritten", || {
-        for line in ["ZUNIONSTORE u 2 a b", IN_SCRIPT].repeat(10) {
+        for line in ["MULTI", "ZUNIONSTORE u 2 a b", "EXEC", IN_SCRIPT].repeat(10) {
             assert!(!client.line(line).is_any_error(), "{line}");
         }
         client.info("persistence", "aof_rewrites") != "0"
