@@ -84,7 +84,7 @@ mod tests {
             (Some(60_900), Some(since)),
             (Some(62_000), Some(later)),
             (Some(-60_000), Some(later)),
-            (Some(5_000), None),
+            (Some(1_000), None),
             (None, None),
         ] {
             assert_eq!(Gap::after(known, found, later).map(|gap| gap.since), expected, "{found:?}");
