@@ -15,13 +15,21 @@ pub const SNAPSHOT: &[u8] = b"REDIS0011\x00\x01k\x03new\xff\0\0\0\0\0\0\0\0";
 pub fn greet(listener: &TcpListener, answer: &str) -> (TcpStream, String) {
     let (mut stream, _) = listener.accept().unwrap();
     let mut asked = vec![0; 1024];
-    for answer in ["+PONG\r\n", "+OK\r\n", "+OK\r\n", "-ERR Unrecognized\r\n"] {
-        assert!(stream.read(&mut asked).unwrap() > 0);
-        stream.write_all(answer.as_bytes()).unwrap();
+    loop {
+        let len = stream.read(&mut asked).unwrap();
+        assert!(len > 0);
+        let request = String::from_utf8_lossy(&asked[..len]).into_owned();
+        let reply = match request.lines().nth(2) {
+            Some("PSYNC") => {
+                stream.write_all(answer.as_bytes()).unwrap();
+                return (stream, request);
+            }
+            Some("PING") => "+PONG\r\n",
+            _ if request.contains("version") => "-ERR Unrecognized\r\n",
+            _ => "+OK\r\n",
+        };
+        stream.write_all(reply.as_bytes()).unwrap();
     }
-    let len = stream.read(&mut asked).unwrap();
-    stream.write_all(answer.as_bytes()).unwrap();
-    (stream, String::from_utf8_lossy(&asked[..len]).into_owned())
 }
 
 /// Lets a replica begin at byte 100, and sends it `sent`.
