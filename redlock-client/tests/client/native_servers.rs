@@ -62,10 +62,11 @@ async fn tokens_grow_over_one_and_several_resources() {
 #[tokio::test]
 async fn ten_thousand_held_locks_take_little_memory() {
     let unnamed = memory_of_each(|lock| lock.describe("")).await;
-    assert!(unnamed <= 120, "{unnamed} bytes for a lock without a description");
+    // About 20 of these are in the index for LOCK.LIST.
+    assert!(unnamed <= 145, "{unnamed} bytes for a lock without a description");
     // The name of the host can have 64 bytes.
     let named = memory_of_each(|lock| lock).await;
-    assert!(named <= 360, "{named} bytes for a lock with the default description");
+    assert!(named <= 380, "{named} bytes for a lock with the default description");
 }
 
 /// The bytes that a server needs for each of many locks with these settings.
