@@ -174,8 +174,9 @@ impl Persist {
     /// The beginning of the dump, up to its first key.
     fn dump_head(&self, engine: &Engine) -> Option<rdb::Loaded> {
         let file = File::open(self.rdb_path()).ok()?;
-        let options = ReadOptions::new(UnixMillis(0), Expired::Kept);
-        rdb::read_picked(engine.stage().keyspace(), file, options, &mut |_, _| Pick::Stop).ok()
+        let options =
+            ReadOptions { stops_at_keys: true, ..ReadOptions::new(UnixMillis(0), Expired::Kept) };
+        rdb::read(engine.stage().keyspace(), file, options, |_, _| {}).ok()
     }
 
     /// What the dump tells of its writer's clock; `None` if it cannot be read.

@@ -51,6 +51,8 @@ pub struct ReadOptions {
     /// Whether the keyspace takes the writer's offset of dates, and so gets the very times that the writer had.
     /// Otherwise it converts the file's dates by its own offset.
     pub continues_clock: bool,
+    /// Whether to read only the fields about the file, which precede its first database.
+    pub stops_at_keys: bool,
 }
 
 impl ReadOptions {
@@ -64,6 +66,7 @@ impl ReadOptions {
             skips_modules: false,
             is_of_source: false,
             continues_clock: false,
+            stops_at_keys: false,
         }
     }
 
@@ -258,7 +261,7 @@ fn read_any<'a>(
 enum Failure {
     Dump(DumpError),
     Told(String),
-    /// By [`Pick::Stop`].
+    /// By [`Pick::Stop`] or [`ReadOptions::stops_at_keys`].
     Stopped,
 }
 
@@ -298,6 +301,7 @@ impl<R: Read> Reader<'_, R> {
         loop {
             match self.source.byte()? {
                 opcode::END => break,
+                opcode::SELECT_DB if self.options.stops_at_keys => return Err(Failure::Stopped),
                 opcode::SELECT_DB => self.select()?,
                 opcode::RESIZE_DB => {
                     let keys = self.source.length()?;
