@@ -1,7 +1,7 @@
 """The processor time of every command, beside the cheapest peer and beside another build."""
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from itertools import batched, cycle, islice
 from statistics import geometric_mean, median
@@ -46,10 +46,19 @@ class Side:
         self.fill()
         request = pipeline(self.cycle(0))
         scalars(exchange(self.client, request))
-        began = time.monotonic()
         replies = exchange(self.client, request)
-        self.cycle_s, self.cycle_bytes = time.monotonic() - began, len(request) + len(replies)
         scalars(replies)
+        self.cycle_s, self.cycle_bytes = self.spend([request]), len(request) + len(replies)
+
+    def spend(self, requests: Iterable[bytes]) -> float:
+        """Returns the seconds of processor time that all threads take for these pipelines. Unlike the time that passes,
+        it hardly depends on what else the machine does."""
+        time.sleep(SETTLE_S)
+        before = self.node.processor_s()
+        for request in requests:
+            exchange(self.client, request)
+        time.sleep(SETTLE_S)
+        return self.node.processor_s() - before
 
     def expand(self, words: Sequence[str], key: int) -> Command:
         return self.load.data.expand(words, {**self.kept, "N": b"%d" % key})
@@ -71,18 +80,11 @@ class Side:
         firsts = range(0, min(self.keys, PIPELINES * cycles), cycles)
         self.pipelines = [pipeline(command for nth in range(first, first + cycles) for command in self.cycle(nth))
                           for first in firsts]
-        began = time.monotonic()
-        for request in self.pipelines:
-            exchange(self.client, request)
-        return (time.monotonic() - began) / len(self.pipelines)
+        return self.spend(self.pipelines) / len(self.pipelines)
 
     def turn(self, pipelines: int) -> float:
         """Returns the processor time of all threads for one command, in µs."""
-        before = self.node.processor_s()
-        for request in islice(cycle(self.pipelines), pipelines):
-            exchange(self.client, request)
-        time.sleep(SETTLE_S)
-        return (self.node.processor_s() - before) * 1e6 / (pipelines * self.pipeline_commands)
+        return self.spend(islice(cycle(self.pipelines), pipelines)) * 1e6 / (pipelines * self.pipeline_commands)
 
     def require_no_errors(self) -> None:
         if errors := self.node.info("errorstats"):
