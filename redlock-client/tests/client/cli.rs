@@ -353,9 +353,17 @@ async fn a_list_of_nodes_may_have_spaces_and_a_stray_url_is_not_repeated() {
 async fn the_process_list_and_the_command_see_no_password() {
     let server = Server::start(&our_binary(), &["--requirepass", "hunter2"]).await;
     let (url, query) = (server.url().replace("//", "//:hunter2@"), server.url() + "?pass=hunter2");
-    for nodes in [&["--nodes", &url][..], &[&format!("--nodes={url},")], &["--nodes", &query]] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-lock"));
-        command.args(nodes).args(["job", "--", "sh", "-c", "cat /proc/$PPID/cmdline; env"]);
+    let program = env!("CARGO_BIN_EXE_holdfast-lock");
+    let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+    let loader = maps.split_whitespace().find(|path| path.contains("/ld-")).unwrap();
+    for nodes in [
+        &[program, "--nodes", &url][..],
+        &[program, &format!("--nodes={url},")],
+        &[program, "--nodes", &query],
+        &[loader, program, "--nodes", &url],
+    ] {
+        let mut command = Command::new(nodes[0]);
+        command.args(&nodes[1..]).args(["job", "--", "sh", "-c", "cat /proc/$PPID/cmdline; env"]);
         let output = command.output().await.unwrap();
         let said = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success() && said.contains("holdfast-lock\0--nodes"), "{output:?}");

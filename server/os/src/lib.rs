@@ -43,6 +43,7 @@ mod tests {
         assert!(linux::boot_id().is_some() && portable::boot_id().is_none());
         assert_eq!(portable::tcp_unacknowledged_len(0), None);
         assert_eq!(portable::memory_limit(), None);
+        assert!(portable::replace_arguments(b"", Vec::new()).is_err());
         assert!(portable::disable_huge_pages(true).is_ok());
         let file = std::fs::File::open("/dev/null").expect("a file");
         assert!(

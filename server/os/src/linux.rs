@@ -1,5 +1,6 @@
 //! Linux: `/proc`, control groups, the boot clock and abstract sockets.
 
+mod arguments;
 mod lease;
 mod owner;
 mod tcp;
@@ -14,6 +15,7 @@ use std::{fs, io};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::cpu::{Cpu, CpuTimes};
+pub use arguments::replace_arguments;
 pub use lease::{is_open_for_writing, is_open_only_here};
 pub use owner::is_tcp_peer_same_user;
 pub use tcp::{set_keepalive, tcp_delivery, tcp_input_age, tcp_silence, tcp_unacknowledged_len};

@@ -43,6 +43,14 @@ pub fn is_tcp_peer_same_user(_: SocketAddrV4, _: SocketAddrV4) -> Option<bool> {
     None
 }
 
+/// The process list stays as it is.
+///
+/// # Errors
+/// Always.
+pub fn replace_arguments(_old: &[u8], _new: Vec<u8>) -> std::io::Result<()> {
+    Err(std::io::ErrorKind::Unsupported.into())
+}
+
 /// Keep-alives stay as they are.
 ///
 /// # Errors

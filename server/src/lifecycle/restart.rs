@@ -48,7 +48,6 @@ pub fn restart(files: Files) -> ! {
 fn execute(files: Files) -> io::Result<Infallible> {
     let (program, dir) = origin().as_ref().map_err(io::Error::other)?;
     let mut command = Command::new(program);
-    // The file may be another release by now, so it gets the real arguments.
     command.args(command_line::arguments()).current_dir(dir).env_remove(WITHOUT_FILES);
     if let Some(directives) = holdfast_config::standard_input() {
         // In memory, because a container passes its secrets this way.

@@ -4,6 +4,7 @@
 //! and ends once that has started. Until then the server's standard error is a pipe to it, so that
 //! it can tell why a start has failed.
 
+use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
@@ -27,7 +28,7 @@ static IS_AWAITED: AtomicBool = AtomicBool::new(false);
 ///
 /// # Errors
 /// When the server in the background ends before it has started. The text has its errors.
-pub fn detach(settings: &Settings) -> io::Result<bool> {
+pub fn detach(settings: &Settings, args: &[OsString]) -> io::Result<bool> {
     if !settings.daemonize() || supervise::manager(settings) != "no" {
         return Ok(false);
     }
@@ -37,7 +38,7 @@ pub fn detach(settings: &Settings) -> io::Result<bool> {
         IS_AWAITED.store(true, Relaxed);
         return Ok(false);
     }
-    if std::env::args_os().skip(1).any(|arg| arg == "-") {
+    if args.iter().any(|arg| arg == "-") {
         return Err(io::Error::new(
             io::ErrorKind::InvalidInput,
             "the configuration comes from standard input, which a server in the background does not \
@@ -46,7 +47,7 @@ pub fn detach(settings: &Settings) -> io::Result<bool> {
     }
     let (errors, pipe) = io::pipe()?;
     let mut server = Command::new(std::env::current_exe()?)
-        .args(std::env::args_os().skip(1))
+        .args(args)
         .env(IN_BACKGROUND, "1")
         .stdin(Stdio::null())
         .stdout(Stdio::null())

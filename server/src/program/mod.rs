@@ -55,7 +55,7 @@ pub fn main() -> ExitCode {
         let _ = writeln!(std::io::stderr(), "{error}");
         return ExitCode::FAILURE;
     }
-    match daemon::detach(config.settings()) {
+    match daemon::detach(config.settings(), lifecycle::command_line::arguments()) {
         Ok(false) => {}
         Ok(true) => return ExitCode::SUCCESS,
         Err(error) => return told(Err(format!("The server can't go to the background: {error}"))),

@@ -62,8 +62,9 @@ fn main() -> ExitCode {
             return ExitCode::from(code);
         }
     };
-    if secrets::has_password(&options.nodes) {
-        let Err(error) = secrets::hide(&options.nodes);
+    if secrets::has_password(&options.nodes)
+        && let Err(error) = secrets::hide(&options.nodes)
+    {
         warn(&format!("the process list shows the password, so use HOLDFAST_NODES: {error}"));
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();

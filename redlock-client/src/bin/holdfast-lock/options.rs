@@ -6,7 +6,6 @@ use std::time::Duration;
 use clap::Parser;
 use clap::builder::NonEmptyStringValueParser;
 
-use crate::secrets;
 use crate::tls::TlsOptions;
 
 const NODES_VARIABLE: &str = "HOLDFAST_NODES";
@@ -124,8 +123,7 @@ impl Options {
         if self.nodes.is_empty() {
             split_urls(&std::env::var(NODES_VARIABLE).unwrap_or_default())
         } else {
-            let lists = secrets::recover(&self.nodes).unwrap_or_else(|| self.nodes.clone());
-            lists.iter().flat_map(|list| split_urls(list)).collect()
+            self.nodes.iter().flat_map(|list| split_urls(list)).collect()
         }
     }
 

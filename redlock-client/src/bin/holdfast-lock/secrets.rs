@@ -1,41 +1,41 @@
 //! Keeps the passwords in `--nodes` out of the process list, which every user can read.
-//!
-//! The program replaces itself, and passes the lists in its environment, which only its own user can
-//! read. Unlike overwriting the arguments in place, this needs no unsafe code and works on every Unix.
 
-use std::convert::Infallible;
-use std::ffi::OsString;
-use std::os::unix::process::CommandExt as _;
-use std::process::Command;
-use std::{env, io};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt as _;
 
-/// Holds the lists, one in each line. The command does not inherit it.
-pub(crate) const VARIABLE: &str = "HOLDFAST_HIDDEN_NODES";
 /// What the process list shows instead of each list.
-const PLACEHOLDER: &str = "(hidden)";
+const PLACEHOLDER: &[u8] = b"(hidden)";
+/// The place of `arg_start` in `/proc/self/stat`, among the fields after the name. See proc_pid_stat(5).
+const START_FIELD: usize = 45;
 
 /// Whether one of the `lists` of nodes has a password, before a host or in a query.
 pub(crate) fn has_password(lists: &[String]) -> bool {
     lists.iter().any(|list| ["@", "pass=", "password="].iter().any(|sign| list.contains(sign)))
 }
 
-/// Starts this program again in the same process, without the `lists` among its arguments.
-pub(crate) fn hide(lists: &[String]) -> io::Result<Infallible> {
-    let mut args: Vec<OsString> = env::args_os().collect();
-    for arg in args.iter_mut().take_while(|arg| *arg != "--") {
-        let Some(text) = arg.to_str() else { continue };
-        if text.starts_with("--nodes=") {
-            *arg = format!("--nodes={PLACEHOLDER}").into();
-        } else if lists.iter().any(|list| list == text) {
-            *arg = PLACEHOLDER.into();
+/// Overwrites the `lists` among the arguments, which lie in the memory of this process.
+pub(crate) fn hide(lists: &[String]) -> io::Result<()> {
+    let stat = fs::read("/proc/self/stat")?;
+    let stat = String::from_utf8_lossy(&stat);
+    let start = stat.rsplit_once(") ").and_then(|(_, fields)| fields.split(' ').nth(START_FIELD));
+    let start = start.and_then(|start| start.parse().ok()).ok_or(io::ErrorKind::Unsupported)?;
+    let memory = File::options().read(true).write(true).open("/proc/self/mem")?;
+    let mut args = fs::read("/proc/self/cmdline")?;
+    let mut found = vec![0; args.len()];
+    memory.read_exact_at(&mut found, start)?;
+    // An emulator may tell another place.
+    if found != args {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    for arg in args.split_mut(|byte| *byte == 0) {
+        let name_len = if arg.starts_with(b"--nodes=") { "--nodes=".len() } else { 0 };
+        let value = &mut arg[name_len..];
+        if lists.iter().any(|list| list.as_bytes() == value) {
+            let len = value.len().min(PLACEHOLDER.len());
+            value.fill(0);
+            value[..len].copy_from_slice(&PLACEHOLDER[..len]);
         }
     }
-    let mut again = Command::new(env::current_exe()?);
-    Err(again.arg0(&args[0]).args(&args[1..]).env(VARIABLE, lists.join("\n")).exec())
-}
-
-/// The lists that were given, if `lists` are what [`hide`] has left of them.
-pub(crate) fn recover(lists: &[String]) -> Option<Vec<String>> {
-    lists.first().filter(|list| *list == PLACEHOLDER)?;
-    Some(env::var(VARIABLE).ok()?.lines().map(str::to_owned).collect())
+    memory.write_all_at(&args, start)
 }

@@ -17,7 +17,6 @@ use crate::options::Options;
 use crate::report::{
     Failure, LOST, NOT_EXECUTABLE, NOT_FOUND, failed, signalled, warn, warn_in_background,
 };
-use crate::secrets;
 use crate::signals::{SUSPENDING, Signals, suspend_self};
 
 /// Processes that outlive the command by this long are reported, because they may never end.
@@ -103,7 +102,6 @@ async fn await_release(
 fn command(options: &Options, kept: &Kept) -> Command {
     let mut command = Command::new(&options.command[0]);
     command.args(&options.command[1..]).env("HOLDFAST_LOCK", &options.name);
-    command.env_remove(secrets::VARIABLE);
     match kept.token() {
         Some(token) => command.env("HOLDFAST_TOKEN", token.to_string()),
         // An inherited token would belong to another lock.
