@@ -1,6 +1,6 @@
 //! The ports that follow from several directives.
 
-use super::settings::Settings;
+use super::settings::{Settings, TlsMode};
 
 impl Settings {
     /// The port that clients are sent to: the one with TLS only if there is no other, as in Redis.
@@ -10,6 +10,12 @@ impl Settings {
             0 => self.tls_port(),
             port => port,
         }
+    }
+
+    /// Whether a TCP port serves clients that have no certificate.
+    #[must_use]
+    pub fn has_open_port(&self) -> bool {
+        self.port() != 0 || self.tls_port() != 0 && self.tls_auth_clients() != TlsMode::Yes
     }
 
     /// The port for other members; `None` if the default would be beyond the last one.

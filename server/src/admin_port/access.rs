@@ -1,7 +1,7 @@
 //! Who may use the admin port: those with a token, and users with their passwords.
 //!
-//! Invariant: without a secret, nobody can do more here than on a port for clients, except read the
-//! metrics. Requests from this machine count as the operator's.
+//! Invariant: without the admin token, nobody can do more here than on a port for clients, except read the metrics
+//! and the status.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -9,7 +9,6 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_config::Settings;
-use holdfast_config::settings::TlsMode;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use sha2::{Digest, Sha256};
@@ -17,6 +16,7 @@ use sha2::{Digest, Sha256};
 use super::peer::Peer;
 use crate::acl::User;
 use crate::admin::info;
+use crate::lifecycle::warnings::is_exposed;
 use crate::node::Node;
 use crate::observe::Counter;
 
@@ -34,6 +34,8 @@ pub(super) enum Denied {
     OnlyMetrics,
     /// It has the admin token, and the user `default` is off.
     DefaultOff,
+    /// A port for clients would ask more of it: a certificate, access to the Unix socket, or a local address.
+    NoClientPort,
     /// It needs no password, and names a host under which a page of another site could have sent
     /// it (DNS rebinding).
     Host,
@@ -52,6 +54,10 @@ impl Denied {
             Self::DefaultOff => {
                 "the admin-token stands for the user 'default', which is off: send another user's \
                  name and password by Basic authentication"
+            }
+            Self::NoClientPort => {
+                "clients need a certificate, the Unix socket or a local address, so this request may \
+                 only read /metrics and /status: set an admin-token, and send that"
             }
             Self::Host => {
                 "without a password or an admin-token, this port must be reached by its IP address \
@@ -108,7 +114,9 @@ pub(super) fn of(node: &Node, peer: &Peer, headers: &HeaderMap) -> Result<Access
             Some(user) if user.takes_any_password() => {
                 return without_secret(node, peer, headers, user);
             }
-            user => user.map(Access::User).ok_or(Denied::Unknown),
+            Some(user) if has_client_port_for(&node.settings, peer) => Ok(Access::User(user)),
+            Some(user) => Access::metrics_of(&user, Denied::NoClientPort),
+            None => Err(Denied::Unknown),
         },
         Some(access) => access,
     };
@@ -162,7 +170,7 @@ fn without_secret(
     user: Arc<User>,
 ) -> Result<Access, Denied> {
     let settings = &node.settings;
-    let is_local = peer.addr.ip().to_canonical().is_loopback();
+    let is_local = is_local(peer);
     if !settings.admin_token().is_empty() || !is_local && settings.protected_mode() {
         return Err(Denied::Unknown);
     }
@@ -170,8 +178,11 @@ fn without_secret(
     if !names_address(host) {
         return Err(Denied::Host);
     }
-    if is_local || serves_anybody_at(settings, &peer.local) {
+    if settings.has_open_port() && (is_local || is_bound_to(settings, &peer.local)) {
         return Ok(Access::User(user));
+    }
+    if is_local {
+        return Access::metrics_of(&user, Denied::NoClientPort);
     }
     if !settings.metrics_token().is_empty() {
         return Err(Denied::Unknown);
@@ -184,8 +195,17 @@ pub(super) fn is_open(node: &Node, peer: &Peer, headers: &HeaderMap) -> bool {
     matches!(without_secret(node, peer, headers, node.acl.default_user()), Ok(Access::User(_)))
 }
 
-/// Whether a client without a certificate is served on the IP address of `local`.
-fn serves_anybody_at(settings: &Settings, local: &str) -> bool {
+fn is_local(peer: &Peer) -> bool {
+    peer.addr.ip().to_canonical().is_loopback()
+}
+
+/// Whether a password is all that `peer` would need as a client. It may reach the admin port over another network.
+fn has_client_port_for(settings: &Settings, peer: &Peer) -> bool {
+    settings.has_open_port() && (is_local(peer) || is_exposed(&settings.bind()))
+}
+
+/// Whether the ports for clients listen on the IP address of `local`.
+fn is_bound_to(settings: &Settings, local: &str) -> bool {
     let Ok(local) = local.parse::<SocketAddr>().map(|addr| addr.ip().to_canonical()) else {
         return false;
     };
@@ -194,8 +214,7 @@ fn serves_anybody_at(settings: &Settings, local: &str) -> bool {
         "::*" | "::" => local.is_ipv6(),
         address => address.parse() == Ok(local),
     };
-    let has_open_tls = settings.tls_port() != 0 && settings.tls_auth_clients() != TlsMode::Yes;
-    (settings.port() != 0 || has_open_tls) && settings.bind().iter().any(covers)
+    settings.bind().iter().any(covers)
 }
 
 /// Whether a `Host` header names an IP address, this machine, or nothing.

@@ -90,12 +90,13 @@ async fn respond(
         metrics::PATH | "/status" | events::PATH | commands::PATH | break_lock::PATH => {
             return match access::of(node, peer, request.headers()) {
                 Err(denied) => refuse(denied),
-                Ok(Access::Metrics(denied)) if path != metrics::PATH => refuse(denied),
+                Ok(Access::Metrics(denied)) if !only_monitors(&path, denied) => refuse(denied),
                 Ok(_) if !is_method(&request, &needed) => wrong_method(&needed),
                 Ok(access) => {
                     peer.is_known.store(true, Relaxed);
                     match access {
-                        Access::Metrics(_) => metrics::page(node),
+                        Access::Metrics(_) if path == metrics::PATH => metrics::page(node),
+                        Access::Metrics(_) => json(StatusCode::OK, &status::of(node).await),
                         Access::User(user) => {
                             respond_to((node, workers), peer, user, request).await
                         }
@@ -106,6 +107,11 @@ async fn respond(
         _ => return text(StatusCode::NOT_FOUND, "there is no such page\n"),
     };
     if is_method(&request, &needed) { open } else { wrong_method(&needed) }
+}
+
+/// Whether a request that may run no commands, for this reason, still gets the page.
+fn only_monitors(path: &str, denied: Denied) -> bool {
+    path == metrics::PATH || path == "/status" && denied == Denied::NoClientPort
 }
 
 /// Answers a request of a user who has authenticated.

@@ -40,7 +40,7 @@ pub(super) fn page(node: &Node, peer: &Peer, headers: &HeaderMap) -> Response<Pa
             "denied": denied_commands(node, &user),
         }),
         // Typing the secret again would not help with these.
-        Err(denied @ (Denied::Host | Denied::DefaultOff)) => {
+        Err(denied @ (Denied::Host | Denied::DefaultOff | Denied::NoClientPort)) => {
             json!({ "signed_in": false, "reason": denied.reason() })
         }
         Err(_) => json!({ "signed_in": false }),

@@ -128,9 +128,7 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
 
 /// Whether any process of this machine may do anything as a client, without a password or a certificate.
 fn is_data_public(node: &Node) -> bool {
-    let settings = &node.settings;
-    let has_open_tls = settings.tls_port() != 0 && settings.tls_auth_clients() != TlsMode::Yes;
-    (settings.port() != 0 || has_open_tls) && node.acl.default_user().is_open()
+    node.settings.has_open_port() && node.acl.default_user().is_open()
 }
 
 /// Stuck links and cut paths are found by the kernel's figures of a connection, which not every system has.

@@ -2,6 +2,8 @@
 //! do.
 #![allow(clippy::unwrap_used)]
 
+mod client_ports;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Command;
@@ -171,6 +173,7 @@ fn another_machine_can_do_no_more_than_on_the_port_for_clients() {
         let mut command = Command::new(&prefix[0]);
         command.args(&prefix[1..]).arg(Kind::Ours.binary().unwrap()).args(args);
         command.args(["--protected-mode", "no", "--admin-bind", "*", "--admin-port", "9121"]);
+        command.args(["--user", "ann", "on", ">pw", "+@all"]);
         server.spawn(command.current_dir(server.dir()));
         wait_until("it is ready", || {
             TcpStream::connect(admin.0).is_ok() && admin.get("/health/ready", &[]).0 == 200
@@ -180,6 +183,10 @@ fn another_machine_can_do_no_more_than_on_the_port_for_clients() {
         let as_default = ["Authorization: Basic ZGVmYXVsdDp4"];
         assert_eq!(admin.get("/status", &as_default).0, expected, "{args:?}");
         assert_eq!(admin.get("/metrics", &[]).0, 200, "{args:?}");
+        // ann:pw
+        let as_ann = ["Authorization: Basic YW5uOnB3"];
+        assert_eq!(admin.run(&as_ann, r#"[["PING"]]"#).0 == 200, expected == 200, "{args:?}");
+        assert_eq!(admin.get("/metrics", &as_ann).0, 200, "{args:?}");
         server.kill();
     }
 }
