@@ -190,6 +190,7 @@ def majority(site: Site) -> None:
         shutil.rmtree(pod.data)
     survivor = survivor.recreate()
     expect_no_cluster([survivor, *(pod.recreate() for pod in lost)])
+    ask(survivor, "CONFIG SET raft-stale-reads yes")
     ask(survivor, "SAVE")
     survivor.execute("mv", "dump.rdb", "before-recovery.rdb")
     ask(survivor, "RAFT.GROUP RECOVER 0")

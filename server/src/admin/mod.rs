@@ -17,6 +17,7 @@ mod cluster_keys;
 pub mod command;
 pub mod config;
 pub mod connection;
+mod current;
 pub mod debug;
 pub mod groups;
 mod help_texts;

@@ -10,15 +10,16 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use tokio::sync::oneshot;
 
+use super::current::wait_until_current;
 use crate::lifecycle::profile;
 use crate::lifecycle::saves::{Reader, functions_for_client, snapshot_for_client};
 use crate::node::backlog::{Named, Place};
 use crate::node::source::Stage;
 use crate::node::{Node, random_hex};
+use crate::replicaof::cluster::shown_link;
 use crate::replicaof::promotion;
-use crate::route::rights;
 use crate::route::waiting::{Feeding, LaterFile};
-use crate::route::{Answer, At, Call, ServerCommand, Waiting};
+use crate::route::{Answer, At, Call, ServerCommand, Waiting, table};
 use crate::session::SnapshotContent;
 
 /// Writes a snapshot. Calls `at_cut` at the moment whose state it holds.
@@ -66,25 +67,30 @@ fn named(call: &Call<'_>) -> Named {
     Named { host: host.trim_matches(['[', ']']).to_owned(), port: copier.port, is_copy }
 }
 
-/// The error for replicas while this server does not have the data of its own source. It also ends
-/// the attempt of a server to replicate itself.
-fn refusal(node: &Node) -> Option<CommandError> {
-    if let Some(error) = node.needs_one_group("feeding a replica") {
-        return Some(error);
+/// Checks that this node has the data of its cluster, and of its own source. That also ends the attempt of a server to
+/// replicate itself.
+fn check_data(node: &Node) -> Result<(), CommandError> {
+    wait_until_current(node)?;
+    if node.source.is_loading() || shown_link(node).is_some_and(|link| link.stage != Stage::Up) {
+        return Err(CommandError::known(
+            "NOMASTERLINK Can't SYNC while not connected with my master",
+        ));
     }
-    let is_incomplete = match node.replica.raft() {
-        Some(_) => node.source.is_loading(),
-        None => node.source.link().is_some_and(|link| link.stage != Stage::Up),
-    };
-    is_incomplete.then_some(CommandError::known(
-        "NOMASTERLINK Can't SYNC while not connected with my master",
-    ))
+    Ok(())
+}
+
+/// The error for replicas, if this node cannot feed one.
+fn refusal(node: &Node) -> Option<CommandError> {
+    node.needs_one_group("feeding a replica").or_else(|| check_data(node).err())
 }
 
 /// `SYNC`: a snapshot as an RDB file, and then all changes. After `REPLCONF rdb-only 1`, as from
 /// `redis-cli --rdb`, only the snapshot.
 fn sync(call: &mut Call<'_>) -> Answer {
     if call.session.copier.rdb_only {
+        if let Err(error) = check_data(call.node) {
+            return error.into();
+        }
         let content = call.session.copier.content;
         if content != SnapshotContent::Everything {
             let node = Arc::clone(call.node);
@@ -93,8 +99,7 @@ fn sync(call: &mut Call<'_>) -> Answer {
         }
         let user = call.node.acl.get(&call.session.client.user());
         // The file must not show a user what no command would.
-        let may =
-            |args| user.as_deref().is_some_and(|user| rights::user_may_call(user, args).is_ok());
+        let may = |args| user.as_deref().is_some_and(|user| table().allows(user, args));
         let profile = (may(&[b"ACL", b"LIST"]) && may(&[b"CONFIG", b"GET", b"*"]))
             .then(|| profile::of(call.node));
         if profile.is_none() {

@@ -8,6 +8,7 @@ use holdfast_engine::{CommandError, CommandResult, Reply};
 
 use super::unknown::unknown_command;
 use super::waiting::Waiting;
+use crate::acl::User;
 use crate::node::Node;
 use crate::session::Session;
 use crate::session::tracking::Tracked;
@@ -395,6 +396,12 @@ impl Table {
             }
             found => Self::resolve_further(found, args),
         }
+    }
+
+    /// Whether `user` may send this command as a client.
+    #[must_use]
+    pub fn allows(&self, user: &User, args: Args<'_>) -> bool {
+        self.resolve(args).is_ok_and(|entry| user.check(None, entry.id, entry.row, args).is_ok())
     }
 
     /// Continues [`Self::resolve`] for subcommands and errors.

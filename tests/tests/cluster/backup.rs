@@ -9,6 +9,7 @@ mod mock_s3;
 mod recent;
 mod s3;
 mod shares;
+mod stale;
 mod stores;
 
 use std::path::Path;

@@ -7,7 +7,7 @@ use holdfast_tests::client::Client;
 use holdfast_tests::process::signal;
 use holdfast_tests::program::{run, succeeded};
 use holdfast_tests::server::{Kind, Server, free_port};
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 
 const SECRET: &str = "sesame";
 
@@ -71,7 +71,7 @@ fn listed(pid: &str) -> String {
 
 #[test]
 fn the_process_list_has_no_secret_and_all_other_arguments() {
-    let password = "--sesame \"\u{e9}\\\n";
+    let password = "--sesame, and long enough to leave room for all placeholders \"\u{e9}\\\n";
     let others = "--masterauth sesame1 --admin-token sesame2 --metrics-token sesame3 \
                   --user ann on >sesame4 +ping --raft-secret sesame5sesame5sesame5 \
                   --raft-secret-alternate sesame6sesame6sesame6";
@@ -91,7 +91,23 @@ fn the_process_list_has_no_secret_and_all_other_arguments() {
         assert_eq!(client.line("CONFIG GET admin-token").texts(), ["admin-token", "sesame2"]);
         assert!(client.line("AUTH ann sesame4").is_ok());
     }
-    assert!(refusal(&["--check", "--requirepass", "(hidden)"]).contains("give the real value"));
+    for placeholder in ["(hidden)", "*"] {
+        let told = refusal(&["--check", "--requirepass", placeholder]);
+        assert!(told.contains("give the real value"), "{told}");
+    }
+}
+
+#[test]
+fn a_short_secret_is_hidden_through_the_loader_and_a_closed_pipe_stays_harmless() {
+    let mut server = Server::start(Kind::Ours, &[]);
+    let maps = fs::read_to_string(format!("/proc/{}/maps", server.pid())).unwrap();
+    let loader = maps.split_whitespace().find(|path| path.contains("/ld-")).unwrap();
+    server.kill();
+    server.start_again_under(&[loader], &["--requirepass", "zq", "--hz", "11"]).unwrap();
+    let shown = listed(&server.pid().to_string());
+    assert!(shown.contains("--requirepass * --hz 11") && !shown.contains(" zq"), "{shown}");
+    server.signal("PIPE");
+    assert!(server.client().line("AUTH zq").is_ok());
 }
 
 #[test]
@@ -99,13 +115,13 @@ fn a_server_in_the_background_has_its_password_and_hides_it() {
     let dir = tempfile::tempdir().unwrap();
     let port = free_port();
     let args = format!(
-        "--port {port} --bind 127.0.0.1 --daemonize yes --pidfile pid --requirepass {SECRET} --dir"
+        "--port {port} --bind 127.0.0.1 --daemonize yes --pidfile pid --requirepass open-{SECRET} --dir"
     );
     succeeded(&run(&args.split(' ').chain(dir.path().to_str()).collect::<Vec<_>>()));
     let connect = || Client::connect(([127, 0, 0, 1], port).into());
     wait_until("it listens", || connect().is_ok());
     let mut client = connect().unwrap();
-    let login = client.cmd(&["AUTH", SECRET]);
+    let login = client.line(&format!("AUTH open-{SECRET}"));
     let pid = client.info("server", "process_id");
     let shown = listed(&pid);
     signal(pid.parse().unwrap(), "KILL");
@@ -138,4 +154,20 @@ fn only_a_snapshot_that_is_asked_for_as_a_backup_has_users() {
     assert!(!take().contains(hash), "by the rules");
     assert_eq!(server.stop(), Some(0));
     assert!(!take().contains(hash), "at a stop");
+}
+
+#[test]
+fn a_download_has_users_only_for_those_who_may_list_them() {
+    let server = Server::start(Kind::Ours, &["--rdbcompression", "no"]);
+    for (rights, has_users) in [("+sync +replconf", false), ("+acl|list +config|get", true)] {
+        let mut client = server.client();
+        assert!(client.line(&format!("ACL SETUSER copier on >pw {rights}")).is_ok());
+        assert!(
+            client.line("AUTH copier pw").is_ok() && client.line("REPLCONF rdb-only 1").is_ok()
+        );
+        client.send_raw(b"SYNC\r\nQUIT\r\n").unwrap();
+        let file = String::from_utf8_lossy(&client.receive_raw(1 << 20, TIME_LIMIT)).into_owned();
+        assert!(file.contains("REDIS"), "{file}");
+        assert_eq!(file.contains("copier"), has_users, "{rights}");
+    }
 }

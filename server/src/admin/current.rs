@@ -1,0 +1,42 @@
+//! A dump is a read like any other: a member hands one out only if it has every acknowledged write.
+
+use std::time::{Duration, Instant};
+
+use holdfast_cluster::ReadLocation;
+use holdfast_engine::CommandError;
+use holdfast_raft::runtime::threads::run_long;
+use tokio::runtime::Handle;
+
+use crate::node::Node;
+
+/// Delay before a member that lags asks its leader again.
+const RETRY: Duration = Duration::from_millis(50);
+
+const STALE: CommandError = CommandError::known(
+    "CLUSTERDOWN This node may lack acknowledged writes: ask another member. If the majority is lost, SAVE works \
+     after CONFIG SET raft-stale-reads yes",
+);
+
+/// Blocks until this node has all writes that were acknowledged before the call.
+///
+/// # Errors
+/// If it is no member, reaches no majority, or does not catch up within `raft-wait-timeout`.
+pub(super) fn wait_until_current(node: &Node) -> Result<(), CommandError> {
+    let Some(raft) = node.replica.raft() else { return Ok(()) };
+    // A backup of several groups goes through their logs.
+    if node.replica.engine.keyspace().is_partial() {
+        return Ok(());
+    }
+    let deadline = Instant::now() + Duration::from_millis(node.settings.raft_wait_timeout_ms());
+    run_long(|| {
+        loop {
+            match Handle::current().block_on(raft.reader.barrier()) {
+                Ok(ReadLocation::Here(_)) => return Ok(()),
+                Ok(ReadLocation::AtLeader) if Instant::now() < deadline => {
+                    std::thread::sleep(RETRY)
+                }
+                _ => return Err(STALE),
+            }
+        }
+    })
+}
