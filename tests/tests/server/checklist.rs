@@ -55,7 +55,7 @@ fn each_step_away_from_the_recommended_file_is_named() {
         ("admin-tls-only no", "over UNENCRYPTED HTTP"),
         ("admin-port 0", "set 'admin-port'"),
         ("tls-ca-cert-file other.pem", "no trusted authority has signed it"),
-        ("raft-secret ''", "can join as a member"),
+        ("raft-secret ''", "can pose as a member"),
         ("requirepass ''", "protected mode refuses"),
         ("backup-url ''", "no continuous backup"),
         ("backup-key-file ''", "stored UNENCRYPTED"),

@@ -68,8 +68,13 @@ pub(crate) async fn greet(cluster: &Cluster, mut socket: Socket) -> io::Result<G
     let node = cluster.home();
     // Before the handshake, which a peer cannot finish if it has closed its socket to hide its user.
     let distrust = local::check(&socket, node.peers().secret())?;
+    // Clients have certificates too. Only those who have shown a password are told the cluster's id.
+    let needs_id = matches!(socket, Socket::Tls(_)) && node.peers().secret().is_empty();
     let judged = |hello: &Hello| match distrust {
         Some(distrust) => Err(distrust.reason()),
+        None if needs_id && hello.cluster == 0 => {
+            Err("without raft-secret, a node must know the id of the cluster".to_owned())
+        }
         None => judge(cluster, hello),
     };
     let shaken =

@@ -1,5 +1,6 @@
 //! Asks the kernel which user has the other end of a TCP connection within this machine, see sock_diag(7).
 
+use std::fs;
 use std::io::{Read, Write};
 use std::net::SocketAddrV4;
 
@@ -28,8 +29,19 @@ pub fn is_tcp_peer_same_user(local: SocketAddrV4, peer: SocketAddrV4) -> Option<
         && reply[STATE_AT] != STATE_LISTEN;
     // A socket that was closed has no inode, and may be listed as root's.
     let is_open = reply[INODE_AT..] != [0; 4];
-    let own_user = rustix::process::geteuid().as_raw().to_ne_bytes();
-    (is_connection && is_open).then(|| reply[USER_AT..INODE_AT] == own_user)
+    let own_user = rustix::process::geteuid().as_raw();
+    let is_same = reply[USER_AT..INODE_AT] == own_user.to_ne_bytes();
+    let is_ambiguous = is_same && stands_for_many(own_user);
+    (is_connection && is_open && !is_ambiguous).then_some(is_same)
+}
+
+/// Whether this is the overflow id, and this process is in a user namespace that shows it for every user that it lacks.
+fn stands_for_many(user: u32) -> bool {
+    const OVERFLOW_DEFAULT: u32 = 65534;
+    let overflow = fs::read_to_string("/proc/sys/kernel/overflowuid").unwrap_or_default();
+    let has_all_users = |map: String| map.split_whitespace().eq(["0", "0", "4294967295"]);
+    user == overflow.trim().parse().unwrap_or(OVERFLOW_DEFAULT)
+        && !fs::read_to_string("/proc/self/uid_map").is_ok_and(has_all_users)
 }
 
 /// Asks for the socket at `from` that is connected to `to`.

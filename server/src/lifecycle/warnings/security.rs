@@ -47,7 +47,8 @@ fn of_encryption(settings: &Settings) -> Vec<String> {
             settings.raft()
                 && settings.raft_tls() == TlsMode::Yes
                 && settings.raft_secret().is_empty(),
-            "anybody with a certificate of the trusted authorities can join as a member: set 'raft-secret'",
+            "any client with a certificate of the trusted authorities can pose as a member once it has logged in, \
+             whatever its rights: set 'raft-secret'",
         ),
     ];
     risks.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()

@@ -1,11 +1,15 @@
-//! Who is a member of a cluster on one machine that has no `raft-secret`.
+//! Who is a member of a cluster that has no `raft-secret`.
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::process::Command;
+use std::thread;
 
 use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::transport::handshake::{self, Hello, Purpose, Secret};
+use holdfast_tests::certificates::{Authority, FILES};
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::wait::wait_until;
@@ -112,6 +116,65 @@ fn only_a_server_with_a_password_of_the_cluster_joins_it() {
     }
 }
 
+/// Starts a node with `raft-tls yes`.
+fn with_certificate(place: &Place, authority: &Authority, args: &[&str]) -> Node {
+    let mut node = Node::unstarted(place, &Vec::new());
+    authority.equip(node.dir(), &authority.issue("anybody", 2040));
+    node.set_args(&[&NO_SECRET[..], &FILES, &["--raft-tls", "yes"], args].concat());
+    node.start();
+    node
+}
+
+#[test]
+fn a_certificate_does_not_replace_the_password() {
+    let authority = Authority::new();
+    let start = |args: &[&str]| with_certificate(&Place::default(), &authority, args);
+    let users = ["--requirepass", "secret", "--user", "app", "on", ">weak", "+get", "~app:*"];
+    let member = start(&users);
+    found(&mut log_in(&member, "default", "secret"));
+    let stranger = start(&[]);
+    let mut client = stranger.client();
+    for password in ["''", "weak"] {
+        assert!(client.line(&format!("CONFIG SET requirepass {password}")).is_ok());
+        let refusal = join(&mut client, &member);
+        assert!(refusal.contains("this node has another password or none"), "{refusal}");
+    }
+
+    // This answer sends the stranger straight to the Raft port.
+    let guide = TcpListener::bind("127.0.0.1:0").unwrap();
+    let line = format!("RAFT.CLUSTER JOIN {}", guide.local_addr().unwrap());
+    let raft_port = member.raft_port;
+    thread::spawn(move || {
+        let (mut stream, _) = guide.accept().unwrap();
+        BufReader::new(&stream).lines().map_while(Result::ok).find(|line| line == "QUIT");
+        write!(stream, "+raft_role:leader\r\n+raft_leader_raft:127.0.0.1:{raft_port}\r\n").unwrap();
+    });
+    let refusal = client.line(&line).text();
+    assert!(refusal.contains("must know the id of the cluster"), "{refusal}");
+
+    let second = start(&users);
+    assert_eq!(join(&mut log_in(&second, "default", "secret"), &member), "OK 2");
+}
+
+#[test]
+fn the_overflow_id_proves_nothing() {
+    let Some(other) = another_user() else { return };
+    let tried = Command::new("unshare").args(["--user", "true"]).output();
+    if !tried.is_ok_and(|done| done.status.success()) {
+        return skip::unsupported("user namespaces");
+    }
+    let unmapped = Place { prefix: vec!["unshare".into(), "--user".into()], ..Place::default() };
+    let mut nobody = other;
+    nobody.prefix[1] = "--reuid=65534".to_owned();
+    // Outside of a namespace, that id is a user like any other.
+    for (place, answer) in [(unmapped, "not known to run as the same user"), (nobody, "OK 2")] {
+        let (member, second) = (start(&place, &PASSWORD), start(&place, &PASSWORD));
+        found(&mut log_in(&member, "default", "secret"));
+        let told = join(&mut log_in(&second, "default", "secret"), &member);
+        assert!(told.contains(answer), "{told}");
+    }
+}
+
 #[test]
 fn the_raft_port_refuses_another_user_before_and_after_a_password_is_set() {
     let Some(place) = another_user() else { return };
@@ -203,5 +266,18 @@ fn a_cluster_with_only_a_password_is_upgraded_and_refills_a_member() {
     roll(&mut nodes, "secret");
     nodes[0].wipe();
     nodes[0].start();
+    assert_all_serve(&nodes, "secret");
+}
+
+#[test]
+fn a_cluster_with_only_certificates_and_a_password_is_upgraded() {
+    let Some(program) = previous_release() else { return };
+    let authority = Authority::new();
+    let mut nodes = [Some(program), None].map(|program| {
+        with_certificate(&Place { program, ..Place::default() }, &authority, &PASSWORD)
+    });
+    found(&mut log_in(&nodes[0], "default", "secret"));
+    assert_eq!(join(&mut log_in(&nodes[1], "default", "secret"), &nodes[0]), "OK 2");
+    roll(&mut nodes[..1], "secret");
     assert_all_serve(&nodes, "secret");
 }
