@@ -206,6 +206,11 @@ impl Config {
         self.note_text("requirepass", password);
     }
 
+    /// Sets `masterauth` to the value that the members of a cluster share. Runs no hook.
+    pub fn note_masterauth(&self, password: &[u8]) {
+        self.note_text("masterauth", password);
+    }
+
     /// Gives the snapshot another name, because a second server shares the directory. Runs no hook.
     pub fn note_dbfilename(&self, name: &[u8]) {
         self.note_text("dbfilename", name);

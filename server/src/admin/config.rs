@@ -14,7 +14,7 @@ use holdfast_raft::runtime::threads::run_long;
 
 use crate::lifecycle::{profile, shared_settings, stored_data};
 use crate::node::memory_limits::MemoryLimit;
-use crate::route::cluster::{agreement, shared};
+use crate::route::cluster::{agreement, masterauth, shared};
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, lazyfree};
 
@@ -56,7 +56,7 @@ fn set(call: &mut Call<'_>) -> Answer {
         Some(raft) if raft.running().is_some() => Arc::clone(raft),
         _ => return shared_settings::set(call.node, args, origin(call)).into(),
     };
-    let split = match commands::split(&call.node.config, args, origin(call)) {
+    let mut split = match commands::split(&call.node.config, args, origin(call)) {
         Ok(split) => split,
         Err(error) => return error.into(),
     };
@@ -80,11 +80,15 @@ fn set(call: &mut Call<'_>) -> Answer {
     let (node, origin) = (Arc::clone(call.node), origin(call));
     proposed(async move {
         let mut items = Items::default();
+        let source_password = masterauth::take_out(&mut split.shared);
         let pairs: Vec<&[u8]> = split.shared.iter().map(Vec::as_slice).collect();
         shared::add_settings(&node, &mut items, &pairs);
         shared::propose(&raft, items).await?;
         if let Some(password) = shared::password_in(&pairs) {
             shared::spread_password(&node, &raft, password).await;
+        }
+        if let Some(password) = source_password {
+            masterauth::spread(&node, &raft, password).await;
         }
         if let Some(multi) = node.groups.get().and_then(|cluster| cluster.several_groups()) {
             multi.settings.spread_settings().await;

@@ -233,12 +233,18 @@ impl Target {
             })?;
         let socket = match node.settings.tls_cluster() {
             // As in Redis.
-            true => Outgoing::encrypted(node.tls.current(), stream).map_err(|error| {
+            true => Outgoing::encrypted(node.tls.current(), host, stream).map_err(|error| {
                 tracing::warn!("MIGRATE: no TLS connection to the target: {error}");
                 Failure::Connecting
             })?,
             false => Outgoing::Plain(stream),
         };
+        if request.password.is_some() {
+            socket.check_name(&[host]).map_err(|error| {
+                tracing::warn!("MIGRATE: the target gets no password, because {error}");
+                Failure::Connecting
+            })?;
+        }
         Ok(Self(Client::new(socket)))
     }
 

@@ -16,7 +16,7 @@ use holdfast_engine::{CommandError, CommandResult};
 
 use super::{limits, logins};
 use crate::node::Node;
-use crate::route::cluster::shared;
+use crate::route::cluster::{masterauth, shared};
 
 const ENTERING: CommandError = CommandError::known(
     "TRYAGAIN This node is founding or joining a cluster, whose members share this setting",
@@ -109,11 +109,19 @@ pub async fn enter<T>(
         }
     }
     // These come last, because CONFIG SET overrides the configuration.
-    early.iter().for_each(|(name, value)| items.settings(&[name, value]));
+    let mut source_password = None;
+    for pair in early {
+        let mut pair: [Vec<u8>; 2] = pair.into();
+        source_password = masterauth::take_out(&mut pair).or(source_password);
+        items.settings(&[&pair[0], &pair[1]]);
+    }
     if items.count() > 0 {
         shared::propose(raft, items).await.map_err(|error| {
             format!("UNKNOWN the cluster exists, but may lack this node's shared settings: {error}")
         })?;
+    }
+    if let Some(password) = source_password {
+        masterauth::spread(node, raft, password).await;
     }
     started
 }

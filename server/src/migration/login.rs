@@ -1,4 +1,7 @@
-//! Finds a login with which the target may replicate the source. One that works is never replaced.
+//! Finds a login with which the target may replicate the source. One that works is never replaced,
+//! and none outlasts the cut-over.
+
+use holdfast_config::migration::Direction;
 
 use super::endpoint::Endpoint;
 use super::error::MigrationError::{self, Stopped};
@@ -45,4 +48,24 @@ pub(super) fn choose(
     Err(Stopped(format!(
         "{source} cannot be replicated, because it refuses PSYNC: {refusal}. Nothing has changed. {ADVICE}"
     )))
+}
+
+/// Takes the source's login from a target that was promoted. A failure is only reported, because the migration is done.
+pub(super) fn remove(direction: Direction, target: &mut Remote) {
+    let Ok(password) = target.setting("masterauth") else {
+        return report(&advice_to_remove(target));
+    };
+    // Redis keeps its own password there for the day on which Sentinel makes it a replica.
+    let is_own = direction == Direction::Back && password == target.endpoint().password;
+    if is_own || password.is_some_and(|password| password.is_empty()) {
+        return;
+    }
+    match target.order(&["CONFIG", "SET", "masterauth", "", "masteruser", ""]) {
+        Ok(()) => report(&format!("{target} has forgotten its masterauth and masteruser")),
+        Err(_) => report(&advice_to_remove(target)),
+    }
+}
+
+fn advice_to_remove(target: &Remote) -> String {
+    format!("{target} may still have the source's password: send it CONFIG SET masterauth \"\"")
 }

@@ -42,7 +42,9 @@ pub(crate) fn migrate(migration: &Migration) -> Result<String, MigrationError> {
         return Ok("It stays a replica. To finish, run the command again with --cut-over".into());
     }
     checks::before_cut_over(migration, &mut source)?;
-    history::record_around(&mut source, &mut target, |source, target| {
+    let next_steps = history::record_around(&mut source, &mut target, |source, target| {
         cut_over::run(source, target, migration.pause, &mut memory, &mut signals)
-    })
+    })?;
+    login::remove(migration.direction, &mut target);
+    Ok(next_steps)
 }

@@ -34,8 +34,10 @@ impl Route {
         }
         let host = self.host.as_ref().unwrap_or(&address.host);
         let stream = outbound::connect(host, self.port.unwrap_or(address.port), timeout)?;
+        let mut hosts = vec![address.host.as_str(), host];
+        hosts.dedup();
         Ok(Stream::Tcp(match tls {
-            Some(tls) => tls.connect(stream)?,
+            Some(tls) => tls.connect(&hosts, stream)?,
             None => Outgoing::Plain(stream),
         }))
     }

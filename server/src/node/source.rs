@@ -81,9 +81,30 @@ pub struct Source {
     is_loading: AtomicBool,
     applying: Mutex<()>,
     link: Mutex<Option<Link>>,
+    password: Mutex<Option<Password>>,
+}
+
+/// A value of `masterauth` that CONFIG SET has given a cluster.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub struct Password {
+    /// It grows with each CONFIG SET.
+    pub version: u64,
+    /// The password itself; empty for none.
+    pub text: Vec<u8>,
+}
+
+impl std::fmt::Debug for Password {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Password of version {}", self.version)
+    }
 }
 
 impl Source {
+    /// The latest one that this member knows.
+    pub fn password(&self) -> parking_lot::MutexGuard<'_, Option<Password>> {
+        self.password.lock()
+    }
+
     /// Whether this node is a replica.
     #[inline]
     #[must_use]

@@ -32,7 +32,7 @@ pub(super) enum Begin {
 }
 
 /// Authenticates and says what this replica supports.
-pub(super) fn log_in(node: &Node, wire: &mut Wire) -> Result<(), Failure> {
+pub(super) fn log_in(node: &Node, host: &str, wire: &mut Wire) -> Result<(), Failure> {
     wire.send(&[b"PING"])?;
     let answer = wire.line()?;
     // A source that asks for a password refuses PING, too.
@@ -42,6 +42,7 @@ pub(super) fn log_in(node: &Node, wire: &mut Wire) -> Result<(), Failure> {
     }
     let (user, password) = (node.settings.masteruser(), node.settings.masterauth());
     if !password.is_empty() {
+        wire.check_name(host)?;
         match user.is_empty() {
             true => wire.send(&[b"AUTH", &password])?,
             false => wire.send(&[b"AUTH", &user, &password])?,

@@ -105,7 +105,7 @@ fn connect(
 ) -> Result<Wire, Failure> {
     stream.recall(node)?;
     let mut wire = Wire::connect(node, turn, address)?;
-    handshake::log_in(node, &mut wire)?;
+    handshake::log_in(node, &address.host, &mut wire)?;
     let asked = earliest_at_source(node);
     match handshake::begin(&mut wire, stream.position())? {
         Begin::Continue { history } => {

@@ -27,6 +27,7 @@ use holdfast_raft::runtime::threads::run_long;
 use crate::node::Node;
 use crate::node::source::Address;
 use crate::observe::logging::{self, Role};
+use crate::route::cluster::masterauth;
 use crate::task;
 
 /// Applies changes of the settings of this module. Called once, at the start.
@@ -49,6 +50,7 @@ pub fn follow_settings(node: &Arc<Node>) {
 /// Begins to replicate what the configuration or the log names. Called once the data is loaded.
 pub fn start(node: &Arc<Node>) {
     if node.replica.log_time().is_some() {
+        masterauth::follow(node);
         task::spawn(cluster::run(Arc::clone(node)));
     } else if let Some((host, port)) = node.config.source() {
         tracing::warn!(

@@ -70,13 +70,19 @@ impl Wire {
         let stream =
             outbound::connect(&address.host, address.port, timeout).map_err(io::Error::from)?;
         let stream = match node.settings.tls_replication() {
-            true => Outgoing::encrypted(node.tls.current(), stream)
+            true => Outgoing::encrypted(node.tls.current(), &address.host, stream)
                 .map_err(|error| Failure::Lost(format!("no TLS: {error}")))?,
             false => Outgoing::Plain(stream),
         };
         stream.socket().set_read_timeout(Some(READ_STEP))?;
         let (client, last_io_us) = (Client::new(stream), node.clock.monotonic_us());
         Ok(Self { node: Arc::clone(node), turn, client, last_io_us })
+    }
+
+    /// Checks that the certificate, if there is one, is that of `host`.
+    pub(super) fn check_name(&self, host: &str) -> Result<(), Failure> {
+        let checked = self.client.stream().check_name(&[host]);
+        checked.map_err(|error| Failure::Lost(format!("masterauth is not sent, because {error}")))
     }
 
     /// What was received and not yet used.

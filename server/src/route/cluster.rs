@@ -8,6 +8,7 @@ pub mod census;
 pub mod forwarded;
 pub mod groups;
 pub(super) mod libraries;
+pub mod masterauth;
 pub mod member;
 pub mod peers;
 pub mod redirect;

@@ -1,13 +1,14 @@
 //! A blocking connection to another server, with or without TLS.
 
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::net::{IpAddr, TcpStream};
 use std::sync::Arc;
 
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 
-use crate::{Loaded, any_name};
+use crate::certificate::alternative_names;
+use crate::{Loaded, any_name, uncovered_names};
 
 /// A connected socket.
 #[derive(Debug)]
@@ -19,27 +20,63 @@ pub enum Outgoing {
 }
 
 impl Outgoing {
-    /// Performs the TLS handshake, with the certificates that are `loaded`.
+    /// Performs the TLS handshake, with the certificates that are `loaded`. Before a password is sent,
+    /// [`Self::check_name`] must follow.
     ///
     /// # Errors
     /// When there are none, or the other server's certificate is not valid.
-    pub fn encrypted(loaded: Option<Arc<Loaded>>, stream: TcpStream) -> io::Result<Self> {
+    pub fn encrypted(
+        loaded: Option<Arc<Loaded>>,
+        host: &str,
+        stream: TcpStream,
+    ) -> io::Result<Self> {
         let config = loaded.and_then(|loaded| loaded.client.clone());
         let config = config.ok_or_else(|| io::Error::other("there is no certificate"))?;
-        Self::shake_hands(config, any_name(), stream)
+        Self::shake_hands(config, host, stream)
     }
 
     pub(crate) fn shake_hands(
         config: Arc<ClientConfig>,
-        name: ServerName<'static>,
+        host: &str,
         mut stream: TcpStream,
     ) -> io::Result<Self> {
+        // A server with several certificates chooses one by this name.
+        let name = ServerName::try_from(host.to_owned()).unwrap_or_else(|_| any_name());
         let connection = ClientConnection::new(config, name);
         let mut connection = connection.map_err(io::Error::other)?;
         while connection.is_handshaking() {
             connection.complete_io(&mut stream)?;
         }
         Ok(Self::Tls(Box::new(StreamOwned::new(connection, stream))))
+    }
+
+    /// The hosts that the server's certificate is for.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let Self::Tls(stream) = self else { return Vec::new() };
+        let certificate = stream.conn.peer_certificates().and_then(<[_]>::first);
+        certificate.map(|der| alternative_names(der)).unwrap_or_default()
+    }
+
+    /// Checks that the server's certificate is for one of `hosts`. One that names no host passes, because Redis's own
+    /// tools make such certificates, and no public authority does.
+    ///
+    /// # Errors
+    /// If it is only for other hosts. The text names them.
+    pub fn check_name(&self, hosts: &[&str]) -> io::Result<()> {
+        let canonical = |host: &&str| match host.parse::<IpAddr>() {
+            Ok(address) => address.to_string(),
+            Err(_) => host.trim_end_matches('.').to_ascii_lowercase(),
+        };
+        let names = self.names();
+        let wanted: Vec<String> = hosts.iter().map(canonical).collect();
+        if names.is_empty() || uncovered_names(&wanted, &names).len() < wanted.len() {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "its certificate is for {}, not for {}: call the server by a name that it has",
+            names.join(", ").escape_debug(),
+            wanted.join(", ")
+        )))
     }
 
     /// The socket itself, for its options.

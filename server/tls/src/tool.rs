@@ -1,4 +1,4 @@
-//! TLS for a command that an operator runs. It accepts the servers that redis-cli accepts with the same options.
+//! TLS for a command that an operator runs. It has the options of redis-cli, and also checks the server's name.
 
 use std::io;
 use std::net::TcpStream;
@@ -13,7 +13,7 @@ use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, Signature
 
 use crate::load::{authorities, provider, read_pair};
 use crate::peers::AnyHost;
-use crate::{Options, Outgoing, any_name};
+use crate::{Options, Outgoing};
 
 /// The TLS options of redis-cli.
 #[derive(Debug, Clone, Default)]
@@ -27,20 +27,37 @@ pub struct ToolOptions {
 }
 
 impl ToolOptions {
-    /// Reads the files, and performs the handshake.
+    /// Reads the files, and performs the handshake. The certificate must be for `--sni` or one of `hosts`.
     ///
     /// # Errors
-    /// If a file cannot be used, or the handshake fails.
-    pub fn connect(&self, stream: TcpStream) -> io::Result<Outgoing> {
-        let name = self.server_name.clone().map_or_else(|| Ok(any_name()), ServerName::try_from);
-        let config = self.config().map_err(io::Error::other)?;
-        Outgoing::shake_hands(Arc::new(config), name.map_err(io::Error::other)?, stream)
+    /// If a file cannot be used, the handshake fails, or the certificate is for another host.
+    pub fn connect(&self, hosts: &[&str], stream: TcpStream) -> io::Result<Outgoing> {
+        let hosts: Vec<&str> =
+            self.server_name.as_deref().into_iter().chain(hosts.iter().copied()).collect();
+        let config = Arc::new(self.config().map_err(io::Error::other)?);
+        let socket = Outgoing::shake_hands(config, hosts.first().unwrap_or(&""), stream)?;
+        if self.accepts_any_certificate {
+            return Ok(socket);
+        }
+        if self.uses_system_authorities() && socket.names().is_empty() {
+            return Err(io::Error::other(
+                "its certificate names no host: give its authority with --cacert",
+            ));
+        }
+        socket
+            .check_name(&hosts)
+            .map_err(|error| io::Error::other(format!("{error}, or give one with --sni")))?;
+        Ok(socket)
+    }
+
+    fn uses_system_authorities(&self) -> bool {
+        self.files.ca_file.as_os_str().is_empty() && self.files.ca_dir.as_os_str().is_empty()
     }
 
     fn config(&self) -> Result<ClientConfig, String> {
         let provider = Arc::new(provider(&self.files.ciphersuites)?);
         let mut roots = authorities(&self.files)?;
-        if roots.is_empty() {
+        if self.uses_system_authorities() {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
         let verifier = AnyHost { roots: Arc::new(roots), provider: Arc::clone(&provider) };

@@ -3,6 +3,7 @@
 mod cut_over;
 mod files;
 mod later_servers;
+mod password;
 mod refusals;
 mod repeats;
 mod replica_clients;

@@ -305,6 +305,53 @@ fn migrate_uses_tls() {
     assert!(client.line(&format!("MIGRATE 127.0.0.1 {port} k 0 5000")).is_ok());
     assert_eq!(target.client().line("GET k").text(), "v");
     assert!(client.line("GET k").is_nil());
+
+    assert!(target.client().line("CONFIG SET requirepass pw").is_ok());
+    assert!(client.line("SET k w").is_ok());
+    assert!(client.line(&format!("MIGRATE 127.0.0.1 {port} k 0 5000 AUTH pw")).is_error("IOERR"));
+    source.wait_logged("its certificate is for localhost, not for 127.0.0.1");
+    assert!(client.line(&format!("MIGRATE localhost {port} k 0 5000 REPLACE AUTH pw")).is_ok());
+}
+
+#[test]
+fn a_migration_sends_no_password_to_a_server_of_another_name() {
+    let authority = Authority::new();
+    let args = ["--tls-auth-clients", "no", "--user", "ann", "on", ">pw", "+@all", "~*", "&*"];
+    let named = authority.server(&authority.issue("server", 2040), &args);
+    let pair = authority.issue_with("server", |params| params.subject_alt_names.clear());
+    let nameless = authority.server(&pair, &args);
+    let plain = Server::start(Kind::Ours, &[]);
+    let other_name = Some("its certificate is for localhost, not for 127.0.0.1");
+    for ((server, port), host, options, refusal) in [
+        (&named, "127.0.0.1", "", other_name),
+        (&named, "127.0.0.1", "--cacert ca.pem", other_name),
+        (&nameless, "localhost", "", Some("names no host")),
+        (&named, "LOCALHOST", "", None),
+        (&named, "localhost", "-h 127.0.0.1", None),
+        (&named, "127.0.0.1", "--sni localhost", None),
+        (&named, "127.0.0.1", "--insecure", None),
+        (&nameless, "127.0.0.1", "--cacert ca.pem", None),
+    ] {
+        assert!(server.client().line("CONFIG RESETSTAT").is_ok());
+        let run = |side: &str, line: String| {
+            let output = Command::new(Kind::Ours.binary().unwrap())
+                .args(line.split(' '))
+                .env(format!("{side}_OPTIONS"), format!("--tls --user ann --pass pw {options}"))
+                .env("SSL_CERT_FILE", "ca.pem")
+                .current_dir(server.dir())
+                .output();
+            String::from_utf8(output.unwrap().stderr).unwrap()
+        };
+        let told = run("SOURCE", format!("--check-migration {host}:{port}"));
+        if let Some(refusal) = refusal {
+            assert!(told.contains(refusal), "{host} {options}: {told}");
+            let told = run("TARGET", format!("--migrate {} {host}:{port}", plain.addr()));
+            assert!(told.contains(refusal), "{host} {options}: {told}");
+        }
+        let has_password =
+            server.client().line("INFO commandstats").text().contains("cmdstat_auth");
+        assert_eq!(has_password, refusal.is_none(), "{host} {options}: {told}");
+    }
 }
 
 #[test]
@@ -390,7 +437,7 @@ fn a_migration_reaches_a_target_with_tls_only() {
     assert!(source.client().line("SET k v").is_ok());
     let moved = Command::new(Kind::Ours.binary().unwrap())
         .arg("--migrate")
-        .args([source.addr().to_string(), format!("127.0.0.1:{port}")])
+        .args([source.addr().to_string(), format!("localhost:{port}")])
         .env("TARGET_OPTIONS", "--tls --cacert ca.pem --cert cert.pem --key key.pem")
         .current_dir(target.dir())
         .output()

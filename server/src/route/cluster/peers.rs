@@ -18,7 +18,7 @@ use holdfast_raft::types::NodeId;
 use holdfast_raft::wire::{Malformed, Reader};
 use tokio::time::{Instant, sleep};
 
-use super::{agreement, redirect, shared};
+use super::{agreement, masterauth, redirect, shared};
 use crate::node::sentinel::Ports;
 use crate::node::{Node, backup};
 use crate::pubsub::census::Report;
@@ -64,6 +64,9 @@ pub(in crate::route) async fn serve(node: &Arc<Node>, args: &[Vec<u8>]) -> Optio
         shared::PASSWORD => {
             shared::show_password(node, args.get(1)?);
             Some(Response::Reply(Reply::Ok))
+        }
+        masterauth::REQUEST => {
+            Some(Response::Reply(masterauth::answer(node, &args[1..]).unwrap_or(Reply::Nil)))
         }
         redirect::INVALIDATE => {
             let is_here = redirect::accept(node, &args[1..], patience(node)).is_some();

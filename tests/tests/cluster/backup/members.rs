@@ -76,7 +76,7 @@ fn passwords_reach_the_log_and_the_backup_only_as_hashes() {
     wait_until_backed_up(&mut client);
     let lines = "CONFIG SET requirepass sesame1;MULTI;SET k v;ACL SETUSER ann on >sesame2;\
                  CONFIG SET requirepass sesame3 backup-interval 1;AUTH sesame1;EXEC;\
-                 CONFIG SET masterauth elsewhere";
+                 CONFIG SET primaryauth sesame4;MULTI;CONFIG SET masterauth sesame5;EXEC";
     for line in lines.split(';') {
         assert!(!client.line(line).is_any_error(), "{line}");
     }
@@ -85,13 +85,16 @@ fn passwords_reach_the_log_and_the_backup_only_as_hashes() {
     node.kill();
     let found =
         Command::new("grep").args(["-rl", "sesame"]).args([store.dir(), node.dir()]).output();
-    assert_eq!(String::from_utf8(found.unwrap().stdout).unwrap(), "");
+    let own_file = format!("{}/raft/masterauth\n", node.dir().display());
+    assert_eq!(String::from_utf8(found.unwrap().stdout).unwrap(), own_file);
     assert!(restored(&[&url]).client().line("AUTH sesame3").is_ok());
 
     node.set_args(&["--backup-url", &url, "--requirepass", "sesame3"]);
     node.start();
-    node.wait_logged("'masterauth' into the Raft log, so the backup has it in clear");
     let mut client = node.client();
     wait_until("it serves", || client.line("AUTH sesame3").is_ok());
     assert_eq!(client.line("CONFIG GET requirepass").texts()[1], "sesame3");
+    wait_until("it has kept masterauth", || {
+        client.line("CONFIG GET masterauth").texts()[1] == "sesame5"
+    });
 }
