@@ -10,7 +10,7 @@ use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Audience, Effects, EventClass};
 use holdfast_engine::engine::Engine;
-use holdfast_engine::handler::Command;
+use holdfast_engine::handler::{Command, LeaseUse};
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Candidate, Lookups};
 use holdfast_engine::time::{Date, UnixMillis};
@@ -278,7 +278,13 @@ impl Environment {
 
     /// Whether the user with this name may still run the command of another member's waiter.
     pub(crate) fn may_run(&self, user: &[u8], args: &[&[u8]]) -> bool {
-        self.ask(Runner::Waiter(user), |host| host.acl_check(args)) != Some(false)
+        let lease = self.engine.table().row_of(args).and_then(|row| row.tied_lease(args));
+        self.ask(Runner::Waiter(user), |host| {
+            let check = |keys: &_| host.may_use_lease(LeaseUse::Ties, keys);
+            host.acl_check(args) != Some(false)
+                && lease
+                    .is_none_or(|id| self.engine.keyspace().locks().check_keys(id, check).is_ok())
+        })
     }
 
     /// How many clients of this node a message reaches.

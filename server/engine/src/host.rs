@@ -4,12 +4,17 @@
 //! changes. Where every member runs a command, an answer that affects a write must be the same on all.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 
+use crate::command::LeaseUse;
 use crate::context::Context;
 use crate::effects::Audience;
 use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::time::{DbIndex, UnixMillis};
+
+/// The keys of a lease, each with its database.
+pub type LeasedKeys = BTreeSet<(DbIndex, Box<[u8]>)>;
 
 /// Orders the changes of a command that runs at the leader of a cluster. All calls come while the
 /// command holds its shards, so the records about a key have the order of its changes.
@@ -205,11 +210,11 @@ pub trait Host: Sync {
     /// [`Flags::FILTERS_KEYS`](crate::command::Flags::FILTERS_KEYS) have a caller.
     fn may_read_key(&self, db: DbIndex, key: &[u8]) -> bool;
 
-    /// Checks that the caller may delete a key by revoking its lease.
+    /// Checks that the caller may use a lease that has these keys. Must not lock a shard or the leases.
     ///
     /// # Errors
     /// `NOPERM …`
-    fn may_revoke(&self, db: DbIndex, key: &[u8]) -> Result<(), CommandError>;
+    fn may_use_lease(&self, how: LeaseUse, keys: &LeasedKeys) -> Result<(), CommandError>;
 
     /// Runs a command of the server's own table that a script called (INFO, COMMAND, …).
     ///
@@ -460,7 +465,7 @@ impl<T: SimpleHost> Host for T {
         true
     }
 
-    fn may_revoke(&self, _db: DbIndex, _key: &[u8]) -> Result<(), CommandError> {
+    fn may_use_lease(&self, _how: LeaseUse, _keys: &LeasedKeys) -> Result<(), CommandError> {
         Ok(())
     }
 

@@ -7,40 +7,26 @@ use std::sync::Arc;
 use holdfast_config::rewrite::replace;
 use holdfast_config::secrets::without_values;
 use holdfast_config::special::reason_of;
-use holdfast_config::{Config, Origin, UserLine, words};
+use holdfast_config::{Config, Origin, Settings, UserLine, words};
 
 use super::{RuleError, User, Users, has_spaces, merge_selectors};
 
 /// Users by name, each with the number of its line.
 type Numbered = BTreeMap<Vec<u8>, (usize, Arc<User>)>;
 
-/// Replaces all users by those of a file. If the file does not name `default`, that user has all
-/// rights, and the password of `requirepass`.
+/// The users of a file. If it does not name `default`, that user is `unnamed`.
 ///
 /// # Errors
-/// All errors in the file, in Redis's words. The users are then unchanged.
-pub fn load(users: &Users, path: &Path) -> Result<(), String> {
-    load_beside(users, path, None)
+/// All errors in the file, in Redis's words.
+pub fn read(users: &Users, path: &Path, unnamed: User) -> Result<Vec<Arc<User>>, String> {
+    read_beside(users, path, unnamed, None)
 }
 
-/// As [`load`]. An error can name the place of `requirepass`.
-fn load_beside(users: &Users, path: &Path, requirepass: Option<&Origin>) -> Result<(), String> {
-    let read = read_beside(users, path, requirepass)?;
-    users.replace(read.into_iter().map(|user| (user.name().to_vec(), user)).collect());
-    Ok(())
-}
-
-/// The users of a file, always including `default`.
-///
-/// # Errors
-/// As [`load`].
-pub fn read(users: &Users, path: &Path) -> Result<Vec<Arc<User>>, String> {
-    read_beside(users, path, None)
-}
-
+/// As [`read`]. An error can name the place of `requirepass`.
 fn read_beside(
     users: &Users,
     path: &Path,
+    unnamed: User,
     requirepass: Option<&Origin>,
 ) -> Result<Vec<Arc<User>>, String> {
     let mut all = Vec::new();
@@ -49,35 +35,43 @@ fn read_beside(
         all.push(user);
     }
     if !all.iter().any(|user| user.is_default()) {
-        all.push(Arc::new(users.configured_default()));
+        all.push(Arc::new(unnamed));
     }
     Ok(all)
 }
 
-/// Refuses a user `default` that needs no password while `requirepass` names one. Redis's CONFIG REWRITE writes that
-/// user into the file of a server without a password, and whoever adds `requirepass` later believes that it is closed.
+/// Refuses a user `default` that contradicts `requirepass`. Redis's CONFIG REWRITE writes that user into the file, and
+/// whoever adds or changes `requirepass` later believes that it counts.
 fn check_password(
     users: &Users,
     user: &User,
     place: &Origin,
     requirepass: Option<&Origin>,
 ) -> Result<(), String> {
-    if !user.admits_everybody() || users.configured_default().admits_everybody() {
+    let configured = users.configured_default();
+    let has_it = configured.passwords().iter().all(|hash| user.passwords().contains(hash));
+    if !user.is_default() || !user.is_enabled() || has_it {
         return Ok(());
     }
     let other = requirepass.map_or_else(|| "the running configuration".to_owned(), Origin::shown);
-    Err(format!(
-        "'user default on nopass' in {} would let everybody in without the password of \
-         'requirepass' in {other}. Remove that user's line, or replace its 'nopass' by \
-         '>PASSWORD'. For a server without a password, remove 'requirepass'",
-        place.shown()
-    ))
+    let place = place.shown();
+    Err(match user.takes_any_password() {
+        true => format!(
+            "'user default on nopass' in {place} would let everybody in without the password of \
+             'requirepass' in {other}. Remove that user's line, or replace its 'nopass' by \
+             '>PASSWORD'. For a server without a password, remove 'requirepass'"
+        ),
+        false => format!(
+            "'user default' in {place} lacks the password of 'requirepass' in {other}, which would \
+             have no effect. Remove one of the two, or give both the same password"
+        ),
+    })
 }
 
 /// The users that a file names.
 ///
 /// # Errors
-/// As [`load`].
+/// As [`read`].
 pub fn read_named(users: &Users, path: &Path) -> Result<Vec<Arc<User>>, String> {
     Ok(read_numbered(users, path)?.into_iter().map(|(_, user)| user).collect())
 }
@@ -183,9 +177,13 @@ pub fn begin(users: &Users, config: &Config) -> Result<(), String> {
     let aclfile = config.settings().aclfile();
     let requirepass = config.place_of("requirepass");
     if aclfile.is_empty() {
-        return configure(users, config.users(), requirepass);
+        configure(users, config.users(), requirepass)?;
+    } else {
+        let path = holdfast_config::settings::path(&aclfile);
+        users.replace(&read_beside(users, &path, users.configured_default(), requirepass)?);
     }
-    load_beside(users, &holdfast_config::settings::path(&aclfile), requirepass)
+    users.note_start();
+    Ok(())
 }
 
 /// Applies `user` lines.
@@ -230,6 +228,18 @@ fn configured_user(users: &Users, name: &[u8], rules: &[Vec<u8>]) -> Result<User
         })?;
     }
     Ok(user)
+}
+
+/// Whether `default` has other passwords than `requirepass`, and the files have those after a CONFIG REWRITE.
+#[must_use]
+pub fn replaces_requirepass(users: &Users, settings: &Settings) -> bool {
+    let (default, aclfile) = (users.default_user(), settings.aclfile());
+    let is_saved = |saved: Vec<Arc<User>>| {
+        saved.iter().any(|user| user.is_default() && user.passwords() == default.passwords())
+    };
+    !default.has_password(&settings.requirepass())
+        && (aclfile.is_empty()
+            || read_named(users, &holdfast_config::settings::path(&aclfile)).is_ok_and(is_saved))
 }
 
 /// The `user` lines for CONFIG REWRITE. `default` is omitted if `requirepass` alone yields the same

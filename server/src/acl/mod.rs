@@ -4,7 +4,8 @@
 //! - [`Selector`] and [`User`]: the result of applying rules. Neither changes once it is in use.
 //! - [`Users`]: all users by name, with a version that grows with every change. A connection keeps
 //!   its user and looks it up again only when the version has changed.
-//! - [`Log`]: ACL LOG. `file` reads and writes users as lines of text.
+//! - [`Log`]: ACL LOG. `file` reads and writes users as lines of text, and `edits` tells whether
+//!   somebody has changed those of a member.
 //!
 //! Users are not journaled. In a cluster all members share them through the Raft log, see
 //! `route::cluster::shared`. `route::rights` checks the permissions of commands; the ACL commands are in
@@ -12,6 +13,7 @@
 
 mod catalogue;
 mod databases;
+pub mod edits;
 pub mod file;
 mod log;
 mod login;

@@ -295,15 +295,18 @@ impl Selector {
             || self.keys.iter().any(|known| known.may.read && known.glob.pattern() == b"*")
     }
 
-    /// Whether every key that begins with `prefix` may be read: one pattern matches the prefix and ends with `*`.
-    pub(super) fn reads_prefix(&self, prefix: &[u8]) -> bool {
+    /// Whether every key that begins with `prefix` may be accessed in this way: one pattern matches the prefix and
+    /// ends with `*`.
+    pub(super) fn allows_prefix(&self, prefix: &[u8], need: Need) -> bool {
         // After an escape or in a class, the last `*` may stand for itself.
         let is_open = |pattern: &[u8]| {
             pattern.ends_with(b"*") && !pattern.iter().any(|byte| matches!(byte, b'\\' | b'['))
         };
-        self.reads_all_keys()
+        self.all_keys
             || self.keys.iter().any(|known| {
-                known.may.read && is_open(known.glob.pattern()) && known.glob.matches(prefix)
+                let pattern = known.glob.pattern();
+                known.may.covers(need)
+                    && (pattern == b"*" || is_open(pattern) && known.glob.matches(prefix))
             })
     }
 

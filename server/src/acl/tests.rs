@@ -191,7 +191,7 @@ fn a_file_is_taken_whole_or_not_at_all() {
     file::save(&users, &path).expect("writable");
     let saved = std::fs::read(&path).expect("readable");
     users.remove(b"alice");
-    file::load(&users, &path).expect("valid");
+    users.replace(&file::read(&users, &path, users.configured_default()).expect("valid"));
     assert!(users.get(b"alice").is_some_and(|user| user.admits(b"pw")));
     file::save(&users, &path).expect("writable");
     assert_eq!(std::fs::read(&path).expect("readable"), saved);
@@ -208,7 +208,7 @@ fn a_file_is_taken_whole_or_not_at_all() {
         ("user a (+get", "PATH:1: Unmatched parenthesis in selector definition."),
     ] {
         std::fs::write(&path, content).expect("writable");
-        let told = file::load(&users, &path).expect_err("it is wrong");
+        let told = file::read(&users, &path, users.configured_default()).expect_err("it is wrong");
         let error = error.replace("PATH", &path.display().to_string());
         assert_eq!(
             told,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_engine::command::{Access, Args, Flags};
 use holdfast_engine::handler::{Channels, Command, KeyUse};
+use holdfast_engine::host::LeasedKeys;
 use holdfast_engine::time::DbIndex;
 use smallvec::SmallVec;
 
@@ -248,13 +249,31 @@ impl User {
         self.all_selectors().any(|one| one.databases.contain(db) && one.allows_key(key, need))
     }
 
-    /// Whether one of its selectors allows both the command with this id and deleting a key.
+    /// Whether for each key one of its selectors allows both writing it and one of the commands with these ids.
     #[must_use]
-    pub fn may_delete_key(&self, id: u16, db: DbIndex, key: &[u8]) -> bool {
+    pub fn may_write_keys(&self, ids: &[u16], keys: &LeasedKeys) -> bool {
+        let (Some((db, first)), Some((last_db, last))) = (keys.first(), keys.last()) else {
+            return true;
+        };
         let need = Need { read: false, write: true };
-        self.all_selectors().any(|one| {
-            one.allows_command(id, None) && one.databases.contain(db) && one.allows_key(key, need)
-        })
+        let selectors = |db| {
+            self.all_selectors().filter(move |one| {
+                one.databases.contain(db) && ids.iter().any(|id| one.allows_command(*id, None))
+            })
+        };
+        // The keys are sorted, so usually their common prefix decides, and filling a large lease is not quadratic.
+        let prefix = &first[..first.iter().zip(last).take_while(|(a, b)| a == b).count()];
+        db == last_db && selectors(*db).any(|one| one.allows_prefix(prefix, need))
+            || keys.iter().all(|(db, key)| selectors(*db).any(|one| one.allows_key(key, need)))
+    }
+
+    /// Whether it accepts every password that an earlier state of it did.
+    #[must_use]
+    pub fn keeps_logins_of(&self, before: &Self) -> bool {
+        !before.enabled
+            || self.enabled
+                && self.any_password >= before.any_password
+                && before.passwords.iter().all(|hash| self.admits_hash(hash))
     }
 
     /// Whether it may stay subscribed to a channel, or to a pattern of channels.
@@ -374,7 +393,7 @@ fn check(
         }
     }
     if let Some(index) = (row.reads_prefix)(args)
-        && !selector.reads_prefix(args[index])
+        && !selector.allows_prefix(args[index], Need { read: true, write: false })
     {
         return Err(Denied::Key(index));
     }

@@ -1,9 +1,9 @@
 //! All users of the server.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
 
 use holdfast_config::Settings;
 use holdfast_engine::CommandError;
@@ -25,6 +25,7 @@ pub struct Users {
     /// Whether new connections must authenticate.
     asks_password: AtomicBool,
     by_name: RwLock<ByName>,
+    at_start: OnceLock<Vec<Arc<User>>>,
     /// ACL LOG.
     pub log: Log,
 }
@@ -39,6 +40,7 @@ impl Users {
             version: AtomicU64::new(1),
             asks_password: AtomicBool::new(false),
             by_name: RwLock::default(),
+            at_start: OnceLock::new(),
             log: Log::default(),
         };
         users.change(|by_name| {
@@ -48,7 +50,8 @@ impl Users {
     }
 
     /// The user `default` if only `requirepass` configures it.
-    pub(super) fn configured_default(&self) -> User {
+    #[must_use]
+    pub fn configured_default(&self) -> User {
         let reading = self.reading();
         let mut user = User::new_default(&reading);
         set_password(&mut user, &self.settings.requirepass(), &reading);
@@ -198,8 +201,20 @@ impl Users {
     }
 
     /// Replaces all users.
-    pub(super) fn replace(&self, users: ByName) {
+    pub fn replace(&self, users: &[Arc<User>]) {
+        let users = users.iter().map(|user| (user.name().to_vec(), Arc::clone(user))).collect();
         self.change(|by_name| *by_name = users);
+    }
+
+    /// Remembers the present users as those of the files.
+    pub(super) fn note_start(&self) {
+        self.at_start.get_or_init(|| self.all());
+    }
+
+    /// The users that the files had at the start.
+    #[must_use]
+    pub fn at_start(&self) -> &[Arc<User>] {
+        self.at_start.get().map_or(&[], Vec::as_slice)
     }
 }
 

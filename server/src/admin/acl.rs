@@ -13,7 +13,7 @@ use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::run_long;
 
 use super::config::proposed;
-use crate::acl::{Entry, Selector, file};
+use crate::acl::{Entry, Selector, User, edits, file};
 use crate::lifecycle::profile;
 use crate::node::{Node, random_hex};
 use crate::route::cluster::shared;
@@ -74,7 +74,12 @@ fn sharing(call: &Call<'_>) -> Option<Arc<LocalGroup>> {
 }
 
 /// Proposes changes of users. The reply is sent once all nodes that can be reached have applied them.
-fn share(call: &Call<'_>, raft: Arc<LocalGroup>, items: Items, reply: Reply) -> Answer {
+fn share(
+    call: &Call<'_>,
+    raft: Arc<LocalGroup>,
+    items: Items,
+    reply: impl FnOnce() -> Reply + Send + 'static,
+) -> Answer {
     let client = Arc::clone(&call.session.client);
     proposed(async move {
         client.set_changes_users(true);
@@ -82,7 +87,7 @@ fn share(call: &Call<'_>, raft: Arc<LocalGroup>, items: Items, reply: Reply) -> 
         client.set_changes_users(false);
         done?;
         shared::spread_users(&raft).await;
-        Ok(reply)
+        Ok(reply())
     })
 }
 
@@ -94,7 +99,7 @@ fn setuser(call: &mut Call<'_>) -> Answer {
             Ok(user) => {
                 let mut items = Items::default();
                 shared::add_user(&mut items, &user);
-                share(call, raft, items, Reply::Ok)
+                share(call, raft, items, || Reply::Ok)
             }
             Err(error) => error.into(),
         };
@@ -126,14 +131,11 @@ fn deluser(call: &mut Call<'_>) -> Answer {
     }
     if let Some(raft) = sharing(call) {
         let mut items = Items::default();
-        let known: BTreeSet<&[u8]> =
-            names.iter().copied().filter(|name| call.node.acl.get(name).is_some()).collect();
-        if known.is_empty() {
-            return Reply::Integer(0).into();
-        }
-        known.iter().for_each(|name| items.user(&[name]));
-        let count = Reply::count(known.len());
-        return share(call, raft, items, count);
+        let names: BTreeSet<&[u8]> = names.iter().copied().collect();
+        // Also those that this node does not know, because another member's files may have them.
+        names.iter().for_each(|name| items.user(&[name]));
+        let count = names.iter().filter(|name| call.node.acl.get(name).is_some()).count();
+        return share(call, raft, items, move || Reply::count(count));
     }
     let mut removed = 0;
     for name in names {
@@ -255,6 +257,7 @@ fn save(call: &mut Call<'_>) -> Answer {
     match run_long(|| file::save(&call.node.acl, &path(&name))) {
         Ok(()) => {
             profile::forget(call.node, profile::USERS);
+            shared::note_users_saved(call.node);
             Reply::Ok.into()
         }
         Err(error) => {
@@ -268,36 +271,42 @@ fn save(call: &mut Call<'_>) -> Answer {
     }
 }
 
-/// `ACL LOAD`: replaces all users by those of the file, in a cluster on all members. All clients of
-/// users other than `default` are disconnected.
+/// `ACL LOAD`: replaces all users by those of the file, in a cluster on all members. It disconnects
+/// the clients of users other than `default` that it removes, turns off, or takes a password from.
 fn load(call: &mut Call<'_>) -> Answer {
-    let name = call.node.settings.aclfile();
+    let (name, users, raft) = (call.node.settings.aclfile(), &call.node.acl, sharing(call));
     if name.is_empty() {
         return NO_FILE.into();
     }
-    let before = call.node.acl.all();
-    if let Some(raft) = sharing(call) {
-        let read = match run_long(|| file::read(&call.node.acl, &path(&name))) {
-            Ok(users) => users,
-            Err(errors) => return CommandError::new(format!("ERR {errors}")).into(),
-        };
+    let mut unnamed = users.configured_default();
+    if raft.is_some() && unnamed.admits_everybody() && users.asks_password() {
+        // A member may know only the hash of `requirepass`, and that must not open the cluster.
+        unnamed = User::clone(&users.default_user());
+    }
+    let read = match run_long(|| file::read(users, &path(&name), unnamed)) {
+        Ok(read) => read,
+        Err(errors) => return CommandError::new(format!("ERR {errors}")).into(),
+    };
+    let mut locked_out = users.all();
+    locked_out.retain(|old| {
+        let is_kept = |new: &Arc<User>| new.name() == old.name() && new.keeps_logins_of(old);
+        !old.is_default() && !read.iter().any(is_kept)
+    });
+    if let Some(raft) = raft {
         let mut items = Items::default();
         // Remove them first, so that their clients are disconnected.
-        for user in before.iter().filter(|user| !user.is_default()) {
-            items.user(&[user.name()]);
-        }
+        locked_out.iter().for_each(|user| items.user(&[user.name()]));
         read.iter().for_each(|user| shared::add_user(&mut items, user));
-        return share(call, raft, items, Reply::Ok);
+        let dir = call.node.settings.dir();
+        return share(call, raft, items, move || {
+            edits::note_loaded(&dir, &read);
+            Reply::Ok
+        });
     }
-    if let Err(errors) = run_long(|| file::load(&call.node.acl, &path(&name))) {
-        return CommandError::new(format!("ERR {errors}")).into();
-    }
-    let default = call.node.acl.default_user();
+    users.replace(&read);
     changing(call, |node| {
-        for user in before.iter().filter(|user| !user.is_default()) {
-            shared::end_clients(node, user.name());
-        }
-        shared::end_listeners(node, &default);
+        locked_out.iter().for_each(|user| shared::end_clients(node, user.name()));
+        read.iter().for_each(|user| shared::end_listeners(node, user));
     });
     Reply::Ok.into()
 }

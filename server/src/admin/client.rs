@@ -183,18 +183,22 @@ fn kill(call: &mut Call<'_>) -> Answer {
             killed += 1;
         }
     }
+    // A caller that has selected itself must still wait for the other nodes. It is disconnected afterwards.
+    call.session.closing &= members.ids.is_empty();
     members.pass_on(call, Reply::Integer(killed))
 }
 
-/// Other nodes are asked only for clients that are named. Operators empty one node by TYPE or USER.
+/// The other nodes at which a filter acts.
 fn members_to_kill_at(call: &Call<'_>, filter: &Filter<'_>) -> Result<Members, CommandError> {
-    let is_remote = |addr| present(call).iter().all(|client| client.addr.as_bytes() != addr);
     if let Some(id) = filter.node() {
         Members::only(call, id)
-    } else if filter.ids().is_empty() && filter.addr().map_or(filter.has_name(), is_remote) {
-        Ok(Members::behind_one_address(call))
-    } else {
+    } else if !filter.ids().is_empty() {
         Members::owners(call, filter.ids())
+    } else if filter.has_user() {
+        // Inside MULTI other filters stay on this node, because Sentinel sends TYPE there.
+        Members::in_view(call).awaitable(call)
+    } else {
+        Ok(Members::behind_one_address(call))
     }
 }
 
@@ -365,7 +369,7 @@ const CLIENT: &[ServerCommand] = &[
             "<ip:port | <[ID client-id] | [TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB>] | [USER username] | [ADDR ip:port] | [LADDR ip:port] | [SKIPME <YES | NO>] | [MAXAGE maxage] | [NAME name] | [LIB-NAME lib-name] | [LIB-VER lib-ver] | [IP ip] | [IDLE idle] | [FLAGS flags] | [DB db] | [CAPA capa] | [NODE node-id]> [...]>",
             "Terminates open connections.",
         )
-        .differs("Has the filters of Valkey 9, also several ids and those that begin with NOT-. In a cluster, ID and NODE reach other nodes, and in standalone mode ADDR and NAME too."),
+        .differs("Has the filters of Valkey 9, also several ids and those that begin with NOT-. In standalone mode it acts on the clients of all nodes. NODE chooses one: its id, or MYSELF."),
         At::NamedClient,
         kill,
     ),

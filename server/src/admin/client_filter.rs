@@ -85,17 +85,9 @@ impl<'a> Filter<'a> {
         })
     }
 
-    /// The address that follows ADDR.
-    pub(super) fn addr(&self) -> Option<&[u8]> {
-        self.tests.iter().find_map(|test| match test {
-            (Test::Addr(addr), true) => Some(*addr),
-            _ => None,
-        })
-    }
-
-    /// Whether it has the option NAME.
-    pub(super) fn has_name(&self) -> bool {
-        self.tests.iter().any(|test| matches!(test, (Test::Name(_), true)))
+    /// Whether it has the option USER or NOT-USER.
+    pub(super) fn has_user(&self) -> bool {
+        self.tests.iter().any(|test| matches!(test, (Test::User(_), _)))
     }
 
     /// A repeated option replaces the earlier one, except that ids add up.

@@ -392,7 +392,7 @@ const CLUSTER: &[ServerCommand] = &[
         ONE_SHARD,
     ),
     ServerCommand::new(
-        sub("failover", -2)
+        sub("failover", -2).flags(Flags::ADMIN)
             .doc(
                 "3.0.0",
                 "O(1)",
@@ -410,7 +410,7 @@ const CLUSTER: &[ServerCommand] = &[
         ONE_SHARD,
     ),
     ServerCommand::new(
-        sub("forget", 3)
+        sub("forget", 3).flags(Flags::ADMIN)
             .doc("3.0.0", "O(1)", "node-id", "Removes a node from the nodes table.")
             .differs(REFUSED),
         At::Here,
@@ -469,7 +469,7 @@ const CLUSTER: &[ServerCommand] = &[
         links,
     ),
     ServerCommand::new(
-        sub("meet", -4)
+        sub("meet", -4).flags(Flags::ADMIN)
             .doc(
                 "3.0.0",
                 "O(1)",
@@ -594,7 +594,8 @@ const CLUSTER: &[ServerCommand] = &[
     ),
 ];
 
-const MODE: Flags = Flags::LOADING.with(Flags::STALE).with(Flags::FAST);
+const ASKS: Flags = Flags::FAST.with(Flags::CONNECTION);
+const MODE: Flags = ASKS.with(Flags::LOADING).with(Flags::STALE);
 
 /// The rows of this file.
 pub const ROWS: &[ServerCommand] = &[
@@ -641,7 +642,7 @@ pub const ROWS: &[ServerCommand] = &[
         read_write,
     ),
     ServerCommand::new(
-        Command::server("asking", 1, Group::Cluster).flags(Flags::FAST).doc(
+        Command::server("asking", 1, Group::Cluster).flags(ASKS).doc(
             "3.0.0",
             "O(1)",
             "",

@@ -27,12 +27,10 @@ fn info_of(entry: &CommandEntry) -> Reply {
     if row.has_movable_keys() && !flags.contains(&"movablekeys") {
         flags.push("movablekeys");
     }
-    let container = matches!(entry.run, RunBy::Container);
-    let flags = if container { Vec::new() } else { flags.into_iter().map(simple).collect() };
     Reply::Array(vec![
         bulk(&entry.full_name),
         Reply::Integer(i64::from(row.arity)),
-        Reply::Set(flags),
+        Reply::Set(flags.into_iter().map(simple).collect()),
         Reply::Integer(first),
         Reply::Integer(last),
         Reply::Integer(step),
@@ -285,7 +283,7 @@ fn help(_call: &mut Call<'_>) -> Answer {
     super::help_reply(super::help_texts::COMMAND)
 }
 
-const FLAGS: Flags = Flags::LOADING.with(Flags::STALE);
+const FLAGS: Flags = Flags::LOADING.with(Flags::STALE).with(Flags::CONNECTION);
 
 const fn sub(name: &'static str, arity: i32) -> Command {
     Command::server(name, arity, Group::Server).of("command").flags(FLAGS)

@@ -78,12 +78,16 @@ fn set(call: &mut Call<'_>) -> Answer {
         return SPREAD_IS_FIXED.into();
     }
     let (node, origin) = (Arc::clone(call.node), origin(call));
+    let client = Arc::clone(&call.session.client);
     proposed(async move {
         let mut items = Items::default();
         let source_password = masterauth::take_out(&mut split.shared);
         let pairs: Vec<&[u8]> = split.shared.iter().map(Vec::as_slice).collect();
         shared::add_settings(&node, &mut items, &pairs);
-        shared::propose(&raft, items).await?;
+        client.set_changes_users(shared::password_in(&pairs).is_some());
+        let done = shared::propose(&raft, items).await;
+        client.set_changes_users(false);
+        done?;
         if let Some(password) = shared::password_in(&pairs) {
             shared::spread_password(&node, &raft, password).await;
         }
@@ -123,8 +127,10 @@ fn resetstat(call: &mut Call<'_>) -> Answer {
 /// `CONFIG REWRITE`
 fn rewrite_file(call: &mut Call<'_>) -> Answer {
     let node = call.node;
-    if !node.acl.asks_password() {
-        // ACL SETUSER may have removed the password, and a file with both would not start.
+    if !node.acl.asks_password()
+        || crate::acl::file::replaces_requirepass(&node.acl, &node.settings)
+    {
+        // ACL SETUSER may have removed or replaced the password, and a file with both would not start.
         node.config.note_requirepass(b"");
     }
     // If users have a file of their own, this one does not list them.
@@ -137,6 +143,9 @@ fn rewrite_file(call: &mut Call<'_>) -> Answer {
             .map_err(|error| CommandError::new(format!("ERR Rewriting config file: {error}")))?;
         rewrite(&node.config, &users)
     });
+    if rewritten.is_ok() && node.settings.aclfile().is_empty() {
+        shared::note_users_saved(node);
+    }
     // With Raft the files stay until the log has their content.
     if rewritten.is_ok() && !node.settings.raft() {
         profile::forget(node, profile::SETTINGS);

@@ -416,7 +416,7 @@ const ADMIN: Flags = Flags::ADMIN.with(Flags::NOSCRIPT);
 /// The rows of this file.
 pub const ROWS: &[ServerCommand] = &[
     ServerCommand::new(
-        Command::server("waitaof", 4, Group::Generic).flags(Flags::BLOCKING).doc(
+        Command::server("waitaof", 4, Group::Generic).flags(Flags::BLOCKING.with(Flags::CONNECTION)).doc(
             "7.2.0",
             "O(1)",
             "numlocal numreplicas timeout",
@@ -460,6 +460,7 @@ pub const ROWS: &[ServerCommand] = &[
     ),
     ServerCommand::new(
         Command::server("lastsave", 1, Group::Server)
+            .flags(Flags::FOR_ADMINS)
             .flags(Flags::LOADING.with(Flags::STALE).with(Flags::FAST))
             .doc("1.0.0", "O(1)", "", "Returns the Unix timestamp of the last successful save to disk."),
         At::Here,

@@ -26,10 +26,13 @@ pub(super) struct Members {
 impl Members {
     /// All of them, if clients take the cluster for one server and the command can wait.
     pub(super) fn behind_one_address(call: &Call<'_>) -> Self {
-        if call.node.shows_cluster() || call.in_transaction {
-            return Self::default();
-        }
-        Self { ids: others(call), skips_silent: true }
+        if call.in_transaction { Self::default() } else { Self::in_view(call) }
+    }
+
+    /// All of them, if clients take the cluster for one server.
+    pub(super) fn in_view(call: &Call<'_>) -> Self {
+        let ids = if call.node.shows_cluster() { Vec::new() } else { others(call) };
+        Self { ids, skips_silent: true }
     }
 
     /// Those that may have clients with these ids.
@@ -58,7 +61,11 @@ impl Members {
         self.ids.retain(|other| missing.iter().any(|id| may_belong_to(*id, *other)));
     }
 
-    fn awaitable(self, call: &Call<'_>) -> Result<Self, CommandError> {
+    /// Checks that the command can wait for them.
+    ///
+    /// # Errors
+    /// If there are any, inside MULTI.
+    pub(super) fn awaitable(self, call: &Call<'_>) -> Result<Self, CommandError> {
         if call.in_transaction && !self.ids.is_empty() {
             return Err(CommandError::known(
                 "ERR a client of another node cannot be reached from inside MULTI",

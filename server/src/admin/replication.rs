@@ -259,6 +259,7 @@ const DIFFERS: &str = "the old data is served until the snapshot of the source i
 pub const ROWS: &[ServerCommand] = &[
     ServerCommand::new(
         Command::server("role", 1, Group::Server)
+            .flags(Flags::FOR_ADMINS)
             .flags(Flags::NOSCRIPT.with(Flags::LOADING).with(Flags::STALE).with(Flags::FAST))
             .doc("2.8.12", "O(1)", "", "Returns the replication role."),
         At::Here,

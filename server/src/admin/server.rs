@@ -161,7 +161,7 @@ const MODULE: &[ServerCommand] = &[
 /// The rows of this file.
 pub const ROWS: &[ServerCommand] = &[
     ServerCommand::new(
-        Command::server("wait", 3, Group::Generic).flags(Flags::BLOCKING).doc(
+        Command::server("wait", 3, Group::Generic).flags(Flags::BLOCKING.with(Flags::CONNECTION)).doc(
             "3.0.0",
             "O(1)",
             "numreplicas timeout",

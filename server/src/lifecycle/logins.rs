@@ -1,12 +1,13 @@
 //! Ends the logins that only a node's own files have allowed, once it has the users of its cluster.
 //!
 //! Those files may have a password that was revoked long ago. Logins that the cluster accepts too are kept.
+//! A member that is cut off accepts revoked passwords as well, so it keeps track of when that began.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use holdfast_cluster::Restart;
+use holdfast_cluster::{ReadLocation, Restart};
 use tokio::time::{sleep, timeout};
 
 use crate::node::Node;
@@ -14,6 +15,7 @@ use crate::route::cluster::shared::end_refused_logins;
 use crate::task;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const CONTACT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Called before a node joins. Its clients cannot use the cluster until their logins are reviewed.
 pub(super) fn distrust(node: &Arc<Node>) {
@@ -50,4 +52,26 @@ pub(crate) async fn wait_for_review(node: &Node) -> bool {
         }
     };
     timeout(Duration::from_millis(node.settings.raft_wait_timeout_ms()), reviewed).await.is_ok()
+}
+
+/// Keeps the time of this node's last contact with its cluster, until the process ends.
+pub(super) async fn follow_contact(node: Arc<Node>) {
+    let Some(raft) = node.replica.raft() else { return };
+    let contact = &node.replica.contact;
+    contact.note(Instant::now());
+    loop {
+        let now = Instant::now();
+        if raft.running().is_none() {
+            contact.note(now);
+        } else if contact.lost_since().is_none() {
+            if let Some(at) = raft.monitor.last_contact() {
+                contact.note(at.into_std());
+            }
+        } else if let Ok(ReadLocation::Here(_)) = raft.reader.barrier().await {
+            // After a gap, hearing the leader is not enough: the missed entries must be applied.
+            contact.note(now);
+            continue;
+        }
+        sleep(CONTACT_INTERVAL).await;
+    }
 }

@@ -13,9 +13,10 @@ use tokio::time::timeout;
 
 use super::restart::{Files, restart};
 use super::{
-    failure, feeds, groups, ignored_files, import, last_cut_over, limits, logins, raft, stored_data,
+    failure, feeds, groups, ignored_files, import, last_cut_over, limits, logins, raft,
+    stored_data, users,
 };
-use crate::acl::Catalogue;
+use crate::acl::{Catalogue, edits};
 use crate::node::{Node, random_u64};
 use crate::observe::daemon;
 use crate::route::{memory, table};
@@ -69,7 +70,8 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
         // The rest may wait for members that a script starts only after this one.
         daemon::note_started();
     }
-    tokio::runtime::Handle::current().block_on(catch_up(node));
+    tokio::runtime::Handle::current().block_on(catch_up(node))?;
+    task::spawn(logins::follow_contact(Arc::clone(node)));
     before_data();
     last_cut_over::keep(node);
     super::lost_locks::keep(node)?;
@@ -96,21 +98,48 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
 }
 
 /// A member answers `LOADING`, as Redis does, until it has the cluster's data and settings. Clients can log in earlier.
-async fn catch_up(node: &Arc<Node>) {
+async fn catch_up(node: &Arc<Node>) -> Result<(), String> {
     let returning = node.replica.raft().and_then(Restart::of);
     let work = async {
-        if let Some(member) = &returning
-            && !member.learn_users().await
-        {
-            task::spawn(logins::review(Arc::clone(node)));
+        match &returning {
+            Some(member) if member.learn_users().await => accept_files(node)?,
+            Some(_) => {
+                // Its own log may lack a change, so the files are checked again later.
+                users::check_edits(node)?;
+                task::spawn(review_start(Arc::clone(node)));
+            }
+            None if node.settings.raft() => edits::begin(&node.settings.dir(), node.acl.at_start()),
+            None => {}
         }
         node.replica.has_users.store(true, Release);
         OptionFuture::from(returning.as_ref().map(Restart::catch_up)).await;
+        Ok(())
     };
     let mut work = pin!(work);
-    while timeout(FAILURE_POLL_INTERVAL, &mut work).await.is_err() {
+    loop {
+        if let Ok(result) = timeout(FAILURE_POLL_INTERVAL, &mut work).await {
+            return result;
+        }
         // It has acknowledged no write of a client yet.
         failure::end_if_stopped(node, || Box::pin(async {})).await;
+    }
+}
+
+/// Checks the edits of a member's files against the cluster's users. From then on they count as old.
+fn accept_files(node: &Node) -> Result<(), String> {
+    users::check_edits(node)?;
+    let dir = node.settings.dir();
+    edits::begin(&dir, node.acl.at_start());
+    node.acl.all().iter().for_each(|user| edits::note_change(&dir, user.name(), Some(user)));
+    Ok(())
+}
+
+/// Completes the start of a member that has found nobody to ask for the users.
+async fn review_start(node: Arc<Node>) {
+    logins::review(Arc::clone(&node)).await;
+    if let Err(error) = accept_files(&node) {
+        tracing::error!("{error}");
+        std::process::exit(1);
     }
 }
 

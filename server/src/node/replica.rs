@@ -6,12 +6,33 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use holdfast_blocking::Queues;
 use holdfast_cluster::{Applied, LocalGroup};
 use holdfast_commands::table;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::time::DbIndex;
+
+/// When a member last knew that it had missed no change of users.
+#[derive(Debug, Default)]
+pub struct Contact(parking_lot::Mutex<Option<Instant>>);
+
+impl Contact {
+    /// Less than the silence after which an ACL command stops waiting for a node.
+    const LOST_AFTER: Duration = Duration::from_secs(1);
+
+    /// Notes that it had all changes at this time.
+    pub fn note(&self, at: Instant) {
+        let mut last = self.0.lock();
+        *last = Some(at).max(*last);
+    }
+
+    /// That time, if it is so long ago that a change may have been acknowledged without this node.
+    pub fn lost_since(&self) -> Option<Instant> {
+        self.0.lock().filter(|at| at.elapsed() > Self::LOST_AFTER)
+    }
+}
 
 /// One copy of a data set.
 #[derive(Debug)]
@@ -29,6 +50,8 @@ pub struct Replica {
     pub has_users: AtomicBool,
     /// Whether this node has begun to join, and has not yet checked its clients against the cluster's users.
     pub distrusts_logins: AtomicBool,
+    /// Whether its users are current.
+    pub contact: Contact,
     /// The keys that clients have read here, until the leader is told.
     pub used: parking_lot::Mutex<Vec<(DbIndex, Vec<u8>)>>,
     /// The log's time, if it is replicated through Raft.
@@ -50,6 +73,7 @@ impl Replica {
             has_restored_profile,
             has_users: AtomicBool::default(),
             distrusts_logins: AtomicBool::default(),
+            contact: Contact::default(),
             used,
             log_time,
             raft: OnceLock::new(),

@@ -17,6 +17,15 @@ pub fn at(unix_ms: u64) -> u64 {
     unix_ms.saturating_mul(1000).min(CLOCK_TOKEN_MAX)
 }
 
+/// The highest token to which FENCE may raise the counter: halfway from the clock to the end of the range.
+///
+/// That is decades ahead of every honest counter. It must move with the clock: once a client had raised one server to a
+/// fixed limit, the other servers of a RedLock would refuse all of that server's later tokens.
+#[must_use]
+pub fn fence_max(now_ms: u64) -> u64 {
+    at(now_ms).midpoint(TOKEN_MAX)
+}
+
 /// A token above all that a lost counter has given out since it was seen at `last`.
 ///
 /// The clock says nothing about a counter that is ahead of it, so that one skips a gap, and a further token for each

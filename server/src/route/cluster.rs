@@ -414,12 +414,12 @@ where
     Ok(((args[1], number), command))
 }
 
-/// Returns the ACL rules that limit what a script may call or a command may list, if there are any.
+/// Returns the ACL rules that limit what a script may call or which unnamed keys a command may reach, if there are any.
 /// They are part of the proposal, because the leader runs it, whose users may differ from this
 /// node's.
 #[must_use]
-pub fn bounds(session: &Session, entry: &CommandEntry) -> Option<Vec<u8>> {
-    let is_bound = !session.unrestricted && rights::apply_while_running(entry);
+pub fn bounds(session: &Session, entry: &CommandEntry, args: Args<'_>) -> Option<Vec<u8>> {
+    let is_bound = !session.unrestricted && rights::apply_while_running(entry, args);
     is_bound.then(|| session.user.rules())
 }
 
@@ -439,7 +439,7 @@ pub fn propose_once(
         rights::check(node, session, entry, command, Heard::Yes)?;
     }
     libraries::try_out(node, entry.row, command)?;
-    items.bind(bounds(session, entry));
+    items.bind(bounds(session, entry, command));
     items.once((session.db, session.touch), session.user.name(), tag, command);
     items.note(seen(node));
     Ok(())
@@ -539,7 +539,7 @@ pub fn propose(
         args = &expanded;
     }
     libraries::try_out(node, entry.row, args)?;
-    items.bind(bounds(session, entry));
+    items.bind(bounds(session, entry, args));
     items.command(session.db, session.touch, args);
     if matches!(entry.row.handler, Handler::Write(_) | Handler::Script(_)) {
         items.note(seen(node));

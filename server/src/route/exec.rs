@@ -336,7 +336,10 @@ pub fn propose(node: &Node, session: &Session, transaction: &Transaction, items:
     let steps = commands.iter().filter(|queued| queued.is_step());
     let args: SmallVec<_, 8> = steps.map(|queued| (queued.db, queued.step().1)).collect();
     let proposed: SmallVec<_, 8> = args.iter().map(|(db, args)| (*db, &args[..])).collect();
-    items.bind(commands.iter().find_map(|queued| cluster::bounds(session, queued.entry)));
+    if !session.unrestricted {
+        let bounds = |queued: &Queued| cluster::bounds(session, queued.entry, &queued.args());
+        items.bind(commands.iter().find_map(bounds));
+    }
     items.transaction(session.db, session.touch, &proposed, watched.watches());
     items.note(cluster::seen(node));
 }

@@ -6,9 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use holdfast_engine::effects::Audience;
+use holdfast_engine::handler::LeaseUse;
 use holdfast_engine::host::{
-    CallEnd, Grant, GrantKind, Host, LockHolder, LockPoll, LockWaiter, RunningFunction, ScriptKind,
-    ScriptProgress,
+    CallEnd, Grant, GrantKind, Host, LeasedKeys, LockHolder, LockPoll, LockWaiter, RunningFunction,
+    ScriptKind, ScriptProgress,
 };
 use holdfast_engine::keyspace::Lookups;
 use holdfast_engine::time::{DbIndex, UnixMillis};
@@ -189,6 +190,11 @@ impl Host for Live<'_> {
         let floor =
             lost_locks::token_floor(self.node).max(tokens::beginning(self.node).unwrap_or(0));
         let last = locks.token();
+        if grant.token > last + 1 && grant.token > tokens::fence_max(self.node.clock.date_ms()) {
+            return Err(CommandError::known(
+                "ERR token is out of range: if another server has granted it, raise lock-token-floor here",
+            ));
+        }
         if floor > last && grant.kind == GrantKind::Native && grant.token == last + 1 {
             locks.raise_token(floor);
         }
@@ -299,8 +305,8 @@ impl Host for Live<'_> {
         self.user().is_none_or(|user| user.may_read_key(db, key))
     }
 
-    fn may_revoke(&self, db: DbIndex, key: &[u8]) -> Result<(), CommandError> {
-        self.user().map_or(Ok(()), |user| rights::may_revoke(user, db, key))
+    fn may_use_lease(&self, how: LeaseUse, keys: &LeasedKeys) -> Result<(), CommandError> {
+        self.user().map_or(Ok(()), |user| rights::may_use_lease(user, how, keys))
     }
 
     fn server_command(&self, args: &[&[u8]]) -> CommandResult {

@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::handler::LeaseUse;
+use holdfast_engine::host::LeasedKeys;
 use holdfast_engine::time::DbIndex;
 
 use super::table::{Call, CommandEntry, RunBy, table};
@@ -60,19 +61,24 @@ pub(super) fn check(
 
 /// Whether the user's permissions still matter while a command runs, and not only before.
 #[inline]
-pub(super) fn apply_while_running(entry: &CommandEntry) -> bool {
+pub(super) fn apply_while_running(entry: &CommandEntry, args: Args<'_>) -> bool {
     matches!(entry.run, RunBy::Script)
         || entry.row.flags.has(Flags::FILTERS_KEYS)
-        || entry.row.lease == Some(LeaseUse::Revokes)
+        || matches!(entry.row.lease, Some(LeaseUse::Renews | LeaseUse::Revokes))
+        || entry.row.tied_lease(args).is_some()
 }
 
-/// Checks that a user may delete a key with LEASE.REVOKE, which does not name its keys.
-pub(super) fn may_revoke(user: &User, db: DbIndex, key: &[u8]) -> Result<(), CommandError> {
-    static ID: LazyLock<Option<u16>> = LazyLock::new(|| {
-        let mut entries = table().entries().iter();
-        entries.find(|entry| entry.row.lease == Some(LeaseUse::Revokes)).map(|entry| entry.id)
+/// Checks that a user may write the keys of a lease, which the command does not name.
+pub(super) fn may_use_lease(
+    user: &User,
+    how: LeaseUse,
+    keys: &LeasedKeys,
+) -> Result<(), CommandError> {
+    static ENTRIES: LazyLock<Vec<&CommandEntry>> = LazyLock::new(|| {
+        table().entries().iter().filter(|entry| entry.row.lease.is_some()).collect()
     });
-    match ID.is_some_and(|id| user.may_delete_key(id, db, key)) {
+    let commands = ENTRIES.iter().filter(|entry| entry.row.lease == Some(how));
+    match user.may_write_keys(&Vec::from_iter(commands.map(|entry| entry.id)), keys) {
         true => Ok(()),
         false => Err(CommandError::known("NOPERM No permissions to access a key")),
     }
@@ -223,7 +229,12 @@ pub(crate) fn refuses_waiter(node: &Node, client: &Client, args: Args<'_>) -> Op
         return None;
     }
     let entry = entry_of(args)?;
-    let denied = user.check(None, entry.id, entry.row, args).err()?;
+    let Err(denied) = user.check(None, entry.id, entry.row, args) else {
+        // Its lease may have got another user's key meanwhile.
+        let check = |keys: &_| may_use_lease(&user, LeaseUse::Ties, keys);
+        let locks = node.replica.engine.keyspace().locks();
+        return locks.check_keys(entry.row.tied_lease(args)?, check).err();
+    };
     note(node, (&user, client), Context::TopLevel, entry, args, denied);
     Some(CommandError::new(format!("NOPERM {}", short_text(&user, entry, denied))))
 }

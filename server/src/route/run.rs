@@ -388,7 +388,8 @@ fn run_in_engine(
     {
         return Flow::Wait(Box::new(waiting));
     }
-    let caller = if super::rights::apply_while_running(entry) { session.caller() } else { None };
+    let is_bound = !session.unrestricted && super::rights::apply_while_running(entry, args);
+    let caller = if is_bound { session.caller() } else { None };
     let live = Live::new(node).by(caller).tracked(tracked).sent_by(session.sender);
     node.replica.engine.run_then((row, args), context, &live, effects, |reply, lookups, effects| {
         tally.lookups(lookups.hits, lookups.misses);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, AtomicUsize};
 use std::task::Context;
+use std::time::Instant;
 
 use atomic_waker::AtomicWaker;
 use bytes::Bytes;
@@ -118,7 +119,7 @@ pub struct Client {
     pub shown: Shown,
     names: Mutex<Names>,
     /// The name of its user, none for `default`, and how it has logged in.
-    user: Mutex<(Option<Arc<[u8]>>, Login)>,
+    user: Mutex<(Option<Arc<[u8]>>, Login, Option<Instant>)>,
     /// The messages that wait to be sent to it.
     pub outbox: Outbox,
     /// Whether its messages must wait for the reply of the command that is being run for it.
@@ -250,13 +251,20 @@ impl Client {
 
     /// Sets the name of its user, and how it has logged in.
     pub fn set_user(&self, name: &Arc<[u8]>, login: Login) {
-        *self.user.lock() = ((**name != *b"default").then(|| Arc::clone(name)), login);
+        *self.user.lock() =
+            ((**name != *b"default").then(|| Arc::clone(name)), login, Some(Instant::now()));
+    }
+
+    /// Whether it has got its user at this time or later.
+    #[must_use]
+    pub fn has_logged_in_since(&self, since: Instant) -> bool {
+        self.user.lock().2 >= Some(since)
     }
 
     /// Whether its login would succeed with these users.
     #[must_use]
     pub fn has_valid_login(&self, users: &Users) -> bool {
-        let (name, login) = self.user.lock().clone();
+        let (name, login, _) = self.user.lock().clone();
         users
             .get(name.as_deref().unwrap_or(b"default"))
             .is_some_and(|user| login.is_valid_for(&user))

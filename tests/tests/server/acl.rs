@@ -123,8 +123,39 @@ fn an_aclfile_may_have_tabs_and_leaves_default_to_requirepass() {
     assert!(log.contains("line 1 of users.acl"), "{log}");
     assert!(log.contains("'requirepass' in the command line"), "{log}");
     std::fs::write(server.dir().join("users.acl"), "user default on >other +@all\n").unwrap();
-    server.start_again(&args).unwrap();
-    server.wait_logged("'requirepass' has no effect: the user 'default' has other passwords");
+    let log = server.start_again(&args).unwrap_err();
+    assert!(log.contains("'user default' in line 1 of users.acl lacks the password"), "{log}");
+}
+
+#[test]
+fn the_passwords_of_the_user_default_cannot_cancel_a_new_requirepass() {
+    let mut server = Server::start(Kind::Ours, &[]);
+    let path = server.dir().join("redis.conf");
+    let conf = path.to_str().unwrap();
+    std::fs::write(&path, "requirepass sesame\nuser default on >leaked ~* &* +@all\n").unwrap();
+    for raft in ["no", "yes"] {
+        let log = Server::start(Kind::Ours, &[]).start_again(&[conf, "--raft", raft]).unwrap_err();
+        assert!(log.contains(&format!("'user default' in line 2 of {conf}")), "{log}");
+        assert!(log.contains(&format!("'requirepass' in line 1 of {conf}")), "{log}");
+        assert!(!log.contains("sesame") && !log.contains("leaked"), "{log}");
+    }
+    assert!(!holdfast_tests::program::run(&["--check", conf]).status.success());
+    server.start_again(&[conf, "--requirepass", "leaked"]).unwrap();
+
+    // A password that was replaced by a command leaves files that start, and never open ones.
+    std::fs::write(server.dir().join("users.acl"), "").unwrap();
+    for (more, save, password) in [
+        ("", "PING", "new"),
+        ("aclfile users.acl", "PING", "old"),
+        ("aclfile users.acl", "ACL SAVE", "new"),
+    ] {
+        std::fs::write(&path, format!("requirepass old\n{more}\n")).unwrap();
+        server.start_again(&[conf]).unwrap();
+        let lines = format!("AUTH old;ACL SETUSER default >new <old;{save};CONFIG REWRITE");
+        holdfast_tests::feeds::run(&mut server.client(), &lines);
+        server.start_again(&[conf]).unwrap();
+        assert!(server.client().cmd(&["AUTH", password]).is_ok(), "{more} {save}");
+    }
 }
 
 #[test]

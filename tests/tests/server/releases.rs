@@ -1,6 +1,7 @@
 //! Older and newer releases of Redis and Valkey: as sources, as replicas, and their files.
 #![allow(clippy::unwrap_used)]
 
+mod commands;
 mod differential;
 mod replicas;
 mod sentinels;

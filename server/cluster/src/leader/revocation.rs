@@ -45,6 +45,6 @@ pub(super) fn check(
         return Ok(());
     };
     run.node.ask(Runner::EveryMember { rules: run.rules }, |host| {
-        lease.keys.iter().try_for_each(|(db, key)| host.may_revoke(*db, key))
+        host.may_use_lease(LeaseUse::Revokes, &lease.keys)
     })
 }

@@ -7,9 +7,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_engine::effects::Audience;
+use holdfast_engine::handler::LeaseUse;
 use holdfast_engine::host::{
-    CallEnd, Grant, Host, LockHolder, LockPoll, LockWaiter, Log, RunningFunction, ScriptKind,
-    ScriptProgress,
+    CallEnd, Grant, Host, LeasedKeys, LockHolder, LockPoll, LockWaiter, Log, RunningFunction,
+    ScriptKind, ScriptProgress,
 };
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, CommandResult};
@@ -249,12 +250,12 @@ impl Host for CommandHost<'_> {
         self.rules.is_none() || self.ask_alike(|host| host.may_read_key(db, key))
     }
 
-    fn may_revoke(&self, db: DbIndex, key: &[u8]) -> Result<(), CommandError> {
-        // What every member runs was either checked by a leader, or logged by a release that had no such check.
+    fn may_use_lease(&self, how: LeaseUse, keys: &LeasedKeys) -> Result<(), CommandError> {
+        // What every member runs must not depend on its release. A leader checks revocations before it logs them.
         if self.is_replica() || self.rules.is_none() {
             return Ok(());
         }
-        self.ask_alike(|host| host.may_revoke(db, key))
+        self.ask_alike(|host| host.may_use_lease(how, keys))
     }
 
     fn server_command(&self, args: &[&[u8]]) -> CommandResult {

@@ -103,6 +103,16 @@ impl Monitor {
         self.replica.contacts().leader_silent_for(self.peers.started())
     }
 
+    /// When this node has last heard both a majority and its leader. `None` while it gets or applies no entries.
+    #[must_use]
+    pub fn last_contact(&self) -> Option<Instant> {
+        if self.replica.is_stuck() || !self.has_caught_up() {
+            return None;
+        }
+        let silence = if self.replica.leads() { Duration::ZERO } else { self.leader_silent_for() };
+        self.replica.majority_reached().min(Instant::now().checked_sub(silence))
+    }
+
     /// What this node knows of each member as the leader. `None` on other nodes.
     pub(crate) fn reports(&self) -> Option<Vec<Report>> {
         let running = self.replica.running()?;

@@ -122,7 +122,7 @@ impl<'a> Wish<'a> {
                 Term { expires_at: UnixMillis(now.0.saturating_add(ttl_ms)), ttl_ms, lease: 0 }
             }
             Lifetime::Lease(id) => {
-                let (ttl_ms, expires_at) = view.lease_times(id).ok_or(super::lease::NO_LEASE)?;
+                let (ttl_ms, expires_at) = super::lease::times_for_tie(view, id)?;
                 Term { expires_at, ttl_ms, lease: id }
             }
         })

@@ -11,7 +11,9 @@ use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::lock::Lock;
 
-use super::{LOCK_KEY, change, confirm, find, owner_of, token_of, ttl_of, wake};
+use super::{
+    LOCK_KEY, TOKEN_OUT_OF_RANGE, change, confirm, find, owner_of, token_of, ttl_of, wake,
+};
 
 /// The error for a token that does not, or no longer, belong to a holder.
 pub const FENCED: CommandError =
@@ -41,6 +43,10 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     let token = fence.unwrap_or(holder.token);
     if token < holder.token {
         return Err(OLD_FENCE);
+    }
+    // The host has a lower limit, but it is not asked where every member runs the command.
+    if token > holder.token.max(locks::TOKEN_MAX) {
+        return Err(TOKEN_OUT_OF_RANGE);
     }
     let lifetime_ms = ttl_ms.saturating_add(holder.delay_ms);
     let sooner = now.0.saturating_add(ttl_ms) < holder.expires_at.0;

@@ -5,6 +5,8 @@
 //! further action. A string belongs to its lease as long as it has the lease's expiry: another SET,
 //! EXPIRE or PERSIST removes it from the lease. A lock stores the id of its lease.
 //!
+//! A lease has no owner. Only a user that may write all of its keys can renew it, revoke it, or add a key.
+//!
 //! These commands lock every shard. They are rare: a process usually has one lease.
 
 use std::collections::BTreeSet;
@@ -36,17 +38,27 @@ pub(crate) fn id_of(arg: &[u8]) -> Result<u64, CommandError> {
     u64::try_from(integer(arg)?).map_err(|_| NO_LEASE)
 }
 
+/// The lifetime and the expiry of a lease to which the caller wants to add a key.
+///
+/// # Errors
+/// `ERR no such lease`, `NOPERM …`
+pub(super) fn times_for_tie(view: &View<'_>, id: u64) -> Result<(i64, UnixMillis), CommandError> {
+    let times = view.lease_times(id).ok_or(NO_LEASE)?;
+    view.locks().check_keys(id, |keys| view.host().may_use_lease(LeaseUse::Ties, keys))?;
+    Ok(times)
+}
+
 /// Adds a string to a lease. Returns the expiry that the string must have.
 ///
 /// # Errors
-/// `ERR no such lease`, `ERR the lease has too many keys`
+/// Those of [`times_for_tie`], and `ERR the lease has too many keys`.
 pub(crate) fn tie_string(
     view: &View<'_>,
     key: &[u8],
     id: &[u8],
 ) -> Result<UnixMillis, CommandError> {
     let id = id_of(id)?;
-    let (_, expires_at) = view.lease_times(id).ok_or(NO_LEASE)?;
+    let (_, expires_at) = times_for_tie(view, id)?;
     if !view.locks().tie(id, view.db(), key) {
         return Err(TOO_MANY_KEYS);
     }
@@ -101,13 +113,14 @@ fn tied(
 fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let (id, now) = (id_of(args[1])?, view.now());
     let Some(lease) = view.lease(id) else { return Ok(Reply::Nil) };
+    let keys = tied(view, id, lease.keys, lease.expires_at);
+    view.host().may_use_lease(LeaseUse::Renews, &keys)?;
     let token = view.locks().token();
     let target = GrantTarget::Lease(id);
     let grant = Grant { kind: GrantKind::Native, target, lifetime_ms: lease.ttl_ms, token };
     view.ask_to_grant(grant)?;
     let from_now = UnixMillis(now.0.saturating_add(lease.ttl_ms));
     let expires_at = view.host().lease_floor().map_or(from_now, |floor| floor.max(from_now));
-    let keys = tied(view, id, lease.keys, lease.expires_at);
     let selected = view.db();
     for (db, key) in &keys {
         view.select(*db);
@@ -130,7 +143,7 @@ fn revoke(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     let (id, now) = (id_of(args[1])?, view.now());
     let Some(lease) = view.lease(id) else { return Ok(Reply::Integer(0)) };
     let keys = tied(view, id, lease.keys, lease.expires_at);
-    keys.iter().try_for_each(|(db, key)| view.host().may_revoke(*db, key))?;
+    view.host().may_use_lease(LeaseUse::Revokes, &keys)?;
     let selected = view.db();
     for (db, key) in keys {
         view.select(db);

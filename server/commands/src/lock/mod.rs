@@ -30,6 +30,8 @@ const OWNER_LEN_MAX: usize = 1024;
 /// Longest data in bytes.
 const DATA_LEN_MAX: usize = 4096;
 
+const TOKEN_OUT_OF_RANGE: CommandError = CommandError::known("ERR token is out of range");
+
 const LOCK_KEY: &[KeySpec] = &[KeySpec::one(1, Access::Update)];
 
 /// Protects locks from commands that would replace, move or delete any key.
@@ -188,9 +190,5 @@ fn owner_of(arg: &[u8]) -> Result<&[u8], CommandError> {
 
 /// Parses a fencing token.
 fn token_of(arg: &[u8]) -> Result<u64, CommandError> {
-    let token = integer(arg)?;
-    u64::try_from(token)
-        .ok()
-        .filter(|token| *token <= locks::TOKEN_MAX)
-        .ok_or(CommandError::known("ERR token is out of range"))
+    u64::try_from(integer(arg)?).map_err(|_| TOKEN_OUT_OF_RANGE)
 }

@@ -4,7 +4,7 @@
 ///
 /// Source: <https://redis.io/docs/latest/commands/command/>
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Flags(u32);
+pub struct Flags(u64);
 
 macro_rules! flags {
     ($($(#[$doc:meta])* $constant:ident = $bit:literal, $name:literal;)*) => {
@@ -92,6 +92,10 @@ flags! {
     /// Lists keys that it does not name, and leaves out those that its user may not read; Holdfast
     /// only.
     FILTERS_KEYS = 31, "";
+    /// Belongs to `@connection` although its group is another; Holdfast only.
+    CONNECTION = 32, "";
+    /// Belongs to `@admin` and `@dangerous` although it lacks the flag `admin`; Holdfast only.
+    FOR_ADMINS = 33, "";
 }
 
 impl Flags {

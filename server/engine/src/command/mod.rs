@@ -5,6 +5,7 @@
 mod flags;
 mod group;
 mod keys;
+mod lease;
 mod script_flags;
 mod syntax;
 
@@ -12,5 +13,6 @@ pub use flags::Flags;
 pub use group::{Args, Group};
 pub(crate) use keys::legacy_triple;
 pub use keys::{Access, Begin, Find, KeySpec, KeysError, Scope};
+pub use lease::LeaseUse;
 pub use script_flags::{Reach, ScriptFlags};
 pub use syntax::{Argument, ArgumentKind, parse_syntax};

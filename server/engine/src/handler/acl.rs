@@ -1,6 +1,6 @@
 //! ACL categories, derived from a row's flags and group as Redis derives them.
 
-use super::row::Command;
+use super::row::{Command, Handler};
 use crate::command::Flags;
 use crate::command::Group;
 
@@ -40,14 +40,17 @@ pub fn categories(command: &Command) -> Vec<&'static str> {
             names.push(name);
         }
     };
-    let scripting = command.group == Group::Scripting;
+    // Only the subcommands of a container have the category of its group.
+    let group = Some(command.group).filter(|_| !matches!(command.handler, Handler::Container));
+    let scripting = group == Some(Group::Scripting);
+    let is_for_admins = flags.has(Flags::ADMIN) || flags.has(Flags::FOR_ADMINS);
     let collections = flags.has(Flags::COLLECTIONS);
     // Change feeds are made and dropped by administrators, not by everybody who may write streams.
     let manages_feeds = command.group == Group::Stream && flags.has(Flags::ADMIN);
     let generic = command.group == Group::Generic && !command.keys.is_empty() && !collections;
     when(generic || flags.has(Flags::KEYSPACE), "@keyspace");
     when(flags.has(Flags::READONLY) && !scripting, "@read");
-    when(flags.has(Flags::WRITE) && !scripting && !manages_feeds, "@write");
+    when(flags.has(Flags::WRITE) && !manages_feeds, "@write");
     for name in ["@set", "@sortedset", "@list"] {
         when(collections, name);
     }
@@ -58,20 +61,19 @@ pub fn categories(command: &Command) -> Vec<&'static str> {
         Group::Hash => when(true, "@hash"),
         Group::String => when(true, "@string"),
         Group::Bitmap => when(true, "@bitmap"),
-        // Only the subcommands of a container have this category, not the container itself.
-        Group::Stream => when(command.subcommands.is_empty() && !manages_feeds, "@stream"),
+        Group::Stream => when(group.is_some() && !manages_feeds, "@stream"),
         Group::HyperLogLog => when(true, "@hyperloglog"),
         Group::Geo => when(true, "@geo"),
         Group::Lock => when(true, "@lock"),
         _ => {}
     }
     when(flags.has(Flags::PUBSUB), "@pubsub");
-    when(flags.has(Flags::ADMIN), "@admin");
+    when(is_for_admins, "@admin");
     when(flags.has(Flags::FAST), "@fast");
     when(!flags.has(Flags::FAST), "@slow");
     when(flags.has(Flags::BLOCKING), "@blocking");
-    when(flags.has(Flags::ADMIN) || flags.has(Flags::DANGEROUS), "@dangerous");
-    when(command.group == Group::Connection, "@connection");
+    when(is_for_admins || flags.has(Flags::DANGEROUS), "@dangerous");
+    when(group == Some(Group::Connection) || flags.has(Flags::CONNECTION), "@connection");
     when(command.group == Group::Transactions, "@transaction");
     when(scripting, "@scripting");
     names

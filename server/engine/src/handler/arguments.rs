@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use crate::command::Args;
+pub use crate::command::LeaseUse;
 use crate::error::CommandError;
 use crate::keyspace::{Told, View};
 use crate::reply::{CommandResult, Reply};
@@ -99,21 +100,6 @@ pub enum Spread {
     AnyKey,
     /// Every group runs it.
     Everywhere(Merge),
-}
-
-/// What a command does with a lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LeaseUse {
-    /// It ties its key to the one that follows the word LEASE.
-    Ties,
-    /// It creates one.
-    Grants,
-    /// It prolongs the one that its first argument names.
-    Renews,
-    /// It ends that one.
-    Revokes,
-    /// It describes that one.
-    Shows,
 }
 
 /// Runs the commands of which one on keys of several Raft groups is made. Nothing comes between them.

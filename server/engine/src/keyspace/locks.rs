@@ -2,7 +2,7 @@
 //!
 //! All keys share one token counter, which only grows. So no key ever sees a token twice, even
 //! after it was deleted, flushed or moved. A lease ties keys of any shards together. A thread that
-//! holds the mutex of the leases must not lock anything else. Counter and leases are part of the
+//! holds the mutex of the leases must not lock a shard. Counter and leases are part of the
 //! state: snapshots contain them ([`Locks::save`]), and so does the digest of the keyspace.
 
 mod copies;
@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::host::LeasedKeys;
 use crate::slots::SlotRange;
 use crate::time::{Date, DateOffset, DbIndex, UnixMillis};
 
@@ -20,8 +21,8 @@ pub use copies::Terms;
 use lost::Lost;
 use parking_lot::{Mutex, MutexGuard};
 
-/// Tokens stay below this. FENCE lets clients raise the counter, and they must not exhaust it; and
-/// JavaScript clients read integers as doubles, which are exact up to 2^53.
+/// Only grants take the counter beyond this, one by one. So tokens stay below 2^53, up to which the
+/// doubles of JavaScript and Lua are exact.
 pub const TOKEN_MAX: u64 = 1 << 52;
 /// Maximum number of keys of a lease.
 pub const LEASE_KEYS_MAX: usize = 65_536;
@@ -172,6 +173,18 @@ impl Locks {
         let leases = self.leases();
         let lease = leases.by_id.get(&id).filter(|lease| lease.expires_at > now)?;
         Some((lease.ttl_ms, lease.expires_at))
+    }
+
+    /// Lets `check` judge the keys of a lease, without a copy of them. A lease that does not exist passes.
+    ///
+    /// # Errors
+    /// That of `check`.
+    pub fn check_keys<E>(
+        &self,
+        id: u64,
+        check: impl FnOnce(&LeasedKeys) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.leases().by_id.get(&id).map_or(Ok(()), |lease| check(&lease.keys))
     }
 
     /// Adds a key to a lease; `false` if the lease does not exist or has too many keys.

@@ -2,7 +2,7 @@
 //! it.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_cluster::autopilot::Preference;
 use holdfast_cluster::entry::batch::Items;
@@ -13,11 +13,12 @@ use holdfast_config::settings::Origin;
 use holdfast_config::table::is_sensitive;
 use holdfast_engine::job_keys::NO_BUILT_IN;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::threads::run_long;
 
-use crate::acl::User;
+use crate::acl::{User, edits};
 use crate::node::{Node, import};
 use crate::route::table::{At, CommandEntry};
-use crate::session::Kill;
+use crate::session::{Client, Kill};
 
 /// The setting that stands for the password of the user `default`.
 const REQUIREPASS: &[u8] = b"requirepass";
@@ -168,6 +169,7 @@ pub fn change_user(node: &Node, name_and_rules: &[&[u8]]) -> Result<(), CommandE
         [] => Ok(()),
         [name] => {
             node.agreement.note_user_removed(name);
+            edits::note_change(&node.settings.dir(), name, None);
             if node.acl.remove(name) {
                 end_clients(node, name);
             }
@@ -176,7 +178,11 @@ pub fn change_user(node: &Node, name_and_rules: &[&[u8]]) -> Result<(), CommandE
         [name, rules @ ..] => {
             let rules: Vec<&[u8]> = std::iter::once(&b"reset"[..]).chain(rules.to_vec()).collect();
             let user = node.acl.set(name, &rules)?;
+            if let Some(since) = node.replica.contact.lost_since() {
+                end_logins_since(node, since);
+            }
             node.agreement.note_user_logged(name);
+            edits::note_change(&node.settings.dir(), name, Some(&user));
             if user.is_default() && !user.has_password(&node.settings.requirepass()) {
                 // CONFIG GET must not show a password that does not work.
                 node.config.note_requirepass(b"");
@@ -185,6 +191,13 @@ pub fn change_user(node: &Node, name_and_rules: &[&[u8]]) -> Result<(), CommandE
             end_listeners(node, &user);
             Ok(())
         }
+    }
+}
+
+/// Notes that this node's files now have the users in force, so that going back to their old text is an edit.
+pub fn note_users_saved(node: &Node) {
+    if node.settings.raft() {
+        run_long(|| edits::begin(&node.settings.dir(), &node.acl.all()));
     }
 }
 
@@ -213,7 +226,19 @@ pub fn end_clients(node: &Node, user: &[u8]) {
 
 /// Disconnects the clients that could not log in again in the same way.
 pub fn end_refused_logins(node: &Node) {
-    let mut refused = node.clients.all();
+    end_refused(node, node.clients.all());
+}
+
+/// The same for the logins that this node has accepted while it may have missed a change. Earlier ones stay, as they
+/// do on the other nodes.
+fn end_logins_since(node: &Node, since: Instant) {
+    let mut recent = node.clients.all();
+    // An operator whose own change was slow must not be cut off by it.
+    recent.retain(|client| client.has_logged_in_since(since) && !client.changes_users());
+    end_refused(node, recent);
+}
+
+fn end_refused(node: &Node, mut refused: Vec<Arc<Client>>) {
     refused.retain(|client| !client.has_valid_login(&node.acl));
     for client in &refused {
         client.kill(how(client));
@@ -227,7 +252,7 @@ pub fn end_refused_logins(node: &Node) {
 }
 
 /// A client that changed the users itself gets its reply before it is disconnected.
-fn how(client: &crate::session::Client) -> Kill {
+fn how(client: &Client) -> Kill {
     if client.changes_users() { Kill::AfterReply } else { Kill::Now }
 }
 

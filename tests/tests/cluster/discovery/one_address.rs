@@ -47,7 +47,7 @@ fn clients_are_listed_and_killed_through_any_node() {
     assert!(client.line("CLIENT KILL 127.0.0.1:1").is_error("ERR No such client"));
     run(client, "CONFIG SET raft-client-mode cluster");
     assert_eq!(workers(client, ""), 2);
-    run(client, "CONFIG SET raft-client-mode standalone;CLIENT KILL TYPE normal");
+    run(client, "CONFIG SET raft-client-mode standalone;CLIENT KILL TYPE normal NODE MYSELF");
     assert_eq!(workers(client, ""), 4);
 
     cluster.nodes[2].kill();
@@ -57,6 +57,40 @@ fn clients_are_listed_and_killed_through_any_node() {
     assert!(all[1].closed_within(TIMEOUT));
     client.line("CLIENT KILL NAME worker");
     assert!(all[4].closed_within(TIMEOUT));
+}
+
+#[test]
+fn every_filter_of_client_kill_covers_all_nodes() {
+    let mut cluster = Cluster::new(3, &PATIENT);
+    let operator = &mut cluster.client();
+    run(operator, "ACL SETUSER bob on >pw +@all");
+    let bob = |node: &Node| {
+        let mut client = worker(node);
+        run(
+            &mut client,
+            "AUTH bob pw;SELECT 3;CLIENT SETINFO LIB-NAME lib;CLIENT SETINFO LIB-VER 1",
+        );
+        run(&mut client, "CLIENT CAPA redirect;CLIENT NO-TOUCH ON");
+        client
+    };
+    let filters = "USER bob;NOT-USER default;TYPE normal;DB 3;LIB-NAME lib;LIB-VER 1;IP 127.0.0.1;\
+                   CAPA r;FLAGS T;NOT-ID 1;NOT-ADDR x;NOT-LADDR x;SKIPME yes;MAXAGE 1;IDLE 1";
+    for filter in filters.split(';') {
+        let mut all: Vec<Client> = cluster.nodes.iter().map(bob).collect();
+        wait_until("it selects all", || workers(operator, filter) == 3);
+        assert!(operator.line(&format!("CLIENT KILL {filter}")).int() >= 3, "{filter}");
+        assert!(all.iter_mut().all(|client| client.closed_within(TIMEOUT)), "{filter}");
+    }
+
+    let mut all: Vec<Client> = cluster.nodes.iter().map(bob).collect();
+    run(operator, "MULTI;CLIENT KILL USER bob;CLIENT KILL USER bob NODE MYSELF");
+    let replies = operator.line("EXEC");
+    assert!(replies.elements()[0].is_error("ERR a client of another node"), "{replies:?}");
+    assert_eq!(replies.elements()[1].int(), 1);
+    // The caller gets its reply before it is disconnected.
+    assert!(operator.line("CLIENT KILL TYPE normal SKIPME no").int() >= 3);
+    assert!(operator.closed_within(TIMEOUT));
+    assert!(all.iter_mut().all(|client| client.closed_within(TIMEOUT)));
 }
 
 #[test]
@@ -113,4 +147,8 @@ fn the_clients_of_a_member_of_the_previous_release_are_found() {
         assert_eq!(workers(client, &format!("NODE {}", nth + 1)), 1);
     }
     assert_eq!(client.line("CLIENT KILL NAME worker").int(), 3);
+    run(client, "ACL SETUSER bob on >pw");
+    let mut all: Vec<Client> = cluster.nodes.iter().map(Node::client).collect();
+    all.iter_mut().for_each(|bob| run(bob, "AUTH bob pw"));
+    assert_eq!(client.line("CLIENT KILL USER bob").int(), 3);
 }

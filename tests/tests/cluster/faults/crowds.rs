@@ -130,7 +130,7 @@ fn info_counts_a_crowd_exactly() {
         assert_eq!(counts(&mut observer), [CROWD + 1, 2 * part, part, part, part, 2 * part]);
         assert_eq!(observer.info("clients", "total_blocking_keys"), "2");
         assert_eq!(observer.line("CLIENT KILL TYPE pubsub").int(), part as i64);
-        assert_eq!(observer.line("CLIENT KILL TYPE normal").int(), 3 * part as i64);
+        assert_eq!(observer.line("CLIENT KILL TYPE normal NODE MYSELF").int(), 3 * part as i64);
         assert_eq!(counts(&mut observer), [1, 0, 0, 0, 0, 0]);
     }
 }

@@ -117,8 +117,6 @@ fn revoke_as_shop(mut admin: Client, mut shop: Client, ways: &[&str]) {
                 expect(shop, &lines, "-NOPERM No permissions to access a key");
                 expect(admin, &format!("EXISTS {own} {foreign}"), "2");
             }
-            // Otherwise anybody could end a lease by tying a key to it.
-            expect(shop, &format!("LEASE.RENEW {lease}"), "600000");
             expect(admin, &format!("LEASE.REVOKE {lease};EXISTS {own} {foreign}"), "0");
         }
         let lease = shop.line("LEASE.GRANT 600000").int();

@@ -1,8 +1,11 @@
-//! What becomes of the logins that a node has accepted before it knew the users of its cluster.
+//! What becomes of the logins that a node has accepted while it did not know the users of its cluster.
 #![allow(clippy::unwrap_used)]
 
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::feeds::run;
+use holdfast_tests::netns::{Link, Net};
+use holdfast_tests::skip;
 use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 
 fn log_in(node: &Node, login: &str) -> Client {
@@ -69,4 +72,35 @@ fn a_member_that_has_restarted_without_a_majority_ends_them_once_it_has_one() {
     wait_until("it serves by its own files", || !client.line("ACL WHOAMI").is_any_error());
     cluster.nodes[..2].iter().for_each(|node| node.signal("CONT"));
     assert!(client.closed_within(TIME_LIMIT));
+}
+
+#[test]
+fn a_login_with_a_password_that_was_removed_during_a_cut_ends_with_the_cut() {
+    let mut net = match Net::new(3) {
+        Ok(net) => net,
+        Err(why) => return skip::unsupported(&format!("faults of links: {why}")),
+    };
+    // Clients stay connected through an outage.
+    let mut cluster = Cluster::at(&net.places(&Place::default()), &["--raft-outage", "error"]);
+    for after_leader in [1, 0] {
+        run(&mut cluster.client(), "ACL SETUSER bob on >old >kept ~* +@all");
+        cluster.catch_up();
+        let cut = (cluster.leader() + after_leader) % 3;
+        let node = &cluster.nodes[cut];
+        let mut earlier = log_in(node, "bob old");
+        // The node hears from its cluster once more after that login.
+        let logged_in = std::time::Instant::now();
+        wait_until("it is an old login", || logged_in.elapsed().as_millis() > 1500);
+        net.set_links(|from, to| if from == cut || to == cut { Link::CUT } else { Link::UP });
+        let other = &cluster.nodes[(cut + 1) % 3];
+        wait_until("the password is removed", || {
+            other.client().succeeds("ACL SETUSER bob resetpass >kept")
+        });
+        let [mut intruder, mut kept] = ["bob old", "bob kept"].map(|login| log_in(node, login));
+        net.heal();
+        assert!(intruder.closed_within(TIME_LIMIT));
+        for client in [&mut earlier, &mut kept] {
+            wait_until("it reads", || client.succeeds("GET k"));
+        }
+    }
 }

@@ -4,8 +4,11 @@
 use std::fs;
 
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{Cluster, Node, SECRET};
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::cluster::{Cluster, Node, Place, SECRET};
+use holdfast_tests::feeds::run;
+use holdfast_tests::wait::{TIME_LIMIT, wait_until};
+
+use super::upgrade::previous_release;
 
 fn admits(node: &Node, user: &str, password: &str) -> bool {
     node.client().cmd(&["AUTH", user, password]).is_ok()
@@ -62,21 +65,135 @@ fn the_password_is_replaced_on_all_members_while_both_work() {
     assert_eq!(shown, "", "the log has only the hash");
 }
 
-#[test]
-fn a_changed_requirepass_is_reported_and_the_command_in_the_log_works() {
-    let mut cluster = Cluster::new(1, &[]);
-    let node = &mut cluster.nodes[0];
-    assert!(node.client().line("ACL SETUSER default >old").is_ok());
-    restart(node, &["--requirepass", "new"], ("default", "old"));
-    node.wait_logged("run CONFIG SET requirepass PASSWORD");
-    let mut client = log_in(node, "default", "old");
-    assert_eq!(requirepass(&mut client), "", "the password of the file does not work");
-    assert!(client.line("CONFIG SET requirepass new").is_ok());
-    assert!(admits(node, "default", "new") && !admits(node, "default", "old"));
+/// Restarts a node with other arguments. It must refuse, and name the user and the command.
+#[track_caller]
+fn assert_refuses(node: &mut Node, args: &[&str], user: &str, command: &str) {
+    if node.is_alive() {
+        assert_eq!(node.stop(), Some(0));
+    }
+    node.set_args(args);
+    node.spawn();
+    assert_eq!(node.wait_exit(TIME_LIMIT), Some(1));
+    let log = node.log();
+    let last = log.lines().rfind(|line| line.contains("would have no effect")).unwrap();
+    assert!(last.contains(&format!("the user '{user}' ")) && last.contains(command), "{log}");
+}
+
+/// Starts a node that has refused to, and waits until it serves.
+fn resume(node: &mut Node, args: &[&str], password: &str) {
+    node.set_args(args);
+    node.start();
+    wait_until("it serves", || {
+        let mut client = node.client();
+        client.cmd(&["AUTH", "default", password]);
+        client.succeeds("SET k v")
+    });
 }
 
 #[test]
-fn a_changed_aclfile_is_reported_and_the_command_in_the_log_works() {
+fn a_new_requirepass_that_the_log_overrides_stops_the_start_until_the_command_has_run() {
+    let mut cluster = Cluster::new(3, &[]);
+    let new = ["--requirepass", "new"];
+    run(&mut cluster.client(), "ACL SETUSER default -flushall");
+    cluster.catch_up();
+    // The refusal holds at every attempt, and without a majority.
+    for place in [0, 0, 1, 2] {
+        assert_refuses(&mut cluster.nodes[place], &new, "default", "CONFIG SET requirepass");
+    }
+    cluster.nodes[1].set_args(&[]);
+    cluster.nodes[1].start();
+    resume(&mut cluster.nodes[2], &[], "");
+    run(&mut cluster.nodes[2].client(), "CONFIG SET requirepass new");
+    resume(&mut cluster.nodes[0], &new, "new");
+    assert!(cluster.nodes[0].client().line("GET k").is_error("NOAUTH"));
+
+    // A file that has missed a rotation is no edit, although no start has seen it.
+    let operator = &mut log_in(&cluster.nodes[2], "default", "new");
+    run(operator, "CONFIG SET requirepass second;CONFIG SET requirepass third");
+    restart(&mut cluster.nodes[0], &["--requirepass", "second"], ("default", "third"));
+    for args in [&["--requirepass", "fourth"][..], &[]] {
+        assert_refuses(&mut cluster.nodes[0], args, "default", "CONFIG SET requirepass");
+    }
+}
+
+#[test]
+fn every_edit_of_a_user_takes_effect_or_stops_the_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("users.acl");
+    let args = ["--aclfile", path.to_str().unwrap()];
+    let first = "user ann on >a +get\nuser bob on >b +get\n";
+    fs::write(&path, first).unwrap();
+    let mut cluster = Cluster::new(1, &args);
+    run(&mut cluster.client(), "ACL SETUSER bob +set;ACL SETUSER eve on >e;ACL DELUSER joe");
+    let node = &mut cluster.nodes[0];
+    for (user, edited) in [
+        ("bob", first.replace("bob on", "bob off")),
+        ("bob", first.replace(">b", ">other")),
+        ("bob", first.replace(">b +get", ">b")),
+        ("bob", first.replace("user bob", "#")),
+        ("eve", format!("{first}user eve off\n")),
+        ("joe", format!("{first}user joe on >j\n")),
+    ] {
+        fs::write(&path, edited).unwrap();
+        assert_refuses(node, &args, user, "ACL LOAD");
+    }
+    fs::write(&path, first.replace(">a", ">other")).unwrap();
+    resume(node, &args, "");
+    assert!(admits(node, "ann", "other") && !admits(node, "ann", "a"));
+
+    // What ACL SAVE has written may be left behind, but not edited.
+    run(&mut node.client(), "ACL SAVE;ACL SETUSER eve +get");
+    let saved = fs::read_to_string(&path).unwrap();
+    fs::write(&path, saved.replace("user eve", "#")).unwrap();
+    assert_refuses(node, &args, "eve", "ACL LOAD");
+    fs::write(&path, &saved).unwrap();
+    resume(node, &args, "");
+
+    // The same goes for what ACL LOAD has read.
+    fs::write(&path, format!("{first}user kim on >k\n")).unwrap();
+    run(&mut node.client(), "ACL LOAD");
+    fs::write(&path, first).unwrap();
+    assert_refuses(node, &args, "kim", "ACL LOAD");
+}
+
+#[test]
+fn an_upgrade_stops_only_a_member_whose_password_hides_an_open_cluster() {
+    let Some(program) = previous_release() else { return };
+    let (place, old) =
+        (Place { program: Some(program), ..Place::default() }, ["--requirepass", "old"]);
+    for (rule, starts) in [(">new", true), ("-flushall", false)] {
+        let mut cluster = Cluster::at(std::slice::from_ref(&place), &[]);
+        run(&mut cluster.client(), &format!("ACL SETUSER default {rule}"));
+        let node = &mut cluster.nodes[0];
+        node.use_program(None);
+        match starts {
+            true => restart(node, &old, ("default", "new")),
+            false => assert_refuses(node, &old, "default", "CONFIG SET requirepass"),
+        }
+    }
+}
+
+#[test]
+fn a_file_without_the_user_default_does_not_open_the_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("users.acl");
+    fs::write(&path, "user ann on >a\n").unwrap();
+    let mut cluster = Cluster::new(1, &["--aclfile", path.to_str().unwrap()]);
+    run(&mut cluster.client(), "CONFIG SET requirepass old;ACL SETUSER default >new <old;ACL LOAD");
+    assert!(cluster.nodes[0].client().line("GET k").is_error("NOAUTH"));
+}
+
+#[test]
+fn deluser_removes_a_user_that_only_another_member_has() {
+    let mut cluster = Cluster::new(1, &[]);
+    cluster.add(&["--user", "ann", "on", ">a"]);
+    assert!(admits(&cluster.nodes[1], "ann", "a"));
+    run(&mut cluster.nodes[0].client(), "ACL DELUSER ann");
+    assert!(!admits(&cluster.nodes[1], "ann", "a"));
+}
+
+#[test]
+fn an_outdated_aclfile_is_reported_and_the_command_in_the_log_works() {
     let mut cluster = Cluster::new(2, &[]);
     let args = ["--aclfile", "users.acl"];
     let restart_with = |cluster: &mut Cluster, users: &str| {
@@ -85,9 +202,9 @@ fn a_changed_aclfile_is_reported_and_the_command_in_the_log_works() {
             restart(node, &args, ("default", ""));
         }
     };
-    restart_with(&mut cluster, "user ann on >a\nuser bob on >b\n");
+    restart_with(&mut cluster, "user ann on >a\n");
     assert!(cluster.nodes.iter().all(|node| !node.log().contains("not in effect")));
-    assert!(cluster.client().line("ACL SETUSER bob +get").is_ok());
+    assert!(cluster.client().line("ACL SETUSER bob on >b +get").is_ok());
     cluster.catch_up();
     restart_with(&mut cluster, "");
     for node in &cluster.nodes {

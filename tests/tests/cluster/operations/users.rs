@@ -1,9 +1,14 @@
 //! ACL users in a cluster: on every node, and in scripts that every member runs.
 #![allow(clippy::unwrap_used)]
 
+use std::fs;
+
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::feeds::run;
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::transcript::notation::render_line;
+use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 use holdfast_tests::wire::Reply;
 
 const ALICE: &str = "ACL SETUSER alice on >pw resetkeys ~app:* resetchannels +@all -flushall";
@@ -170,4 +175,135 @@ fn a_transaction_changes_users_and_settings_on_all_members() {
         assert!(client.line("AUTH u1 secret").is_ok());
         assert_eq!(client.line("GET k").text(), "w");
     }
+}
+
+/// Runs a check with the clients of a single server, of a leader and of a follower.
+fn in_every_mode(check: impl Fn(&dyn Fn() -> Client)) {
+    let server = Server::start(Kind::Ours, &[]);
+    check(&|| server.client());
+    for node in &Cluster::new(2, &[]).nodes {
+        check(&|| node.client());
+    }
+}
+
+/// The reply to the last of these lines, as text.
+fn last_reply(client: &mut Client, lines: &str) -> String {
+    let replies: Vec<Reply> = lines.split(';').map(|line| client.line(line)).collect();
+    render_line(replies.last().unwrap())
+}
+
+#[test]
+fn a_stranger_can_neither_renew_a_lease_nor_tie_a_key_to_it() {
+    const DENIED: &str = "NOPERM No permissions to access a key";
+    in_every_mode(|connect| {
+        let (mut admin, mut billing, mut shop) = (connect(), connect(), connect());
+        run(&mut admin, "FLUSHALL;ACL SETUSER billing on >pw +@all ~billing:* ~audit:*");
+        run(&mut admin, "ACL SETUSER shop on >pw +@all ~shop:* %R~billing:*");
+        run(&mut billing, "AUTH billing pw");
+        run(&mut shop, "AUTH shop pw");
+        let id = billing.line("LEASE.GRANT 600000").int();
+
+        // This wait begins while the lease has no key.
+        let mut waiter = connect();
+        run(&mut shop, "LOCK.ACQUIRE shop:taken me 600000");
+        run(&mut waiter, "AUTH shop pw");
+        let wait = format!("LOCK.ACQUIRE shop:taken other LEASE {id} BLOCK 0\r\n");
+        waiter.send_raw(wait.as_bytes()).unwrap();
+        wait_until("it waits", || last_reply(&mut shop, "LOCK.INFO shop:taken").contains("other"));
+        run(&mut billing, &format!("LOCK.ACQUIRE billing:primary me LEASE {id}"));
+        run(&mut shop, "LOCK.RELEASE shop:taken me");
+        assert!(waiter.read().is_error(DENIED));
+
+        for command in [
+            format!("LEASE.RENEW {id}"),
+            format!("SET shop:k v LEASE {id}"),
+            format!("LOCK.ACQUIRE shop:k me LEASE {id}"),
+            format!("LOCK.ACQUIRE shop:k me LEASE {id} BLOCK 1000"),
+            format!("LEASE.REVOKE {id}"),
+        ] {
+            let script = format!("EVAL return(redis.call(unpack(ARGV))) 0 {command}");
+            for lines in [format!("MULTI;SET shop:other v;{command};EXEC"), script, command] {
+                let reply = last_reply(&mut shop, &lines);
+                assert!(reply.contains(DENIED), "{lines}: {reply}");
+            }
+        }
+        assert_eq!(admin.line("EXISTS shop:k shop:taken").int(), 0);
+        run(&mut billing, &format!("SET audit:k v LEASE {id};SET billing:k v LEASE {id}"));
+        assert_eq!(billing.line(&format!("LEASE.RENEW {id}")).int(), 600_000);
+        assert_eq!(billing.line(&format!("LEASE.REVOKE {id}")).int(), 1);
+
+        // A foreign key between two of its own counts too.
+        let id = billing.line("LEASE.GRANT 600000").int();
+        for key in ["audit:k", "bank:k", "billing:k"] {
+            run(&mut admin, &format!("SET {key} v LEASE {id}"));
+        }
+        assert!(billing.line(&format!("LEASE.RENEW {id}")).is_error(DENIED));
+    });
+}
+
+#[test]
+fn no_client_uses_up_the_tokens_and_every_granted_token_is_accepted() {
+    const END: i64 = 1 << 52;
+    let acquire = |client: &mut Client| client.line("LOCK.ACQUIRE k me 600000").elements()[0].int();
+    let assert_accepted = |client: &mut Client| {
+        run(client, "DEL k");
+        let token = acquire(client);
+        run(client, &format!("LOCK.CHECK k {token};LOCK.RENEW k me 600000 FENCE {token}"));
+        assert_eq!(client.line(&format!("LOCK.RELEASE k me {token}")).int(), 1);
+        token
+    };
+    in_every_mode(|connect| {
+        let client = &mut connect();
+        let (mut accepted, mut refused) = (acquire(client), END);
+        for prefix in ["", "EVAL return(redis.call(unpack(ARGV))) 0 "] {
+            let reply = client.line(&format!("{prefix}LOCK.RENEW k me 600000 FENCE {END}"));
+            assert!(reply.is_error("ERR token is out of range"), "{reply:?}");
+        }
+        while refused - accepted > 1 {
+            let token = accepted.midpoint(refused);
+            match client.line(&format!("LOCK.RENEW k me 600000 FENCE {token}")).is_any_error() {
+                true => refused = token,
+                false => accepted = token,
+            }
+        }
+        let token = assert_accepted(client);
+        assert!(accepted < token && token < END - (1 << 46), "{accepted} {token}");
+        // The other servers of a RedLock take it too.
+        let other = Server::start(Kind::Ours, &[]);
+        acquire(&mut other.client());
+        let fence = format!("LOCK.RENEW k me 600000 FENCE {token}");
+        wait_until("it is accepted", || !other.client().line(&fence).is_any_error());
+    });
+    // An earlier release may have left the counter here.
+    let server = Server::start(Kind::Ours, &["--lock-token-floor", &END.to_string()]);
+    assert!(assert_accepted(&mut server.client()) > END);
+}
+
+#[test]
+fn acl_load_disconnects_only_whom_it_locks_out() {
+    const BEFORE: &str = "user same on >pw +@all\nuser limited on >pw +@all\nuser gone on >pw +@all\n\
+        user off on >pw +@all\nuser rotated on >pw +@all\nuser listener on >pw &* +@all\n";
+    const AFTER: &str = "user same on >pw +@all\nuser limited on >pw >more +ping\nuser new on >pw\n\
+        user off off >pw +@all\nuser rotated on >other +@all\nuser listener on >pw +@all\n";
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("users.acl");
+    let args = ["--aclfile", path.to_str().unwrap()];
+    let check = |mut admin: Client, connect: &dyn Fn() -> Client| {
+        let mut clients = ["same", "limited", "gone", "off", "rotated", "listener"].map(|user| {
+            let mut client = connect();
+            run(&mut client, &format!("AUTH {user} pw"));
+            client
+        });
+        run(&mut clients[5], "SUBSCRIBE news");
+        fs::write(&path, AFTER).unwrap();
+        run(&mut admin, "ACL LOAD");
+        let (kept, ended) = clients.split_at_mut(2);
+        kept.iter_mut().for_each(|client| run(client, "PING"));
+        assert!(kept[1].line("ECHO x").is_error("NOPERM"));
+        assert!(ended.iter_mut().all(|client| client.closed_within(TIME_LIMIT)));
+    };
+    fs::write(&path, BEFORE).unwrap();
+    let (server, cluster) = (Server::start(Kind::Ours, &args), Cluster::new(2, &args));
+    check(server.client(), &|| server.client());
+    check(cluster.nodes[0].client(), &|| cluster.nodes[1].client());
 }

@@ -108,7 +108,7 @@ fn seeds() -> std::ops::Range<u64> {
     }
 }
 
-fn redis_8_8() -> Option<Server> {
+pub(super) fn redis_8_8() -> Option<Server> {
     let mut releases = all_releases().into_iter().map(|program| start(&program));
     let redis = releases.find(|server| version(&mut server.client()) == (8, 8));
     if redis.is_none() {

@@ -126,7 +126,8 @@ impl Leases<'_> {
     }
 
     pub(super) fn cut_connections(&self, node: usize) {
-        let killed = self.machines.cluster.nodes[node].client().line("CLIENT KILL TYPE normal");
+        let killed =
+            self.machines.cluster.nodes[node].client().line("CLIENT KILL TYPE normal NODE MYSELF");
         assert!(!killed.is_any_error(), "{killed:?}");
     }
 
