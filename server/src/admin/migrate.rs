@@ -240,7 +240,7 @@ impl Target {
             false => Outgoing::Plain(stream),
         };
         if request.password.is_some() {
-            socket.check_name(&[host]).map_err(|error| {
+            socket.check_host(host).map_err(|error| {
                 tracing::warn!("MIGRATE: the target gets no password, because {error}");
                 Failure::Connecting
             })?;

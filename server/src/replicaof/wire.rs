@@ -81,7 +81,7 @@ impl Wire {
 
     /// Checks that the certificate, if there is one, is that of `host`.
     pub(super) fn check_name(&self, host: &str) -> Result<(), Failure> {
-        let checked = self.client.stream().check_name(&[host]);
+        let checked = self.client.stream().check_host(host);
         checked.map_err(|error| Failure::Lost(format!("masterauth is not sent, because {error}")))
     }
 

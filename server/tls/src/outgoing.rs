@@ -2,13 +2,23 @@
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, TcpStream};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
+use tokio_rustls::rustls::client::danger::ServerCertVerifier;
+use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::certificate::alternative_names;
+use crate::load::provider;
+use crate::peers::AnyHost;
 use crate::{Loaded, any_name, uncovered_names};
+
+/// Accepts the certificates of the system's authorities, which anybody can get. They are read once.
+static PUBLIC: LazyLock<Option<AnyHost>> = LazyLock::new(|| {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    Some(AnyHost { roots: Arc::new(roots), provider: Arc::new(provider("").ok()?) })
+});
 
 /// A connected socket.
 #[derive(Debug)]
@@ -21,7 +31,7 @@ pub enum Outgoing {
 
 impl Outgoing {
     /// Performs the TLS handshake, with the certificates that are `loaded`. Before a password is sent,
-    /// [`Self::check_name`] must follow.
+    /// [`Self::check_host`] must follow.
     ///
     /// # Errors
     /// When there are none, or the other server's certificate is not valid.
@@ -57,12 +67,32 @@ impl Outgoing {
         certificate.map(|der| alternative_names(der)).unwrap_or_default()
     }
 
+    /// Checks that the server's certificate is for `host`. A private authority's will do for any IP address, because
+    /// Sentinel and the tools of Redis Cluster name servers by addresses, which their certificates seldom list.
+    ///
+    /// # Errors
+    /// If it is only for other hosts. The text names them.
+    pub fn check_host(&self, host: &str) -> io::Result<()> {
+        match self.check_name(&[host]) {
+            Err(_) if host.parse::<IpAddr>().is_ok() && !self.has_public_authority() => Ok(()),
+            checked => checked,
+        }
+    }
+
+    fn has_public_authority(&self) -> bool {
+        let Self::Tls(stream) = self else { return false };
+        let Some([own, chain @ ..]) = stream.conn.peer_certificates() else { return false };
+        PUBLIC.as_ref().is_none_or(|public| {
+            public.verify_server_cert(own, chain, &any_name(), &[], UnixTime::now()).is_ok()
+        })
+    }
+
     /// Checks that the server's certificate is for one of `hosts`. One that names no host passes, because Redis's own
     /// tools make such certificates, and no public authority does.
     ///
     /// # Errors
     /// If it is only for other hosts. The text names them.
-    pub fn check_name(&self, hosts: &[&str]) -> io::Result<()> {
+    pub(crate) fn check_name(&self, hosts: &[&str]) -> io::Result<()> {
         let canonical = |host: &&str| match host.parse::<IpAddr>() {
             Ok(address) => address.to_string(),
             Err(_) => host.trim_end_matches('.').to_ascii_lowercase(),

@@ -168,9 +168,6 @@ fn a_source_may_ask_for_a_user_a_password_and_tls() {
     replicate(&mut ours, tls_port);
     wait_for_failure(&mut ours, "");
     assert!(ours.line("CONFIG SET tls-replication yes").is_ok());
-    wait_for_failure(&mut ours, "its certificate is for localhost, not for 127.0.0.1");
-    assert!(!theirs.line("INFO commandstats").text().contains("cmdstat_auth"));
-    assert!(ours.line(&format!("REPLICAOF localhost {tls_port}")).is_ok());
     wait_for_failure(&mut ours, "it refused masterauth");
     assert!(ours.line("CONFIG SET masterauth secret").is_ok());
     wait_for_link(&mut ours);

@@ -308,9 +308,33 @@ fn migrate_uses_tls() {
 
     assert!(target.client().line("CONFIG SET requirepass pw").is_ok());
     assert!(client.line("SET k w").is_ok());
-    assert!(client.line(&format!("MIGRATE 127.0.0.1 {port} k 0 5000 AUTH pw")).is_error("IOERR"));
-    source.wait_logged("its certificate is for localhost, not for 127.0.0.1");
-    assert!(client.line(&format!("MIGRATE localhost {port} k 0 5000 REPLACE AUTH pw")).is_ok());
+    assert!(client.line(&format!("MIGRATE 127.0.0.1 {port} k 0 5000 REPLACE AUTH pw")).is_ok());
+}
+
+#[test]
+fn replicaof_and_migrate_send_no_password_to_a_server_of_another_name() {
+    let authority = Authority::new();
+    let pair = authority.issue_with("other", |params| {
+        *params = rcgen::CertificateParams::new(["other.example".to_owned()]).unwrap();
+        params.distinguished_name.push(rcgen::DnType::CommonName, "other");
+    });
+    let (other, port) = authority.server(&pair, &[]);
+    let args = ["--tls-cluster", "yes", "--tls-replication", "yes", "--masterauth", "pw"];
+    let (mut server, _) = authority.server(&pair, &args);
+    // An address is checked only if the authority is one of the system's.
+    for (host, variable) in [("localhost", "UNUSED=1"), ("127.0.0.1", "SSL_CERT_FILE=ca.pem")] {
+        server.crash();
+        server.start_again_under(&["env", variable], &[&FILES[..], &args].concat()).unwrap();
+        let refusal = format!("because its certificate is for other.example, not for {host}");
+        let mut client = server.client();
+        assert!(client.line("SET k v").is_ok());
+        assert!(client.line(&format!("MIGRATE {host} {port} k 0 5000 AUTH pw")).is_error("IOERR"));
+        server.wait_logged(&format!("no password, {refusal}"));
+        assert!(client.line(&format!("REPLICAOF {host} {port}")).is_ok());
+        wait_until("the link fails", || client.line("INFO replication").text().contains(&refusal));
+        assert!(client.line("REPLICAOF NO ONE").is_ok());
+    }
+    assert!(!other.client().line("INFO commandstats").text().contains("cmdstat_auth"));
 }
 
 #[test]
