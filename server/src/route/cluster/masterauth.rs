@@ -80,7 +80,11 @@ fn adopt(node: &Node, bytes: &[u8]) {
                 "after a restart, this node must get 'masterauth' from another: {error}"
             );
         }
-        node.config.note_masterauth(&new.text);
+        if is_placeholder(node)
+            || own.as_ref().is_some_and(|old| *old.text == *node.settings.masterauth())
+        {
+            node.config.note_masterauth(&new.text);
+        }
         *own = Some(new);
     });
 }
@@ -88,7 +92,6 @@ fn adopt(node: &Node, bytes: &[u8]) {
 /// Reads this node's file, and from then on keeps the password current. Called once, at the start of a member.
 pub fn follow(node: &Arc<Node>) {
     *node.source.password() = fs::read(path(node)).ok().and_then(|bytes| decode(&bytes));
-    // The log's value is only a placeholder.
     let weak = Arc::downgrade(node);
     node.config.on_change(&[SETTING], move |_| {
         if let Some(node) = weak.upgrade() {
@@ -100,8 +103,15 @@ pub fn follow(node: &Arc<Node>) {
     task::spawn(ask_others(Arc::clone(node)));
 }
 
+/// Whether the value in force stands for the shared one. Members of 0.9.0 log a real password, which counts instead.
+fn is_placeholder(node: &Node) -> bool {
+    node.settings.masterauth().is_empty()
+}
+
 fn restore(node: &Node) {
-    if let Some(own) = &*node.source.password() {
+    if let Some(own) = &*node.source.password()
+        && is_placeholder(node)
+    {
         node.config.note_masterauth(&own.text);
     }
 }
