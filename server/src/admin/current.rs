@@ -14,8 +14,16 @@ const RETRY: Duration = Duration::from_millis(50);
 
 const STALE: CommandError = CommandError::known(
     "CLUSTERDOWN This node may lack acknowledged writes: ask another member. If the majority is lost, SAVE works \
-     after CONFIG SET raft-stale-reads yes",
+     after CONFIG SET raft-stale-reads yes. If all members are held, it works on the leader",
 );
+
+/// Whether SAVE is how an operator rescues what is left of a cluster. A held node leads only if all members are held.
+pub(super) fn is_rescue(node: &Node) -> bool {
+    node.replica.raft().is_some_and(|raft| {
+        node.settings.raft_stale_reads() && !raft.monitor.sees_quorum()
+            || raft.leads() && raft.monitor.status().held.is_some()
+    })
+}
 
 /// Blocks until this node has all writes that were acknowledged before the call.
 ///

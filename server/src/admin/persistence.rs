@@ -17,7 +17,7 @@ use holdfast_store::Job;
 use holdfast_store::journal::{Stage, Target};
 use holdfast_store::rdb::{Expired, ReadOptions};
 
-use super::current::wait_until_current;
+use super::current::{is_rescue, wait_until_current};
 use super::raft::later;
 use super::server::timeout;
 use crate::backup;
@@ -32,10 +32,9 @@ use crate::route::{Answer, At, Call, ServerCommand, Waiting, WantedCopies, deliv
 /// `SAVE`: OK once everything is on disk; other clients go on. On a member of a cluster the file is a
 /// backup: the member itself starts from its Raft log.
 fn save(call: &mut Call<'_>) -> Answer {
-    // This is how an operator rescues what is left of a cluster.
-    let is_rescue = call.node.settings.raft_stale_reads()
-        && call.node.replica.raft().is_some_and(|raft| !raft.monitor.sees_quorum());
-    if !is_rescue && let Err(error) = wait_until_current(call.node) {
+    if !is_rescue(call.node)
+        && let Err(error) = wait_until_current(call.node)
+    {
         return error.into();
     }
     match call.node.persist.begin(Job::Save, call.node.clock.monotonic_us()) {

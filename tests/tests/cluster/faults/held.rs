@@ -82,6 +82,9 @@ fn an_entry_that_ends_every_member_is_left_out_by_all() {
     // skipped.
     let leader = cluster.leader();
     let mut operator = cluster.nodes[(leader + 1) % 3].client();
+    wait_until("the leader saves what is left", || cluster.nodes[leader].client().succeeds("SAVE"));
+    assert!(cluster.nodes[leader].client().line("BGSAVE").is_error("CLUSTERDOWN"));
+    assert!(operator.line("SAVE").is_error("CLUSTERDOWN"));
     assert!(operator.line("RAFT.ENTRY SKIP 1").is_error("ERR this node stopped before entry"));
     let skipped = operator.line(&format!("RAFT.ENTRY SKIP {index}"));
     assert!(skipped.is_ok(), "{skipped:?}");
