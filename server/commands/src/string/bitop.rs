@@ -114,38 +114,60 @@ fn combine(result: &mut [u8], bytes: &[u8], bitwise: impl Fn(u64, u64) -> u64) {
     }
 }
 
-/// Calls `visit` with the string at each key; a missing key is an empty string.
-fn each_string(
-    view: &View<'_>,
-    keys: Args<'_>,
-    mut visit: impl FnMut(&[u8]),
-) -> Result<(), CommandError> {
-    for key in keys {
-        let mut digits = itoa::Buffer::new();
-        visit(match view.get(key) {
-            Some(record) => string_bytes(record, &mut digits)?,
-            None => &[],
-        });
+/// The result is made in blocks of this length, which stay in the processor's first cache.
+const BLOCK_LEN: usize = 4096;
+
+/// The result of an operation on strings, the longest of which has `len` bytes.
+fn result_of(operation: Operation, strings: &[&[u8]], len: usize) -> Vec<u8> {
+    // Among two strings, a bit that exactly one has is one in which they differ.
+    let is_xor = operation == Operation::One && strings.len() <= 2;
+    let operation = if is_xor { Operation::Xor } else { operation };
+    // The block begins as a copy of the first string that is combined.
+    let mut order = strings.to_vec();
+    order.rotate_left(usize::from(operation.sets_first_apart()));
+    let mut result = Vec::with_capacity(len);
+    let mut repeated = Vec::new();
+    for at in (0..len).step_by(BLOCK_LEN) {
+        let end = len.min(at + BLOCK_LEN);
+        let mut parts = order.iter().map(|bytes| &bytes[at.min(bytes.len())..end.min(bytes.len())]);
+        let first = parts.next().unwrap_or_default();
+        if operation == Operation::Not {
+            vectorised(
+                #[inline(always)]
+                || result.extend(first.iter().map(|byte| !byte)),
+            );
+            continue;
+        }
+        result.extend_from_slice(first);
+        result.resize(end, 0);
+        let block = &mut result[at..];
+        if operation == Operation::One {
+            repeated.clear();
+            repeated.resize(block.len(), 0);
+            parts.for_each(|part| note_repeated(block, &mut repeated, part));
+            Operation::Diff1.apply(block, &repeated);
+        } else if operation.sets_first_apart() {
+            let apart = parts.next_back().unwrap_or_default();
+            parts.for_each(|part| Operation::Or.apply(block, part));
+            operation.apply(block, apart);
+        } else {
+            parts.for_each(|part| operation.apply(block, part));
+        }
     }
-    Ok(())
+    result
 }
 
-/// The bits that exactly one of the strings has.
-fn in_exactly_one(view: &View<'_>, keys: Args<'_>, len: usize) -> Result<Vec<u8>, CommandError> {
-    let (mut seen, mut repeated) = (vec![0u8; len], vec![0u8; len]);
-    each_string(view, keys, |bytes| {
-        vectorised(
-            #[inline(always)]
-            || {
-                for ((seen, repeated), from) in seen.iter_mut().zip(&mut repeated).zip(bytes) {
-                    *repeated |= *seen & from;
-                    *seen |= from;
-                }
-            },
-        );
-    })?;
-    Operation::Diff1.apply(&mut seen, &repeated);
-    Ok(seen)
+/// Adds the bits of `bytes` to `seen`, and to `repeated` those that it had already.
+fn note_repeated(seen: &mut [u8], repeated: &mut [u8], bytes: &[u8]) {
+    vectorised(
+        #[inline(always)]
+        || {
+            for ((seen, repeated), from) in seen.iter_mut().zip(repeated).zip(bytes) {
+                *repeated |= *seen & from;
+                *seen |= from;
+            }
+        },
+    );
 }
 
 /// `BITOP AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE destkey key [key ...]`: the length of
@@ -159,25 +181,11 @@ fn bitop(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
         len = len.max(len_of(view, key)?);
     }
     view.expects(len / BYTES_PER_STEP * sources.len())?;
-    let result = if operation == Operation::One {
-        in_exactly_one(view, sources, len)?
-    } else if operation.sets_first_apart() {
-        let mut result = vec![0u8; len];
-        let (first, others) = sources.split_at(1);
-        each_string(view, others, |bytes| Operation::Or.apply(&mut result, bytes))?;
-        each_string(view, first, |bytes| operation.apply(&mut result, bytes))?;
-        result
-    } else {
-        let mut result = vec![0u8; len];
-        // The result is still all zeros, so OR copies the first string to it. NOT has only one
-        // string.
-        let mut how = if operation == Operation::Not { operation } else { Operation::Or };
-        each_string(view, sources, |bytes| {
-            how.apply(&mut result, bytes);
-            how = operation;
-        })?;
-        result
-    };
+    let mut digits = vec![itoa::Buffer::new(); sources.len()];
+    let strings = sources.iter().zip(&mut digits).map(|(key, digits)| {
+        view.get(key).map_or(Ok(&[][..]), |record| string_bytes(record, digits))
+    });
+    let result = result_of(operation, &strings.collect::<Result<Vec<_>, _>>()?, len);
     spare_lock(view, destination)?;
     if len == 0 {
         if view.remove(destination, effects) {
@@ -261,6 +269,45 @@ mod tests {
             ("BITOP NOT d d", "10000"),
             ("GETRANGE d 4999 5001", "\"\\x99\\xff\\xff\""),
         ]);
+    }
+
+    #[test]
+    fn every_block_has_the_bytes_of_a_plain_loop() {
+        use super::{BLOCK_LEN, Operation};
+
+        let mut state = 7u64;
+        let mut random = move || {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (state >> 33) as usize
+        };
+        for (name, operation) in super::OPERATIONS.into_iter().cycle().take(80) {
+            let count = if operation == Operation::Not { 1 } else { 2 + random() % 3 };
+            let mut string =
+                |_: usize| (0..random() % (3 * BLOCK_LEN)).map(|_| random() as u8).collect();
+            let strings: Vec<Vec<u8>> = (0..count).map(&mut string).collect();
+            let len = strings.iter().map(Vec::len).max().unwrap();
+            let plain = |at: usize| {
+                let bytes = strings.iter().map(|bytes| bytes.get(at).copied().unwrap_or(0));
+                let first = bytes.clone().next().unwrap();
+                let others = bytes.clone().skip(1).fold(0, |all, byte| all | byte);
+                let is_once = |bit: &u8| bytes.clone().filter(|byte| byte & bit != 0).count() == 1;
+                match operation {
+                    Operation::And => bytes.fold(0xff, |all, byte| all & byte),
+                    Operation::Or => first | others,
+                    Operation::Xor => bytes.fold(0, |all, byte| all ^ byte),
+                    Operation::Not => !first,
+                    Operation::Diff => first & !others,
+                    Operation::Diff1 => !first & others,
+                    Operation::AndOr => first & others,
+                    Operation::One => (0..8).map(|bit| 1u8 << bit).filter(is_once).sum(),
+                }
+            };
+            let strings: Vec<&[u8]> = strings.iter().map(Vec::as_slice).collect();
+            assert!(
+                super::result_of(operation, &strings, len).into_iter().eq((0..len).map(plain)),
+                "{name}"
+            );
+        }
     }
 
     proptest::proptest! {

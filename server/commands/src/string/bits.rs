@@ -128,16 +128,40 @@ fn pieces(bytes: &[u8], bits: std::ops::Range<u64>) -> (u8, &[u8], u8) {
     (bytes[first] & head, &bytes[first + 1..last], bytes[last] & tail)
 }
 
+/// Adds each bit of two words to that of `sum`, and returns the carries.
+#[inline(always)]
+fn add_bits(sum: &mut u64, one: u64, other: u64) -> u64 {
+    let carries = one & other | *sum & (one ^ other);
+    *sum ^= one ^ other;
+    carries
+}
+
 fn ones(bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks::<8>();
+    /// Counting costs more than adding, and the bits of seven words add up to three words.
+    const PARTS: usize = 7;
+    let words = bytes.as_chunks::<8>().0;
+    let len = words.len() / PARTS;
+    let (rest, last) = bytes[8 * PARTS * len..].as_chunks::<8>();
     vectorised(
         #[inline(always)]
         || {
+            let parts: [_; PARTS] = std::array::from_fn(|part| &words[part * len..][..len]);
             let mut count = 0;
-            for word in words {
+            for at in 0..len {
+                let word = |part: &[[u8; 8]]| u64::from_ne_bytes(part[at]);
+                let mut ones = word(parts[0]);
+                let mut twos = add_bits(&mut ones, word(parts[1]), word(parts[2]));
+                let second = add_bits(&mut ones, word(parts[3]), word(parts[4]));
+                let third = add_bits(&mut ones, word(parts[5]), word(parts[6]));
+                let fours = add_bits(&mut twos, second, third);
+                count += u64::from(ones.count_ones())
+                    + 2 * u64::from(twos.count_ones())
+                    + 4 * u64::from(fours.count_ones());
+            }
+            for word in rest {
                 count += u64::from(u64::from_ne_bytes(*word).count_ones());
             }
-            for byte in rest {
+            for byte in last {
                 count += u64::from(byte.count_ones());
             }
             count

@@ -1,7 +1,9 @@
 //! LCS: the longest common subsequence of two strings.
 //!
-//! The whole table of lengths is never stored: two rows are enough to compute it, and one bit per
-//! cell records the way back. This is 1/32 of the memory that Redis allocates.
+//! The whole table of lengths is never stored: one bit per cell says whether its length exceeds that of
+//! its left neighbour, and records the way back. This is 1/32 of the memory that Redis allocates. An addition
+//! computes 64 such bits at once (Crochemore and others, "A fast and practical bit-vector algorithm for the
+//! longest common subsequence problem").
 
 use holdfast_engine::command::{Access, Args, Group, KeySpec};
 use holdfast_engine::error::CommandError;
@@ -13,7 +15,7 @@ use holdfast_engine::reply::{Blob, CommandResult, Reply};
 
 use super::basic::string_bytes;
 
-/// Most cells of the table. Redis needs 4 GiB for them, and computing them takes about a second.
+/// Most cells of the table. Redis needs 4 GiB for them.
 const CELLS_MAX: usize = 1 << 30;
 
 /// The form of the reply.
@@ -58,40 +60,49 @@ struct Ways {
 
 impl Ways {
     fn new(rows: usize, columns: usize) -> Self {
-        Self { bits: vec![0; (rows * columns).div_ceil(64)], columns }
+        Self { bits: vec![0; (rows * columns).div_ceil(64) + 1], columns }
     }
 
-    fn set_up(&mut self, row: usize, column: usize) {
+    /// Records the cells of a row from `column` on, the first in the lowest bit.
+    fn set_up(&mut self, row: usize, column: usize, cells: u64) {
         let cell = row * self.columns + column;
-        self.bits[cell / 64] |= 1 << (cell % 64);
+        let moved = u128::from(cells) << (cell % 64);
+        self.bits[cell / 64] |= moved as u64;
+        self.bits[cell / 64 + 1] |= (moved >> 64) as u64;
     }
 
-    /// Whether the length came from the cell above, not from the one to the left.
+    /// Whether the length of a cell whose bytes differ came from the cell above, not from the one to the left.
     fn is_up(&self, row: usize, column: usize) -> bool {
         let cell = row * self.columns + column;
         self.bits[cell / 64] >> (cell % 64) & 1 == 1
     }
 }
 
-/// Returns the length of the longest common subsequence. Calls `up` for each cell whose length came
-/// from the cell above.
-fn fill(a: &[u8], b: &[u8], mut up: impl FnMut(usize, usize)) -> usize {
-    let mut above = vec![0u32; b.len() + 1];
-    let mut current = above.clone();
-    for (row, byte) in a.iter().enumerate() {
-        for (column, other) in b.iter().enumerate() {
-            current[column + 1] = if byte == other {
-                above[column] + 1
-            } else if above[column + 1] > current[column] {
-                up(row, column);
-                above[column + 1]
-            } else {
-                current[column]
-            };
+/// Returns the length of the longest common subsequence. Calls `up` with a row, a column, and a bit
+/// for each of up to 64 cells from there on, which is set if its length exceeds its left neighbour's.
+fn fill(a: &[u8], b: &[u8], mut up: impl FnMut(usize, usize, u64)) -> usize {
+    let mut carries = vec![false; a.len()];
+    let mut columns_of = [0u64; 256];
+    let mut len = 0;
+    for (nth, strip) in b.chunks(64).enumerate() {
+        for (column, byte) in strip.iter().enumerate() {
+            columns_of[usize::from(*byte)] |= 1 << column;
         }
-        std::mem::swap(&mut above, &mut current);
+        // Beyond the end of the strip nothing matches, so those bits stay set.
+        let mut level = u64::MAX;
+        for (row, (byte, carry)) in a.iter().zip(&mut carries).enumerate() {
+            let matching = level & columns_of[usize::from(*byte)];
+            let sum;
+            (sum, *carry) = level.carrying_add(matching, *carry);
+            level = sum | (level & !matching);
+            up(row, 64 * nth, !level);
+        }
+        len += level.count_zeros() as usize;
+        for byte in strip {
+            columns_of[usize::from(*byte)] = 0;
+        }
     }
-    above[b.len()] as usize
+    len
 }
 
 /// A run of bytes common to both strings: where it begins in each, and its length.
@@ -139,10 +150,10 @@ fn lcs_reply(a: &[u8], b: &[u8], answer: Wanted) -> CommandResult {
         ));
     }
     if answer == Wanted::Len {
-        return Ok(Reply::count(fill(a, b, |_, _| {})));
+        return Ok(Reply::count(fill(a, b, |_, _, _| {})));
     }
     let mut ways = Ways::new(a.len(), b.len());
-    let len = fill(a, b, |row, column| ways.set_up(row, column));
+    let len = fill(a, b, |row, column, cells| ways.set_up(row, column, cells));
     let runs = runs(a, b, &ways);
     let Wanted::Matches { len_min, with_len } = answer else {
         let text: Vec<u8> =
@@ -239,7 +250,7 @@ mod tests {
         };
         for seed in 0..200u64 {
             let text = |mut state: u64| -> Vec<u8> {
-                let len = state % 40;
+                let len = state % 200;
                 let mut next = || {
                     state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                     b'a' + (state >> 60) as u8 % 3
@@ -247,9 +258,16 @@ mod tests {
                 (0..len).map(|_| next()).collect()
             };
             let (a, b) = (text(seed * 7 + 3), text(seed * 13 + 5));
-            let len = super::fill(&a, &b, |_, _| {});
+            let len = super::fill(&a, &b, |_, _, _| {});
             let mut ways = super::Ways::new(a.len(), b.len());
-            super::fill(&a, &b, |row, column| ways.set_up(row, column));
+            super::fill(&a, &b, |row, column, cells| ways.set_up(row, column, cells));
+            let mut table = vec![vec![0usize; b.len() + 1]; a.len() + 1];
+            for (i, j) in (0..a.len()).flat_map(|i| (0..b.len()).map(move |j| (i, j))) {
+                let (above, left) = (table[i][j + 1], table[i + 1][j]);
+                table[i + 1][j + 1] = if a[i] == b[j] { table[i][j] + 1 } else { above.max(left) };
+                assert!(a[i] == b[j] || ways.is_up(i, j) == (above > left));
+            }
+            assert_eq!(len, table[a.len()][b.len()]);
             let runs = super::runs(&a, &b, &ways);
             let found: Vec<u8> =
                 runs.iter().rev().flat_map(|run| a[run.a..run.a + run.len].to_vec()).collect();
