@@ -7,6 +7,7 @@ use holdfast_engine::handler::options::is;
 use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
+use holdfast_engine::value::hyperloglog::union::{Union, raise_all};
 use holdfast_engine::value::hyperloglog::{self as hll, Encoding, REGISTERS};
 
 use crate::string::basic::string_bytes;
@@ -107,11 +108,11 @@ fn pfadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
 /// O(1).
 fn pfcount(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let [_, key] = args else {
-        let mut registers = Box::new([0; REGISTERS]);
+        let mut union = Union::default();
         for key in &args[1..] {
-            read_at(view, key, |bytes| hll::merge(&mut registers, bytes))?.transpose()?;
+            read_at(view, key, |bytes| union.add(bytes))?.transpose()?;
         }
-        return Ok(Reply::Integer(hll::estimate_registers(&registers) as i64));
+        return Ok(Reply::Integer(hll::estimate_registers(&union.into_registers()) as i64));
     };
     let cached_or_new =
         |bytes: &[u8]| hll::cached(bytes).ok_or_else(|| (hll::estimate(bytes), bytes.len()));
@@ -129,25 +130,22 @@ fn pfcount(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
 /// these keys, its own elements included. O(N).
 fn pfmerge(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let key = args[1];
-    let (mut registers, mut dense) = (Box::new([0; REGISTERS]), false);
-    let mut destination = None;
-    for (nth, source) in args[1..].iter().enumerate() {
-        let Some(bytes) = bytes_at(view, source)? else { continue };
-        dense |= hll::encoding_of(&bytes) == Some(Encoding::Dense);
-        hll::merge(&mut registers, &bytes)?;
-        if nth == 0 {
-            destination = Some(bytes);
-        }
+    let mut union = Union::default();
+    let destination = bytes_at(view, key)?;
+    if let Some(bytes) = &destination {
+        union.add(bytes)?;
+    }
+    for source in &args[2..] {
+        read_at(view, source, |bytes| union.add(bytes))?.transpose()?;
     }
     let mut bytes = destination.unwrap_or_else(hll::empty);
-    if dense {
+    let has_dense = union.has_dense();
+    let registers = union.into_registers();
+    if has_dense {
         hll::make_dense(&mut bytes)?;
         hll::set_dense_registers(&mut bytes, &registers);
     } else {
-        let max = sparse_len_max(view);
-        for (index, value) in registers.iter().enumerate().filter(|(_, value)| **value > 0) {
-            hll::raise(&mut bytes, (index, *value), max)?;
-        }
+        raise_all(&mut bytes, &registers, sparse_len_max(view))?;
     }
     hll::invalidate(&mut bytes);
     put(view, key, &bytes, effects)?;

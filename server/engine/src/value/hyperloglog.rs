@@ -6,6 +6,8 @@
 //!
 //! The estimate is Ertl's ("New cardinality estimation algorithms for HyperLogLog sketches").
 
+pub mod union;
+
 use super::vector::vectorised;
 use crate::error::CommandError;
 
@@ -132,7 +134,7 @@ pub fn dense_get(bytes: &[u8], index: usize) -> u8 {
     (u16::from_le_bytes([bytes[byte], next]) >> shift) as u8 & 63
 }
 
-/// [`merge`] for a dense HyperLogLog.
+/// Raises each register to that of a dense HyperLogLog if the latter is greater.
 fn merge_dense(registers: &mut Registers, bytes: &[u8]) {
     let (packed, _) = bytes[HEADER_LEN..].as_chunks::<3>();
     vectorised(
@@ -196,6 +198,7 @@ pub fn cache(bytes: &mut [u8], estimate: u64) {
 }
 
 /// The run that begins at `at`.
+#[inline]
 fn run_at(bytes: &[u8], at: usize) -> Option<Run> {
     let code = *bytes.get(at)?;
     Some(match code >> 6 {
@@ -254,24 +257,6 @@ fn each_run(bytes: &[u8], mut found: impl FnMut(usize, u8, usize)) -> Result<(),
     if index == REGISTERS && read == bytes.len() { Ok(()) } else { Err(Corrupt) }
 }
 
-/// Raises each register to that of a HyperLogLog if the latter is greater.
-///
-/// # Errors
-/// [`Corrupt`]
-pub fn merge(registers: &mut Registers, bytes: &[u8]) -> Result<(), Corrupt> {
-    if encoding_of(bytes) == Some(Encoding::Dense) {
-        merge_dense(registers, bytes);
-        return Ok(());
-    }
-    each_run(bytes, |index, value, count| {
-        if value > 0 {
-            for register in &mut registers[index..index + count] {
-                *register = value.max(*register);
-            }
-        }
-    })
-}
-
 /// The estimate of a HyperLogLog.
 ///
 /// # Errors
@@ -290,14 +275,39 @@ pub fn estimate(bytes: &[u8]) -> Result<u64, Corrupt> {
 /// The estimate of registers.
 #[must_use]
 pub fn estimate_registers(registers: &Registers) -> u64 {
-    // Most neighbours are equal, so with one histogram each count would wait for the one before.
-    let mut histograms = [[0; 64]; 4];
-    for four in registers.as_chunks::<4>().0 {
-        for (histogram, value) in histograms.iter_mut().zip(four) {
-            histogram[usize::from(*value & 63)] += 1;
+    let mut histogram = [0; 64];
+    let mut left = REGISTERS;
+    // Few values occur, so a pass of vector code for each is faster than one plain loop for all.
+    for (value, count) in (0..).zip(&mut histogram) {
+        *count = count_of(registers, value);
+        left -= *count;
+        if left == 0 {
+            break;
         }
     }
-    estimate_of(&std::array::from_fn(|value| histograms.iter().map(|counts| counts[value]).sum()))
+    estimate_of(&histogram)
+}
+
+/// The number of registers with this value.
+#[allow(
+    clippy::needless_range_loop,
+    reason = "an iterator that is not inlined would lose the vector code"
+)]
+fn count_of(registers: &Registers, value: u8) -> usize {
+    /// With so many lanes, a byte holds the count of each.
+    const LANES: usize = 128;
+    vectorised(
+        #[inline(always)]
+        || {
+            let mut counts = [0u8; LANES];
+            for row in registers.as_chunks::<LANES>().0 {
+                for lane in 0..LANES {
+                    counts[lane] = counts[lane].wrapping_add(u8::from(row[lane] == value));
+                }
+            }
+            usize::from(counts.iter().map(|count| u16::from(*count)).sum::<u16>())
+        },
+    )
 }
 
 /// The estimate, from the number of registers that have each value.
@@ -452,6 +462,7 @@ fn join(bytes: &mut Vec<u8>, mut at: usize) {
 
 #[cfg(test)]
 mod tests {
+    use super::union::Union;
     use super::*;
 
     /// Plain registers and a string of either encoding, after the same elements.
@@ -472,9 +483,9 @@ mod tests {
             [(0, 3000), (1, 3000), (700, 3000), (3000, 3000), (3000, 1 << 20), (500, 0)]
         {
             let (registers, mut bytes) = filled(count, max);
-            let mut merged = [0; REGISTERS];
-            merge(&mut merged, &bytes).expect("whole");
-            assert!(merged == registers, "{count} elements, at most {max} bytes");
+            let mut union = Union::default();
+            union.add(&bytes).expect("whole");
+            assert!(*union.into_registers() == registers, "{count} elements, at most {max} bytes");
             let expected = estimate_registers(&registers);
             assert_eq!(estimate(&bytes), Ok(expected));
             make_dense(&mut bytes).expect("whole");
@@ -515,7 +526,7 @@ mod tests {
             let mut other = bytes.clone();
             other[at] ^= 0x5a;
             let _ = estimate(&other);
-            let _ = merge(&mut [0; REGISTERS], &other);
+            let _ = Union::default().add(&other);
             for index in [0, 8000, REGISTERS - 1] {
                 let _ = raise(&mut other.clone(), (index, 20), 3000);
             }
