@@ -6,6 +6,7 @@
 //! does. Start at [`Lock`]; [`codec`] encodes a lock as bytes.
 
 pub mod codec;
+mod filter;
 pub mod full;
 mod holder;
 mod holds;
@@ -17,7 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 pub use full::Full;
 use holder::{COUNT, UNCONFIRMED};
-pub use holder::{Hold, Holder, Mode};
+pub use holder::{Data, Hold, Holder, Mode};
 pub use holds::Totals;
 pub use object::{confirm, exclusive, full_mut, with_hold};
 
@@ -140,6 +141,29 @@ impl<'a> Lock<'a> {
                 full.find(owner).map(Hold::holder).filter(|holder| holder.expires_at > now)
             }
         }
+    }
+
+    /// Whether a holder at `now` has this token; `expires_at` is the record's expiry.
+    #[must_use]
+    pub fn has_token(self, token: u64, expires_at: UnixMillis, now: UnixMillis) -> bool {
+        match self {
+            Self::Short(short) => short.token() == token && expires_at > now,
+            Self::Full(full) => full.has_token(token, now),
+        }
+    }
+
+    /// Whether a holder at `now` depends on this lease.
+    #[must_use]
+    pub fn has_lease(self, lease: u64, now: UnixMillis) -> bool {
+        matches!(self, Self::Full(full) if full.has_lease(lease, now))
+    }
+
+    /// The holders at `now` that depend on a lease, by owner.
+    #[must_use]
+    pub fn tied(self, lease: u64, now: UnixMillis) -> Vec<Holder<'a>> {
+        let Self::Full(full) = self else { return Vec::new() };
+        let live = full.tied(lease).into_iter().filter(|hold| hold.expires_at > now);
+        live.map(Hold::holder).collect()
     }
 
     /// The name OBJECT ENCODING gives.

@@ -3,6 +3,7 @@
 use std::hash::Hasher;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::filter::Probe;
 use super::holder::{COUNT, Hold, Mode, marked};
 use super::holds::{Holds, Totals};
 use crate::time::UnixMillis;
@@ -93,13 +94,31 @@ impl Full {
         self.holds.remove(owner)
     }
 
+    pub(super) fn has_token(&self, token: u64, now: UnixMillis) -> bool {
+        self.holds
+            .any_with(Probe::of(token), &mut |hold| hold.token == token && hold.expires_at > now)
+    }
+
+    pub(super) fn has_lease(&self, lease: u64, now: UnixMillis) -> bool {
+        self.holds
+            .any_with(Probe::of(lease), &mut |hold| hold.lease == lease && hold.expires_at > now)
+    }
+
+    /// The holds that depend on a lease, by owner, including expired ones.
+    pub(super) fn tied(&self, lease: u64) -> Vec<&Hold> {
+        let mut tied = Vec::new();
+        self.holds.any_with(Probe::of(lease), &mut |hold| {
+            if hold.lease == lease {
+                tied.push(hold);
+            }
+            false
+        });
+        tied
+    }
+
     /// Sets the expiry of all holds that depend on a lease.
     pub fn prolong(&mut self, lease: u64, expires_at: UnixMillis) {
-        self.holds.update_all(&mut |hold| {
-            if hold.lease == lease {
-                hold.expires_at = expires_at;
-            }
-        });
+        self.holds.prolong(lease, Probe::of(lease), expires_at);
     }
 
     /// Lets all holds, and the lock-delay, end later.
@@ -113,8 +132,8 @@ impl Full {
 
     /// Removes all holds that depend on a lease.
     pub fn revoke(&mut self, lease: u64) {
-        let tied = self.holds().filter(|hold| hold.lease == lease);
-        for owner in tied.map(|hold| hold.owner.clone()).collect::<Vec<_>>() {
+        let owners: Vec<_> = self.tied(lease).into_iter().map(|hold| hold.owner.clone()).collect();
+        for owner in owners {
             self.holds.remove(&owner);
         }
     }

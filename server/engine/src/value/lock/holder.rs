@@ -2,6 +2,8 @@
 
 use std::sync::atomic::AtomicI64;
 
+use holdfast_alloc::cow::CowBytes;
+
 use crate::time::UnixMillis;
 
 /// Number of locks in this process, including copies in snapshots. INFO shows it, and at 0 a
@@ -61,6 +63,38 @@ pub struct Holder<'a> {
     pub is_unconfirmed: bool,
 }
 
+/// The data of a hold. Few have any, so it is behind a single word.
+#[derive(Clone)]
+pub struct Data(CowBytes);
+
+impl From<&[u8]> for Data {
+    fn from(bytes: &[u8]) -> Self {
+        Self(CowBytes::concat(&[bytes]))
+    }
+}
+
+impl std::ops::Deref for Data {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl PartialEq for Data {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
+impl Eq for Data {}
+
+impl std::fmt::Debug for Data {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "\"{}\"", self.escape_ascii())
+    }
+}
+
 /// One holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hold {
@@ -77,7 +111,7 @@ pub struct Hold {
     /// Lock-delay: how long the lock stays closed after this hold expires, ms.
     pub delay_ms: i64,
     /// Data that the holder published for others.
-    pub data: Option<Box<[u8]>>,
+    pub data: Option<Data>,
     /// See [`Holder::is_unconfirmed`].
     pub is_unconfirmed: bool,
 }

@@ -1,8 +1,10 @@
 //! The holders of a lock, in a B-tree by owner.
 //!
 //! Each branch knows the totals of its children. So neither a change nor the question when the next
-//! hold expires looks at all holders. A lock with few holders is one leaf, and has no index.
+//! hold expires looks at all holders. A search by token or lease skips nearly all leaves by their filters.
+//! A lock with few holders is one leaf, and has no index.
 
+use super::filter::{Filter, Probe};
 use super::holder::Hold;
 use crate::time::UnixMillis;
 
@@ -62,11 +64,18 @@ pub(super) enum Holds {
 pub(super) struct Child {
     holds: Holds,
     totals: Totals,
+    filter: Filter,
 }
 
 impl Child {
     fn new(holds: Holds) -> Self {
-        Self { totals: holds.totals(), holds }
+        Self { totals: holds.totals(), filter: holds.filter(), holds }
+    }
+
+    /// Must follow each change of the holds.
+    fn refresh(&mut self) {
+        self.totals = self.holds.totals();
+        self.filter = self.holds.filter();
     }
 }
 
@@ -100,6 +109,54 @@ impl Holds {
                 children.iter().map(|child| child.totals).fold(Totals::default(), Totals::plus)
             }
         }
+    }
+
+    fn filter(&self) -> Filter {
+        let Self::Leaf(holds) = self else { return Filter::FULL };
+        let mut filter = Filter::default();
+        for hold in holds {
+            filter.add(Probe::of(hold.token));
+            if hold.lease != 0 {
+                filter.add(Probe::of(hold.lease));
+            }
+        }
+        filter
+    }
+
+    /// Whether `test` accepts a hold. It gets, in order, at least those with the token or lease of `probe`.
+    pub(super) fn any_with<'a>(
+        &'a self,
+        probe: Probe,
+        test: &mut impl FnMut(&'a Hold) -> bool,
+    ) -> bool {
+        match self {
+            Self::Leaf(holds) => holds.iter().any(test),
+            Self::Branch(children) => children
+                .iter()
+                .any(|child| child.filter.may_have(probe) && child.holds.any_with(probe, test)),
+        }
+    }
+
+    /// Sets the expiry of the holds that depend on a lease, whose probe is `probe`. Returns whether there are any.
+    pub(super) fn prolong(&mut self, lease: u64, probe: Probe, expires_at: UnixMillis) -> bool {
+        let mut found = false;
+        match self {
+            Self::Leaf(holds) => {
+                for hold in holds.iter_mut().filter(|hold| hold.lease == lease) {
+                    hold.expires_at = expires_at;
+                    found = true;
+                }
+            }
+            Self::Branch(children) => {
+                for child in children.iter_mut().filter(|child| child.filter.may_have(probe)) {
+                    if child.holds.prolong(lease, probe, expires_at) {
+                        child.totals = child.holds.totals();
+                        found = true;
+                    }
+                }
+            }
+        }
+        found
     }
 
     /// The totals of the holds that have not expired at `now`.
@@ -164,18 +221,23 @@ impl Holds {
         }
     }
 
-    /// Changes the hold of `owner`, if there is one. Its owner must stay the same.
-    pub(super) fn update(&mut self, owner: &[u8], change: impl FnOnce(&mut Hold)) {
+    /// Changes the hold of `owner`, if there is one. Its owner must stay the same. Returns whether its token or
+    /// lease has changed.
+    pub(super) fn update(&mut self, owner: &[u8], change: impl FnOnce(&mut Hold)) -> bool {
         match self {
-            Self::Leaf(holds) => {
-                if let Ok(at) = place(holds, owner) {
-                    change(&mut holds[at]);
-                }
-            }
+            Self::Leaf(holds) => place(holds, owner).is_ok_and(|at| {
+                let before = (holds[at].token, holds[at].lease);
+                change(&mut holds[at]);
+                before != (holds[at].token, holds[at].lease)
+            }),
             Self::Branch(children) => {
                 let child = &mut children[child_of(children, owner)];
-                child.holds.update(owner, change);
+                let is_renumbered = child.holds.update(owner, change);
                 child.totals = child.holds.totals();
+                if is_renumbered {
+                    child.filter = child.holds.filter();
+                }
+                is_renumbered
             }
         }
     }
@@ -187,7 +249,7 @@ impl Holds {
             Self::Branch(children) => {
                 for child in children {
                     child.holds.update_all(change);
-                    child.totals = child.holds.totals();
+                    child.refresh();
                 }
             }
         }
@@ -213,7 +275,7 @@ impl Holds {
             Self::Branch(children) => {
                 let at = child_of(children, &hold.owner);
                 let split = children[at].holds.insert_or_split(hold);
-                children[at].totals = children[at].holds.totals();
+                children[at].refresh();
                 let new = Child::new(split?);
                 let mut all = std::mem::take(children).into_vec();
                 all.reserve_exact(1);
@@ -238,7 +300,7 @@ impl Holds {
             Self::Branch(children) => {
                 let at = child_of(children, owner);
                 let removed = children[at].holds.remove(owner)?;
-                children[at].totals = children[at].holds.totals();
+                children[at].refresh();
                 if children[at].totals.holds == 0 {
                     let mut rest = std::mem::take(children).into_vec();
                     rest.remove(at);
@@ -295,6 +357,7 @@ mod tests {
         assert!(children.len() <= NODE_LEN_MAX);
         let below = children.iter().map(|child| {
             assert!(child.totals == child.holds.totals() && child.totals.holds > 0);
+            assert_eq!(child.filter, child.holds.filter());
             levels(&child.holds)
         });
         1 + below.max().unwrap()
@@ -315,6 +378,14 @@ mod tests {
         let mut visited = Vec::new();
         holds.each_expired(now, &mut |hold| visited.push(hold.clone()));
         assert_eq!(visited, expired);
+        let mut tested = 0;
+        for wanted in model.values() {
+            assert!(holds.any_with(Probe::of(wanted.token), &mut |hold| {
+                tested += 1;
+                hold == wanted
+            }));
+        }
+        assert!(tested <= 2 * NODE_LEN_MAX * model.len(), "{tested} for {}", model.len());
     }
 
     #[test]
@@ -329,8 +400,10 @@ mod tests {
                 let at = UnixMillis(below(1000) as i64);
                 assert_eq!(holds.find(&owner), model.get(&owner));
                 if below(4) == 0 {
-                    holds.update(&owner, |hold| hold.expires_at = at);
-                    model.entry(owner).and_modify(|hold| hold.expires_at = at);
+                    let lease = below(3) * below(500);
+                    let change = |hold: &mut Hold| (hold.expires_at, hold.lease) = (at, lease);
+                    holds.update(&owner, change);
+                    model.entry(owner).and_modify(change);
                 } else if step < STEPS / 2 && below(8) > 0 {
                     let (permits, delay_ms) = (1 + below(3) as u32, below(500) as i64);
                     let hold = Hold { permits, delay_ms, ..Hold::plain(&owner, step, at) };
@@ -344,6 +417,10 @@ mod tests {
                 if step % 100 == 0 {
                     holds.update_all(&mut |hold| hold.expires_at.0 += 1);
                     model.values_mut().for_each(|hold| hold.expires_at.0 += 1);
+                    let lease = 2 * (1 + below(250));
+                    holds.prolong(lease, Probe::of(lease), at);
+                    let tied = model.values_mut().filter(|hold| hold.lease == lease);
+                    tied.for_each(|hold| hold.expires_at = at);
                     if is_reloaded {
                         holds = Holds::from_sorted(model.values().cloned().collect());
                     }
