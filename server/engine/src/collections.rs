@@ -13,3 +13,12 @@ pub(crate) type HiddenState = foldhash::fast::RandomState;
 
 /// A hash map whose keys clients may choose. Its order must stay hidden, see [`HiddenState`].
 pub(crate) type HiddenMap<K, V> = std::collections::HashMap<K, V, HiddenState>;
+
+/// A map in the order of insertion, whose keys clients may choose.
+pub type OrderedMap<K, V> = indexmap::IndexMap<K, V, HiddenState>;
+
+/// An empty [`OrderedMap`] with room for `count` keys.
+#[must_use]
+pub fn ordered_map<K, V>(count: usize) -> OrderedMap<K, V> {
+    OrderedMap::with_capacity_and_hasher(count, HiddenState::default())
+}

@@ -3,7 +3,7 @@
 //! are identical to Redis's.
 //!
 //! `place` converts between places and scores and measures distances. `area` finds the ranges of
-//! scores that cover an area. `add` and `read` have the simple commands, `query` and `search` the
+//! scores that cover an area, and `sieve` the places in it. `add` and `read` have the simple commands, `query` and `search` the
 //! searches. Sines and square roots come from the crate libm, not from the platform, because all
 //! nodes must compute identical results.
 
@@ -13,6 +13,7 @@ mod place;
 mod query;
 pub mod read;
 pub mod search;
+mod sieve;
 #[cfg(test)]
 mod tests;
 
@@ -20,8 +21,10 @@ use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::is;
 use holdfast_engine::limits::Limits;
 use holdfast_engine::reply::Reply;
+use holdfast_engine::value::long_double::LongDouble;
 use holdfast_engine::value::number::parse_f64;
 use place::GeoPlace;
+use smallvec::SmallVec;
 
 /// Parses a longitude and a latitude.
 ///
@@ -53,19 +56,21 @@ fn unit(arg: &[u8]) -> Result<f64, CommandError> {
 /// A distance as a reply, with four decimals.
 fn distance_reply(distance: f64) -> Reply {
     /// The factor for four decimals.
-    const SCALE: f64 = 10_000.0;
+    const SCALE: u64 = 10_000;
     // Ties round to even, as on the processor.
-    let scaled = (distance * SCALE).round_ties_even() as i64;
-    let (whole, part) = (scaled / SCALE as i64, scaled % SCALE as i64);
-    Reply::bulk(format!("{whole}.{part:04}").as_bytes())
+    let scaled = (distance * SCALE as f64).round_ties_even() as u64;
+    let mut room = itoa::Buffer::new();
+    let mut text = SmallVec::<u8, 32>::from(room.format(scaled / SCALE).as_bytes());
+    // The leading 1 keeps the zeros of the decimals, and gives way to the point.
+    let point = text.len();
+    text.extend_from_slice_copy(room.format(SCALE + scaled % SCALE).as_bytes());
+    text[point] = b'.';
+    Reply::bulk(&text)
 }
 
 /// A coordinate as a reply, with up to 17 decimals.
 fn coordinate_reply(degrees: f64) -> Reply {
-    let text = format!("{degrees:.17}");
-    let text = text.trim_end_matches('0').trim_end_matches('.');
-    let text = if text == "-0" { "0" } else { text };
-    Reply::Decimal(text.as_bytes().into())
+    Reply::Decimal(LongDouble::of_finite(degrees).to_text().into())
 }
 
 /// A place as a reply: longitude and latitude. Redis 8 writes them as it writes scores.

@@ -19,9 +19,11 @@ pub(super) const ALL_LATITUDES: Degrees = Degrees { min: -90.0, max: 90.0 };
 /// Bits of each coordinate in a score.
 pub(super) const STEPS_MAX: u32 = 26;
 
-const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
+/// The radius that Redis assumes.
+pub(super) const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 
 /// Radians of an angle in degrees.
+#[inline]
 pub(super) fn radians(degrees: f64) -> f64 {
     degrees * (PI / 180.0)
 }
@@ -56,6 +58,7 @@ impl GeoPlace {
     }
 
     /// The place for a score: the middle of its cell.
+    #[inline]
     pub(super) fn of_score(score: f64) -> Self {
         let area = Cell { bits: score as u64, steps: STEPS_MAX }.area();
         let middle =
@@ -95,6 +98,7 @@ impl GeoPlace {
     }
 
     /// The distance between the latitudes of two places, in metres.
+    #[inline]
     pub(super) fn latitude_distance_m(self, other: Self) -> f64 {
         EARTH_RADIUS_M * (radians(other.latitude) - radians(self.latitude)).abs()
     }
@@ -128,6 +132,7 @@ pub(super) struct Span {
 }
 
 /// Spreads out the bits of a number, with a zero above each.
+#[inline]
 fn spread(number: u32) -> u64 {
     let mut bits = u64::from(number);
     for (shift, mask) in [
@@ -143,6 +148,7 @@ fn spread(number: u32) -> u64 {
 }
 
 /// Collects every second bit; the inverse of [`spread`].
+#[inline]
 fn gather(bits: u64) -> u32 {
     let mut bits = bits & 0x5555_5555_5555_5555;
     for (shift, mask) in [
@@ -169,6 +175,7 @@ impl Cell {
     }
 
     /// The longitudes and latitudes of the cell.
+    #[inline]
     pub(super) fn area(self) -> Span {
         let range = |index: u32, all: Degrees| {
             let (cells, width) = ((1u64 << self.steps) as f64, all.max - all.min);

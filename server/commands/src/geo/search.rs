@@ -1,5 +1,6 @@
 //! GEOSEARCH, GEOSEARCHSTORE, GEORADIUS, GEORADIUSBYMEMBER and their read-only forms.
 
+use holdfast_engine::collections::ordered_map;
 use holdfast_engine::command::{Access, Args, Begin, Find, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
@@ -8,43 +9,43 @@ use holdfast_engine::handler::options::is;
 use holdfast_engine::keyspace::{LONG_STEPS, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::listpack::Entry;
-use holdfast_engine::value::sorted_set::{Accumulator, Bound, Direction, SortedSet};
+use holdfast_engine::value::sorted_set::{Bound, Direction, SortedSet};
 
 use super::area::Area;
 use super::place::GeoPlace;
 use super::query::{Form, Order, Query};
+use super::sieve::Sieve;
 use super::{distance_reply, place_reply};
 use crate::living::Living;
 use crate::sorted_set::{living_sorted_set_at, store_counted};
 
 /// A member that was found.
-struct Found {
-    member: Vec<u8>,
+struct Found<'v> {
+    member: Entry<'v>,
     score: f64,
-    place: GeoPlace,
-    /// Distance from the centre of the area.
+    /// Distance from the centre of the area; 0 unless the query needs it.
     distance_m: f64,
 }
 
 /// Finds the members in an area, at most `limit` of them.
-fn find(living: &Living<'_, SortedSet>, area: &Area, limit: Option<usize>) -> Vec<Found> {
+fn find<'v>(living: &Living<'v, SortedSet>, area: &Area, limit: Option<usize>) -> Vec<Found<'v>> {
     /// Elements that a limited search visits before it checks whether it has found enough.
     const CHUNK: usize = 64;
     let set = living.stored();
     let limit = limit.unwrap_or(usize::MAX);
-    let mut found = Vec::new();
+    let sieve = Sieve::new(area);
+    let mut found = Vec::with_capacity(set.len().min(CHUNK));
     for cell in area.cells() {
         let (from, below) = cell.scores();
         let (mut at, end) = (set.rank(Bound::Below(from)), set.rank(Bound::Below(below)));
         while at < end && found.len() < limit {
             let count = if limit == usize::MAX { end - at } else { CHUNK.min(end - at) };
             set.visit(at, count, Direction::Ascending, |member, score| {
-                let place = GeoPlace::of_score(score);
-                if let Some(distance_m) = area.distance_m(place)
+                if sieve.contains(GeoPlace::of_score(score))
                     && found.len() < limit
                     && living.shows(member)
                 {
-                    found.push(Found { member: member.to_vec(), score, place, distance_m });
+                    found.push(Found { member, score, distance_m: 0.0 });
                 }
             });
             at += count;
@@ -66,16 +67,22 @@ fn near(set: &SortedSet, area: &Area) -> usize {
 
 /// Parses the arguments and searches the sorted set at the key. Returns the results in order, and
 /// the query.
-fn run<'a>(
-    view: &View<'_>,
+fn run<'v, 'a>(
+    view: &'v View<'_>,
     args: Args<'a>,
     form: Form,
-) -> Result<(Vec<Found>, Query<'a>), CommandError> {
+) -> Result<(Vec<Found<'v>>, Query<'a>), CommandError> {
     let set = living_sorted_set_at(view, args[form.source()])?;
     let query = Query::parse(args, form, set.as_ref())?;
     let (Some(set), Some(area)) = (set, &query.area) else { return Ok((Vec::new(), query)) };
     view.expects(if query.any { query.count } else { near(set.stored(), area) })?;
     let mut found = find(&set, area, query.any.then_some(query.count));
+    let stores_distances = query.destination.is_some_and(|destination| destination.distances);
+    if query.with_distance || stores_distances || !matches!(query.order, Order::Any) {
+        for one in &mut found {
+            one.distance_m = area.middle.distance_m(GeoPlace::of_score(one.score));
+        }
+    }
     match query.order {
         Order::Any => {}
         Order::Ascending => found.sort_by(|a, b| a.distance_m.total_cmp(&b.distance_m)),
@@ -87,14 +94,16 @@ fn run<'a>(
     Ok((found, query))
 }
 
-fn reply(view: &View<'_>, found: Vec<Found>, query: &Query<'_>) -> Reply {
-    let plain = !(query.with_distance || query.with_hash || query.with_place);
-    let each = |one: Found| {
-        let member = Reply::bulk(&one.member);
-        if plain {
+fn reply(view: &View<'_>, found: Vec<Found<'_>>, query: &Query<'_>) -> Reply {
+    let extras = [query.with_distance, query.with_hash, query.with_place];
+    let extras = extras.into_iter().filter(|is_wanted| *is_wanted).count();
+    let each = |one: Found<'_>| {
+        let member = one.member.reply();
+        if extras == 0 {
             return member;
         }
-        let mut parts = vec![member];
+        let mut parts = Vec::with_capacity(1 + extras);
+        parts.push(member);
         if query.with_distance {
             parts.push(distance_reply(one.distance_m / query.unit));
         }
@@ -102,7 +111,7 @@ fn reply(view: &View<'_>, found: Vec<Found>, query: &Query<'_>) -> Reply {
             parts.push(Reply::Integer(one.score as i64));
         }
         if query.with_place {
-            parts.push(place_reply(one.place, view.limits()));
+            parts.push(place_reply(GeoPlace::of_score(one.score), view.limits()));
         }
         Reply::Array(parts)
     };
@@ -122,13 +131,15 @@ fn look_or_store(
 ) -> CommandResult {
     let (found, query) = run(view, args, form)?;
     let Some(destination) = query.destination else { return Ok(reply(view, found, &query)) };
-    let mut result = Accumulator::with_capacity(found.len());
-    for one in &found {
+    let count = found.len();
+    // In a coarse grid, a cell may have been searched twice.
+    let mut distinct = ordered_map(count);
+    for one in found {
         let score = if destination.distances { one.distance_m / query.unit } else { one.score };
-        result.merge(Entry::Bytes(&one.member), score, |_| score);
+        distinct.insert(one.member, score);
     }
-    let result = result.finish(view.limits());
-    store_counted(view, destination.key, result, event, found.len().max(1), effects)
+    let result = SortedSet::of_distinct(distinct.into_iter().collect(), count, view.limits());
+    store_counted(view, destination.key, result, event, count.max(1), effects)
 }
 
 /// `GEOSEARCH key <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius unit | BYBOX

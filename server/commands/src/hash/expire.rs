@@ -174,8 +174,8 @@ fn set_expiry(
             Some(_) => DONE,
         };
         if fields.iter().all(|field| code_of(draft.hash, field) <= FORBIDDEN) {
-            let codes = fields.iter().map(|field| code_of(draft.hash, field)).collect();
-            return Ok(Edit::Declined((codes, 0)));
+            let codes = fields.iter().map(|field| Reply::Integer(code_of(draft.hash, field)));
+            return Ok(Edit::Declined((codes.collect(), 0)));
         }
         let hash = draft.swept();
         let mut changes = 0;
@@ -191,15 +191,16 @@ fn set_expiry(
             changes += 1;
             code
         };
-        let codes: Vec<i64> = fields.iter().map(&mut set).collect();
+        let codes: Vec<Reply> = fields.iter().map(&mut set).map(Reply::Integer).collect();
         Ok(Edit::Made((codes, changes)))
     })?;
-    let (codes, changes) = codes.unwrap_or_else(|| (vec![NO_FIELD; fields.len()], 0));
+    let (codes, changes) =
+        codes.unwrap_or_else(|| (vec![Reply::Integer(NO_FIELD); fields.len()], 0));
     if passed {
         effects.expired_fields += changes;
     }
     effects.changed(changes);
-    Ok(Reply::Array(codes.into_iter().map(Reply::Integer).collect()))
+    Ok(Reply::Array(codes))
 }
 
 /// `HEXPIRE key seconds [NX|XX|GT|LT] FIELDS numfields field [field …]`: for each field -2 if it

@@ -93,6 +93,7 @@ fn hscan(view: &View<'_>, args: Args<'_>) -> CommandResult {
             }
         }
         view.expects_part(args[1], count)?;
+        found = BulkList::with_capacity(2 * count.min(hash.stored_len()), 12);
         next = hash.scan(cursor, count, view.now(), |field, value| {
             let matches = |glob: &Glob| glob.matches(field.text(&mut itoa::Buffer::new()));
             if pattern.as_ref().is_none_or(matches) {
@@ -206,14 +207,19 @@ fn hrandfield(view: &View<'_>, args: Args<'_>) -> CommandResult {
     };
     let (places, now) = (Places::of(hash, view), view.now());
     let Some(count) = wish.count else {
-        let place = draw(view, &places, 1).first().copied();
-        let field = place.and_then(|place| hash.at(place, now));
+        // This draws as `draw` does for one place.
+        let len = places.len();
+        let nth = if len > 1 { view.random_below(len) } else { 0 };
+        let field = (len > 0).then(|| hash.at(places.nth(nth), now)).flatten();
         return Ok(field.map_or(Reply::Nil, |(field, _)| field.reply()));
     };
     let wanted = count.unsigned_abs() as usize;
     view.expects(if count > 0 { wanted.min(places.len()) } else { wanted })?;
-    let mut pairs = Vec::new();
-    let mut fields = BulkList::default();
+    let room = wanted.min(places.len());
+    let (mut pairs, mut fields) = match wish.halves {
+        Halves::Both => (Vec::with_capacity(room), BulkList::default()),
+        _ => (Vec::new(), BulkList::with_capacity(room, 12)),
+    };
     let mut tell = |(field, value): (Entry<'_>, Entry<'_>)| match wish.halves {
         Halves::Both => {
             pairs.push((field.reply(), value.reply()));
@@ -227,6 +233,7 @@ fn hrandfield(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let mut all = Vec::new();
     if hash.is_compact() && count.unsigned_abs() > 1 {
         // Access by position walks a compact hash, so walk it once for all positions.
+        all.reserve_exact(hash.stored_len());
         hash.each_stored(|field, value| all.push((field, value)));
     }
     let mut tell_place = |place: usize| match all.get(place) {

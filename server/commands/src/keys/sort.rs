@@ -68,7 +68,9 @@ impl<'a> Pattern<'a> {
             Self::Constant => return found(None),
             Self::Key { before, after, field } => (before, after, field),
         };
-        let key = [before, element, after].concat();
+        let mut key = smallvec::SmallVec::<u8, 64>::from(before);
+        key.extend_from_slice_copy(element);
+        key.extend_from_slice_copy(after);
         let mut room = itoa::Buffer::new();
         match (view.get(&key), field) {
             (Some(record), None) => found(string_bytes(record, &mut room).ok()),
@@ -169,8 +171,8 @@ fn sort_stepwise(steps: &mut dyn Stepper, args: Args<'_>) -> CommandResult {
 enum Weight {
     /// A number.
     Score(f64),
-    /// The element itself.
-    Element,
+    /// The element itself. Its [`head_of`] decides most comparisons.
+    Element(u64),
     /// The text that BY gives, if any.
     Text(Option<Box<[u8]>>),
 }
@@ -180,20 +182,24 @@ struct Item<'v> {
     element: Entry<'v>,
 }
 
-fn compare_texts(a: Entry<'_>, b: Entry<'_>) -> Ordering {
-    a.text(&mut itoa::Buffer::new()).cmp(b.text(&mut itoa::Buffer::new()))
+/// The first eight bytes of a text, filled up with zeros, as a number with their order.
+fn head_of(text: &[u8]) -> u64 {
+    let bytes = text.iter().zip((0..8).rev());
+    bytes.fold(0, |head, (byte, place)| head | u64::from(*byte) << (8 * place))
 }
 
 /// Compares by weight, then by element. This order is total, so the result is the same on every
 /// node.
+#[inline]
 fn compare(a: &Item<'_>, b: &Item<'_>) -> Ordering {
     let by_weight = match (&a.weight, &b.weight) {
         (Weight::Score(a), Weight::Score(b)) => a.partial_cmp(b).unwrap_or(Ordering::Equal),
+        (Weight::Element(a), Weight::Element(b)) => a.cmp(b),
         // Items without a text come first.
         (Weight::Text(a), Weight::Text(b)) => a.cmp(b),
         _ => Ordering::Equal,
     };
-    by_weight.then_with(|| compare_texts(a.element, b.element))
+    by_weight.then_with(|| a.element.cmp_text(b.element))
 }
 
 /// Parses a weight as C's `strtod` does: an empty text is 0.
@@ -207,13 +213,14 @@ fn score(text: &[u8]) -> Result<f64, CommandError> {
     .ok_or(CommandError::known("ERR One or more scores can't be converted into double"))
 }
 
+#[inline]
 fn weigh<'v>(
     view: &View<'_>,
     wish: &Wish<'_>,
     element: Entry<'v>,
 ) -> Result<Item<'v>, CommandError> {
     let weight = match (wish.by, wish.alpha) {
-        (None, true) => Weight::Element,
+        (None, true) => Weight::Element(head_of(element.text(&mut itoa::Buffer::new()))),
         (None, false) => Weight::Score(match element {
             Entry::Integer(number) => number as f64,
             Entry::Bytes(text) => score(text)?,
@@ -263,16 +270,16 @@ fn sorted<'v>(
             _ => (wish.by, wish.alpha) = (None, true),
         }
     }
-    let weigh = |element| weigh(view, wish, element);
-    let mut items: Vec<Item<'_>> = match object {
-        Object::List(list) => list.iter().map(weigh).collect::<Result<_, _>>()?,
-        Object::Set(set) => set.iter().map(weigh).collect::<Result<_, _>>()?,
-        Object::SortedSet(set) => (0..len)
-            .filter_map(|rank| set.get(rank))
-            .map(|(member, _)| weigh(member))
-            .collect::<Result<_, _>>()?,
-        _ => Vec::new(),
-    };
+    let mut items = Vec::with_capacity(len);
+    let mut add = |element| weigh(view, wish, element).map(|item| items.push(item));
+    match object {
+        Object::List(list) => list.iter().try_for_each(add)?,
+        Object::Set(set) => set.iter().try_for_each(add)?,
+        Object::SortedSet(set) => {
+            (0..len).filter_map(|rank| set.get(rank)).try_for_each(|(member, _)| add(member))?;
+        }
+        _ => {}
+    }
     let order = |a: &Item<'_>, b: &Item<'_>| {
         if wish.descending { compare(b, a) } else { compare(a, b) }
     };
@@ -288,7 +295,11 @@ fn sorted<'v>(
         items.select_nth_unstable_by(range.start, order);
         items.drain(..range.start);
     }
-    items.sort_unstable_by(order);
+    // Stored elements often ascend, which the sort is fastest for.
+    items.sort_unstable_by(compare);
+    if wish.descending {
+        items.reverse();
+    }
     Ok(items.into_iter().map(|item| item.element).collect())
 }
 

@@ -6,8 +6,8 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{self, integer};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
-use holdfast_engine::value::list::List;
-use holdfast_engine::value::listpack::{Entry, Packed};
+use holdfast_engine::value::list::{End, List};
+use holdfast_engine::value::listpack::Entry;
 
 use super::{find, place, range};
 
@@ -86,23 +86,22 @@ fn parse_search(args: Args<'_>) -> Result<Search, CommandError> {
 }
 
 fn positions(list: &List, element: &[u8], search: &Search) -> Vec<usize> {
-    let wanted = Packed::new(element).entry();
     let len = list.len();
     let all = |limit: u64| {
         if limit == 0 { len } else { usize::try_from(limit).unwrap_or(len) }
     };
-    let skipped = usize::try_from(search.rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
+    let mut skipped = usize::try_from(search.rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
     let (compared, count) = (all(search.compared_max), all(search.count.unwrap_or(1)));
-    let is_match = |(_, entry): &(usize, Entry<'_>)| *entry == wanted;
-    if search.rank > 0 {
-        let forward = list.iter().enumerate().take(compared);
-        let found = forward.filter(is_match).map(|(index, _)| index);
-        found.skip(skipped).take(count).collect()
-    } else {
-        let backward = list.iter().rev().enumerate().take(compared);
-        let found = backward.filter(is_match).map(|(index, _)| len - 1 - index);
-        found.skip(skipped).take(count).collect()
-    }
+    let end = if search.rank > 0 { End::Left } else { End::Right };
+    let mut found = Vec::new();
+    list.each_equal(end, element, compared, |index| {
+        match skipped {
+            0 => found.push(index),
+            _ => skipped -= 1,
+        }
+        found.len() < count
+    });
+    found
 }
 
 /// `LPOS key element [RANK rank] [COUNT count] [MAXLEN len]`: the index of a match, or nil; with

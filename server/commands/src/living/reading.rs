@@ -133,7 +133,7 @@ impl<'v> Living<'v, SortedSet> {
         start: usize,
         count: usize,
         direction: Direction,
-        mut found: impl FnMut(Entry<'_>, f64),
+        mut found: impl FnMut(Entry<'v>, f64),
     ) {
         let Some(further) = count.checked_sub(1) else { return };
         let first = self.stored_index(start);
@@ -149,7 +149,7 @@ impl<'v> Living<'v, SortedSet> {
     }
 
     /// Visits all elements in ascending order.
-    pub(crate) fn for_each(&self, mut found: impl FnMut(Entry<'_>, f64)) {
+    pub(crate) fn for_each(&self, mut found: impl FnMut(Entry<'v>, f64)) {
         self.stored.for_each(|member, score| {
             if self.shows(member) {
                 found(member, score);

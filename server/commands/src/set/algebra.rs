@@ -1,5 +1,6 @@
 //! Intersections, unions and differences: SINTER, SUNION, SDIFF, and their STORE and CARD forms.
 
+use holdfast_engine::collections::ordered_map;
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
@@ -43,35 +44,36 @@ fn sets_to_intersect<'v>(
     Ok(sets)
 }
 
-/// Calls `found` with each member of the intersection until it returns false. Walks the smallest
-/// set and looks up its members in the others, smaller sets first.
-fn intersect<'v>(sets: &[Input<'v>], mut found: impl FnMut(Entry<'v>) -> bool) {
+/// The members of the intersection. Walks the smallest set and looks up its members in the others,
+/// smaller sets first.
+fn intersection<'v>(sets: &[Input<'v>]) -> impl Iterator<Item = Entry<'v>> {
     let present: Option<Vec<_>> = sets.iter().map(Option::as_ref).collect();
-    let Some(mut sets) = present else { return };
-    sets.sort_by_key(|set| set.len());
-    let Some((smallest, others)) = sets.split_first() else {
-        return;
-    };
-    for member in smallest.iter() {
-        // The same set may be named twice.
-        let in_all = others.iter().all(|other| {
-            std::ptr::eq(other.stored(), smallest.stored()) || other.contains_entry(member)
-        });
-        if in_all && !found(member) {
-            return;
-        }
-    }
+    let mut others = present.unwrap_or_default();
+    others.sort_by_key(|set| set.len());
+    let smallest = others.first().copied();
+    // The same set may be named twice.
+    others.retain(|set| smallest.is_some_and(|first| !std::ptr::eq(set.stored(), first.stored())));
+    let members = smallest.into_iter().flat_map(Living::iter);
+    members.filter(move |member| others.iter().all(|other| other.contains_entry(*member)))
+}
+
+fn reply_of<'v>(members: impl Iterator<Item = Entry<'v>>) -> CommandResult {
+    /// Enough for the results of small sets.
+    const USUAL_COUNT: usize = 16;
+    let mut list = BulkList::with_capacity(USUAL_COUNT, 16);
+    members.for_each(|member| member.push_to(&mut list));
+    Ok(Reply::BulkSet(list))
+}
+
+/// The number of members, or the limit if that is smaller and not 0.
+fn card(members: impl Iterator, limit: usize) -> CommandResult {
+    Ok(Reply::count(members.take(if limit == 0 { usize::MAX } else { limit }).count()))
 }
 
 /// `SINTER key [key ...]`: the members that all sets have in common. O(N × M) for M sets, the
 /// smallest with N members.
 fn sinter(view: &View<'_>, args: Args<'_>) -> CommandResult {
-    let mut list = BulkList::default();
-    intersect(&sets_to_intersect(view, &args[1..])?, |member| {
-        member.push_to(&mut list);
-        true
-    });
-    Ok(Reply::BulkSet(list))
+    reply_of(intersection(&sets_to_intersect(view, &args[1..])?))
 }
 
 /// Parses the arguments of `SINTERCARD numkeys key [key ...] [LIMIT limit]` into the keys and the
@@ -106,12 +108,7 @@ fn keys_and_limit<'a>(
 /// common, at most the limit. O(N × M).
 fn sintercard(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let (keys, limit) = keys_and_limit(args, &[])?;
-    let mut shared = 0;
-    intersect(&sets_to_intersect(view, keys)?, |_| {
-        shared += 1;
-        limit == 0 || shared < limit
-    });
-    Ok(Reply::count(shared))
+    card(intersection(&sets_to_intersect(view, keys)?), limit)
 }
 
 /// The value of LIMIT in SINTERCARD and ZINTERCARD.
@@ -125,46 +122,61 @@ pub(crate) fn limit_value(text: &[u8]) -> Result<usize, CommandError> {
         .ok_or(CommandError::known("ERR LIMIT can't be negative"))
 }
 
+fn has_only_integers(sets: &[Input<'_>]) -> bool {
+    sets.iter().flatten().all(|set| matches!(set.stored().plain(), Set::Ints(_)))
+}
+
 /// An empty set for the members of a union or difference. If all inputs contain only integers, it
 /// returns its members in ascending order, as Redis does, otherwise in the order of insertion.
 fn empty_result(sets: &[Input<'_>]) -> Set {
-    if sets.iter().flatten().all(|set| matches!(set.stored().plain(), Set::Ints(_))) {
+    if has_only_integers(sets) {
         return Set::default();
     }
     let count = sets.iter().flatten().map(|set| set.len()).max();
     Set::hashed(count.unwrap_or(0))
 }
 
-fn unite(sets: &[Input<'_>], mut result: Set, limits: &Limits) -> Set {
-    for member in sets.iter().flatten().flat_map(|set| set.iter()) {
-        result.insert_entry(member, limits);
-    }
-    result
+/// The members of all sets, with repetitions.
+fn all_members<'v>(sets: &[Input<'v>]) -> impl Iterator<Item = Entry<'v>> {
+    sets.iter().flatten().flat_map(Living::iter)
 }
 
-/// Returns the members of the first set that are in no other set. Looks up each member in the other
-/// sets, or, if that takes more steps than all sets have members, removes the members of the
-/// others.
+/// The members of the union, each where it occurs first.
+fn union<'v>(sets: &[Input<'v>]) -> impl Iterator<Item = Entry<'v>> {
+    let lens = || sets.iter().flatten().map(Living::len);
+    let mut members = ordered_map(lens().sum::<usize>().min(2 * lens().max().unwrap_or(0)));
+    all_members(sets).for_each(|member| _ = members.insert(member.canonical(), ()));
+    members.into_keys()
+}
+
+/// The members of the first set that are in no other set, in its order. `None` if looking up each of them takes more
+/// steps than all sets have members.
+fn difference<'v>(sets: &[Input<'v>]) -> Option<impl Iterator<Item = Entry<'v>>> {
+    let (first, others) = sets.split_first()?;
+    let first = first.as_ref()?;
+    let mut others: Vec<_> = others.iter().flatten().collect();
+    let total = first.len() + others.iter().map(|set| set.len()).sum::<usize>();
+    if first.len() * (others.len() + 1) / 2 > total {
+        return None;
+    }
+    // The largest set is the most likely to contain a member.
+    others.sort_by_key(|set| std::cmp::Reverse(set.len()));
+    Some(
+        first
+            .iter()
+            .filter(move |member| !others.iter().any(|other| other.contains_entry(*member))),
+    )
+}
+
+/// The difference where [`difference`] gives none: copies the first set, and removes the members of the others.
 fn subtract(sets: &[Input<'_>], mut result: Set, limits: &Limits) -> Set {
     let Some((Some(first), others)) = sets.split_first() else {
         return result;
     };
-    let mut others: Vec<_> = others.iter().flatten().collect();
-    let total = first.len() + others.iter().map(|set| set.len()).sum::<usize>();
-    if first.len() * (others.len() + 1) / 2 <= total {
-        // The largest set is the most likely to contain a member.
-        others.sort_by_key(|set| std::cmp::Reverse(set.len()));
-        for member in first.iter() {
-            if !others.iter().any(|other| other.contains_entry(member)) {
-                result.insert_entry(member, limits);
-            }
-        }
-        return result;
-    }
     for member in first.iter() {
         result.insert_entry(member, limits);
     }
-    for member in others.into_iter().flat_map(|set| set.iter()) {
+    for member in all_members(others) {
         if result.is_empty() {
             break;
         }
@@ -179,22 +191,19 @@ fn sunion(view: &View<'_>, args: Args<'_>) -> CommandResult {
     if let [Some(only)] = sets.as_slice() {
         return Ok(Reply::BulkSet(super::basic::living_members_of(only)));
     }
-    let limits = view.limits();
-    let union = unite(&sets, empty_result(&sets), limits);
-    Ok(Reply::BulkSet(super::basic::members_of(&union)))
+    if has_only_integers(&sets) {
+        return reply_of(Set::default().filled(all_members(&sets), view.limits()).iter());
+    }
+    reply_of(union(&sets))
 }
 
 /// `SDIFF key [key ...]`: the members of the first set that are in no other. O(N).
 fn sdiff(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let sets = whole_sets_at(view, &args[1..])?;
-    let limits = view.limits();
-    let difference = subtract(&sets, empty_result(&sets), limits);
-    Ok(Reply::BulkSet(super::basic::members_of(&difference)))
-}
-
-/// The size of a result, or the limit if that is smaller and not 0.
-fn card(result: &Set, limit: usize) -> CommandResult {
-    Ok(Reply::count(if limit == 0 { result.len() } else { result.len().min(limit) }))
+    match difference(&sets) {
+        Some(members) => reply_of(members),
+        None => reply_of(subtract(&sets, empty_result(&sets), view.limits()).iter()),
+    }
 }
 
 /// `SUNIONCARD numkeys key [key ...] [APPROX] [LIMIT limit]`: the size of the union, which is exact
@@ -202,14 +211,17 @@ fn card(result: &Set, limit: usize) -> CommandResult {
 fn sunioncard(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let (keys, limit) = keys_and_limit(args, &["APPROX"])?;
     let sets = whole_sets_at(view, keys)?;
-    card(&unite(&sets, empty_result(&sets), view.limits()), limit)
+    card(union(&sets), limit)
 }
 
 /// `SDIFFCARD numkeys key [key ...] [LIMIT limit]`: the size of the difference. O(N).
 fn sdiffcard(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let (keys, limit) = keys_and_limit(args, &[])?;
     let sets = whole_sets_at(view, keys)?;
-    card(&subtract(&sets, empty_result(&sets), view.limits()), limit)
+    match difference(&sets) {
+        Some(members) => card(members, limit),
+        None => card(subtract(&sets, empty_result(&sets), view.limits()).iter(), limit),
+    }
 }
 
 /// Stores a result at `key`, whatever it held before. An empty result deletes the key.
@@ -240,14 +252,11 @@ fn sinterstore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Co
     let limits = view.limits();
     let sets = sets_to_intersect(view, &args[2..])?;
     let smallest = sets.iter().flatten().min_by_key(|set| set.len());
-    let mut result = match smallest.map(|set| set.stored().plain()) {
+    let empty = match smallest.map(|set| set.stored().plain()) {
         Some(Set::Ints(_)) => Set::default(),
         _ => Set::Pack(Listpack::new()),
     };
-    intersect(&sets, |member| {
-        result.insert_entry(member, limits);
-        true
-    });
+    let mut result = empty.filled(intersection(&sets), limits);
     result.prefer_ints(limits);
     store(view, args[1], result, "sinterstore", effects)
 }
@@ -255,15 +264,19 @@ fn sinterstore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Co
 /// `SUNIONSTORE destination key [key ...]`: the size of the union. O(N).
 fn sunionstore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let limits = view.limits();
-    let union = unite(&whole_sets_at(view, &args[2..])?, Set::default(), limits);
+    let union = Set::default().filled(all_members(&whole_sets_at(view, &args[2..])?), limits);
     store(view, args[1], union, "sunionstore", effects)
 }
 
 /// `SDIFFSTORE destination key [key ...]`: the size of the difference. O(N).
 fn sdiffstore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let limits = view.limits();
-    let difference = subtract(&whole_sets_at(view, &args[2..])?, Set::default(), limits);
-    store(view, args[1], difference, "sdiffstore", effects)
+    let sets = whole_sets_at(view, &args[2..])?;
+    let result = match difference(&sets) {
+        Some(members) => Set::default().filled(members, limits),
+        None => subtract(&sets, Set::default(), limits),
+    };
+    store(view, args[1], result, "sdiffstore", effects)
 }
 
 /// Keys of SINTER, SUNION and SDIFF.

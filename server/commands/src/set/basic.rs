@@ -7,7 +7,7 @@ use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::Object;
 use holdfast_engine::value::mortal::Perishable;
-use holdfast_engine::value::set::Set;
+use holdfast_engine::value::set::{Entry, Set};
 
 use super::{edit_set, living_set_at, remove_emptied, set_at, set_of};
 use crate::living::Living;
@@ -35,7 +35,12 @@ fn add(
         return Ok(added);
     }
     let mut set = Set::for_members(members[0], members.len(), limits);
-    let added = insert_all(&mut set);
+    if members.len() > 2 {
+        set = set.filled(members.iter().map(|member| Entry::Bytes(member)), limits);
+    } else {
+        insert_all(&mut set);
+    }
+    let added = set.len();
     view.set_object(key, Object::Set(set), None, effects);
     Ok(added)
 }

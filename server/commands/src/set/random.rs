@@ -94,7 +94,8 @@ pub(crate) fn repeated(
 pub(crate) fn sample(view: &View<'_>, len: usize, count: usize) -> Vec<usize> {
     // For a small part of the indices, Floyd's algorithm needs memory only for the result.
     if count < len / 3 {
-        let mut drawn: FixedMap<usize, ()> = FixedMap::default();
+        let mut drawn: FixedMap<usize, ()> =
+            FixedMap::with_capacity_and_hasher(count, Default::default());
         return (len - count..len)
             .map(|last| {
                 let index = view.random_below(last + 1);

@@ -67,7 +67,7 @@ fn sscan(view: &View<'_>, args: Args<'_>) -> CommandResult {
     };
     let options = ScanOptions::parse(args)?;
     view.expects(options.count.min(set.len()))?;
-    let mut found = BulkList::default();
+    let mut found = BulkList::with_capacity(options.count.min(set.len()), 16);
     let next = set.stored().scan(cursor, options.count, |member| {
         if set.shows(member) && options.wants(member.text(&mut itoa::Buffer::new())) {
             member.push_to(&mut found);

@@ -1,6 +1,7 @@
 //! ZUNION, ZINTER, ZDIFF, their STORE forms and ZINTERCARD. Inputs may also be plain sets, whose
 //! members have the score 1.
 
+use holdfast_engine::collections::ordered_map;
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
@@ -13,11 +14,14 @@ use holdfast_engine::value::Object;
 use holdfast_engine::value::listpack::Entry;
 use holdfast_engine::value::number::parse_f64;
 use holdfast_engine::value::set::Set;
-use holdfast_engine::value::sorted_set::{Accumulator, Direction, SortedSet};
+use holdfast_engine::value::sorted_set::{self, Element, SortedSet};
 
-use super::{Run, store};
+use super::store;
 use crate::living::{Living, living};
 use crate::set::algebra::limit_value;
+
+/// A result of unknown length begins with room for so many elements.
+const USUAL_COUNT: usize = 128;
 
 /// How to combine the inputs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -123,7 +127,7 @@ impl<'v> Source<'v> {
         }
     }
 
-    fn for_each(&self, mut found: impl FnMut(Entry<'_>, f64)) {
+    fn for_each(&self, mut found: impl FnMut(Entry<'v>, f64)) {
         match &self.members {
             Members::None => {}
             Members::Plain(set) => set.iter().for_each(|member| found(member, 1.0)),
@@ -220,7 +224,8 @@ impl<'v> Query<'v> {
         Ok(())
     }
 
-    fn combine(mut self, combination: Combination) -> Accumulator {
+    /// The elements of the result, in no order.
+    fn combine(mut self, combination: Combination) -> Vec<Element<'v>> {
         match combination {
             Combination::Difference => self.difference(),
             Combination::Union => {
@@ -228,9 +233,10 @@ impl<'v> Query<'v> {
                 self.union()
             }
             Combination::Intersection => {
-                let mut result = Accumulator::default();
+                let smallest = self.sources.iter().map(Source::len).min().unwrap_or(0);
+                let mut result = Vec::with_capacity(smallest.min(USUAL_COUNT));
                 self.intersect(|member, score| {
-                    result.merge(member, score, |_| score);
+                    result.push((member, score));
                     true
                 });
                 result
@@ -238,21 +244,26 @@ impl<'v> Query<'v> {
         }
     }
 
-    fn union(&self) -> Accumulator {
-        let largest = self.sources.last().map_or(0, Source::len);
-        let mut result = Accumulator::with_capacity(largest);
+    fn largest_len(&self) -> usize {
+        self.sources.iter().map(Source::len).max().unwrap_or(0)
+    }
+
+    fn union(&self) -> Vec<Element<'v>> {
+        let total: usize = self.sources.iter().map(Source::len).sum();
+        let mut result = ordered_map(total.min(2 * self.largest_len()));
         for source in &self.sources {
             source.for_each(|member, score| {
                 let score = zero_if_nan(source.weight * self.aggregate.counted(score));
-                result.merge(member, score, |before| self.aggregate.of(before, score));
+                let aggregate = |before: &mut f64| *before = self.aggregate.of(*before, score);
+                result.entry(member.canonical()).and_modify(aggregate).or_insert(score);
             });
         }
-        result
+        result.into_iter().collect()
     }
 
     /// Calls `found` with each member of the intersection until it returns false. Walks the
     /// smallest input and looks up its members in the others, smaller inputs first.
-    fn intersect(&mut self, mut found: impl FnMut(Entry<'_>, f64) -> bool) {
+    fn intersect(&mut self, mut found: impl FnMut(Entry<'v>, f64) -> bool) {
         self.sources.sort_by_key(Source::len);
         let Some((smallest, others)) = self.sources.split_first() else {
             return;
@@ -276,38 +287,42 @@ impl<'v> Query<'v> {
     /// Returns the members of the first input that are in no other. Looks up each member in the
     /// others, or, if that takes more steps than all inputs have members, removes the members of
     /// the others.
-    fn difference(&self) -> Accumulator {
-        let mut result = Accumulator::default();
+    fn difference(&self) -> Vec<Element<'v>> {
         let Some((first, others)) = self.sources.split_first() else {
-            return result;
+            return Vec::new();
         };
         let total: usize = self.sources.iter().map(Source::len).sum();
-        let ask = first.len() * self.sources.len() / 2 <= total;
-        first.for_each(|member, score| {
-            if !ask || others.iter().all(|other| other.score(member).is_none()) {
-                result.merge(member, score, |_| score);
-            }
-        });
-        if !ask {
-            for other in others {
-                other.for_each(|member, _| result.remove(member));
-            }
+        if first.len() * self.sources.len() / 2 <= total {
+            let mut result = Vec::with_capacity(first.len().min(USUAL_COUNT));
+            first.for_each(|member, score| {
+                if others.iter().all(|other| other.score(member).is_none()) {
+                    result.push((member, score));
+                }
+            });
+            return result;
         }
-        result
+        let mut scores = ordered_map(first.len());
+        first.for_each(|member, score| _ = scores.insert(member.canonical(), Some(score)));
+        for other in others {
+            other.for_each(|member, _| _ = scores.get_mut(&member.canonical()).map(Option::take));
+        }
+        scores.into_iter().filter_map(|(member, score)| Some((member, score?))).collect()
     }
 }
 
 fn answer(view: &View<'_>, args: Args<'_>, name: &str, combination: Combination) -> CommandResult {
     let query = Query::parse(view, &args[1..], name, combination, Purpose::Reply)?;
     let with_scores = query.with_scores;
-    let result = query.combine(combination);
-    if result.is_empty() {
-        return Ok(Reply::Bulks(BulkList::default()));
+    let mut result = query.combine(combination);
+    sorted_set::sort(&mut result);
+    if with_scores && !result.is_empty() {
+        let pairs =
+            result.into_iter().map(|(member, score)| (member.reply(), Reply::Double(score)));
+        return Ok(Reply::Pairs(pairs.collect()));
     }
-    let result = result.finish_large();
-    let result = Living::all(&result);
-    let all = Run::cut((0, result.len()), Direction::Ascending, 0, -1);
-    Ok(if with_scores { all.pairs(&result) } else { all.members(&result) })
+    let mut members = BulkList::with_capacity(result.len(), 16);
+    result.into_iter().for_each(|(member, _)| member.push_to(&mut members));
+    Ok(Reply::Bulks(members))
 }
 
 fn combine_and_store(
@@ -318,7 +333,8 @@ fn combine_and_store(
     combination: Combination,
 ) -> CommandResult {
     let query = Query::parse(view, &args[2..], name, combination, Purpose::Store)?;
-    let result = query.combine(combination).finish(view.limits());
+    let room = if combination == Combination::Union { query.largest_len() } else { 0 };
+    let result = SortedSet::of_distinct(query.combine(combination), room, view.limits());
     // The event has the name of the command.
     store(view, args[1], result, name, effects)
 }

@@ -42,7 +42,11 @@ fn zrandmember(view: &View<'_>, args: Args<'_>) -> CommandResult {
         let all = Run::cut((0, len), Direction::Ascending, 0, -1);
         return Ok(if with_scores { all.pairs(&set) } else { all.members(&set) });
     }
-    let (mut members, mut pairs) = (BulkList::default(), Vec::new());
+    let room = wanted.min(len);
+    let (mut members, mut pairs) = match with_scores {
+        true => (BulkList::default(), Vec::with_capacity(room)),
+        false => (BulkList::with_capacity(room, 16), Vec::new()),
+    };
     let mut push = |rank| {
         let Some((member, score)) = set.get(rank) else { return 0 };
         if with_scores {

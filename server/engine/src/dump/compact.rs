@@ -5,8 +5,8 @@
 
 use super::source::DumpError;
 use crate::value::intset::IntSet;
-use crate::value::listpack::Entry;
-use crate::value::stream::element::{self, back_len, signed};
+use crate::value::listpack::{Entry, signed};
+use crate::value::stream::element::{self, back_len};
 
 const LISTPACK_HEADER_LEN: usize = 6;
 const ZIPLIST_HEADER_LEN: usize = 10;
@@ -36,6 +36,7 @@ impl ListpackWriter {
     }
 
     /// Appends an entry.
+    #[inline]
     pub fn push(&mut self, entry: Entry<'_>) {
         element::push(&mut self.bytes, entry);
         self.count += 1;
@@ -70,7 +71,7 @@ pub fn listpack(bytes: &[u8]) -> Result<Vec<Entry<'_>>, DumpError> {
     if len as usize != bytes.len() || *last != END {
         return Err(BAD_LISTPACK);
     }
-    let mut entries = Vec::new();
+    let mut entries = Vec::with_capacity(usize::from(count).min(rest.len() / 2));
     while !rest.is_empty() {
         let (entry, len) = element::decode(rest).ok_or(BAD_LISTPACK)?;
         let back = back_len(len);
@@ -188,8 +189,11 @@ pub fn write_intset(set: &IntSet) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(8 + width * set.len());
     bytes.extend((width as u32).to_le_bytes());
     bytes.extend((set.len() as u32).to_le_bytes());
-    for number in set.iter() {
-        bytes.extend_from_slice(&number.to_le_bytes()[..width]);
+    match set.packed_as(width) {
+        Some(packed) => bytes.extend_from_slice(packed),
+        None => {
+            set.iter().for_each(|number| bytes.extend_from_slice(&number.to_le_bytes()[..width]))
+        }
     }
     bytes
 }

@@ -7,12 +7,15 @@ use super::form::{Decoded, Fit, Form};
 use super::hash::{hash, hash_with_expiries, template_hash, valkey_hash};
 use super::kind::{self, NODE_PACKED, NODE_PLAIN};
 use super::source::{DumpError, Source, Writer, capacity, score_of_text};
-use crate::limits::Limits;
+use crate::collections::ordered_map;
 use crate::value::Object;
+use crate::value::intset::IntSet;
 use crate::value::list::{End, List, ListForm, NodeLimit};
 use crate::value::listpack::{Entry, Listpack};
 use crate::value::set::Set;
-use crate::value::sorted_set::{Accumulator, SortedSet};
+use crate::value::set::filler::Filler;
+use crate::value::sorted_set::SortedSet;
+use crate::value::sorted_set::accumulator::Accumulator;
 
 pub(super) const PATH_HASH: DumpError = DumpError::Unsupported("a path hash of Valkey 9.2");
 
@@ -102,14 +105,15 @@ fn list<R: Read>(kind: u8, source: &mut Source<R>, fit: Fit<'_>) -> Result<List,
     let mut made = List::default();
     let mut nodes = Vec::<Listpack>::new();
     let mut add = |elements: &[Entry<'_>]| -> Result<(), DumpError> {
+        let room = &mut itoa::Buffer::new();
         if form.is_some() {
             let mut node = Listpack::new();
             for element in elements {
-                let text = element.to_vec();
+                let text = element.text(room);
                 if !node.has_room_for(text.len() + 16) {
                     return Err(DumpError::Damaged("a node of a list is too large"));
                 }
-                node.push_back(&text);
+                node.push_back(text);
             }
             // As in a list that was pushed, only the last node keeps room to grow.
             if let Some(full) = nodes.last_mut() {
@@ -118,11 +122,13 @@ fn list<R: Read>(kind: u8, source: &mut Source<R>, fit: Fit<'_>) -> Result<List,
             nodes.push(node);
             return Ok(());
         }
-        let room = &mut itoa::Buffer::new();
-        for element in elements {
-            let text = element.text(room);
-            made.prepare(&[text], limit);
-            made.push(End::Right, text, limit);
+        match elements {
+            // Extending copies the last node, which one element is not worth.
+            [only] => {
+                made.prepare(&[only.text(room)], limit);
+                made.push(End::Right, only.text(room), limit);
+            }
+            _ => made.extend(elements, limit),
         }
         Ok(())
     };
@@ -157,41 +163,36 @@ fn list<R: Read>(kind: u8, source: &mut Source<R>, fit: Fit<'_>) -> Result<List,
 pub(super) const TWICE: DumpError = DumpError::Damaged("a member occurs twice");
 
 fn set<R: Read>(kind: u8, source: &mut Source<R>, fit: Fit<'_>) -> Result<Set, DumpError> {
-    let room = &mut itoa::Buffer::new();
     if kind == kind::SET_INTSET {
         let numbers = compact::intset(&source.string()?)?;
         let Some(first) = numbers.first() else { return Err(DumpError::Empty) };
-        if let Fit::By(limits) = fit {
-            let mut made = Set::for_members(room.format(*first).as_bytes(), numbers.len(), limits);
-            for number in &numbers {
-                made.insert(room.format(*number).as_bytes(), limits);
-            }
-            return Ok(made);
-        }
-        return Ok(Set::Ints(numbers.into_iter().collect()));
+        let Fit::By(limits) = fit else { return Ok(Set::Ints(IntSet::of_ascending(&numbers))) };
+        return Ok(Set::of_ascending(&numbers, limits).unwrap_or_else(|| {
+            let room = &mut itoa::Buffer::new();
+            let empty = Set::for_members(room.format(*first).as_bytes(), numbers.len(), limits);
+            empty.filled(numbers.iter().copied().map(Entry::Integer), limits)
+        }));
     }
     if kind == kind::SET_LISTPACK {
         let packed = source.string()?;
         let entries = compact::listpack(&packed)?;
-        let mut made = set_for(entries.len() as u64, entries.first().copied(), fit)?;
-        for entry in entries {
-            add_member(&mut made, entry.text(room), fit)?;
-        }
-        return Ok(made);
+        let first = *entries.first().ok_or(DumpError::Empty)?;
+        let mut made = set_for(entries.len() as u64, first, fit);
+        entries.into_iter().try_for_each(|entry| add_member(&mut made, entry, fit))?;
+        return Ok(made.finish());
     }
     let count = source.length()?;
-    let first = if count > 0 { source.string()? } else { return Err(DumpError::Empty) };
-    let mut made = set_for(count, Some(Entry::Bytes(&first)), fit)?;
-    add_member(&mut made, &first, fit)?;
+    let mut member = if count > 0 { source.string()? } else { return Err(DumpError::Empty) };
+    let mut made = set_for(count, Entry::Bytes(&member), fit);
+    add_member(&mut made, Entry::Bytes(&member), fit)?;
     for _ in 1..count {
-        add_member(&mut made, &source.string()?, fit)?;
+        add_member(&mut made, Entry::Bytes(source.string_in(&mut member)?), fit)?;
     }
-    Ok(made)
+    Ok(made.finish())
 }
 
-fn set_for(count: u64, first: Option<Entry<'_>>, fit: Fit<'_>) -> Result<Set, DumpError> {
-    let Some(first) = first else { return Err(DumpError::Empty) };
-    Ok(match fit {
+fn set_for(count: u64, first: Entry<'_>, fit: Fit<'_>) -> Filler {
+    Filler::new(match fit {
         Fit::As(Form::SmallSet) => Set::Pack(Listpack::new()),
         Fit::As(_) => Set::hashed(capacity(count)),
         Fit::By(limits) => {
@@ -200,18 +201,12 @@ fn set_for(count: u64, first: Option<Entry<'_>>, fit: Fit<'_>) -> Result<Set, Du
     })
 }
 
-fn add_member(set: &mut Set, member: &[u8], fit: Fit<'_>) -> Result<(), DumpError> {
-    let new = match (&mut *set, fit) {
-        (Set::Pack(pack), Fit::As(_)) => {
-            if !pack.has_room_for(member.len() + 16) {
-                return Err(DumpError::Damaged("a small set is too large"));
-            }
-            let new = pack.find(&crate::value::listpack::Packed::new(member), 0, 1).is_none();
-            pack.push_back(member);
-            new
+fn add_member(set: &mut Filler, member: Entry<'_>, fit: Fit<'_>) -> Result<(), DumpError> {
+    let new = match fit {
+        Fit::By(limits) => set.insert(member, limits),
+        Fit::As(_) => {
+            set.insert_in_place(member).ok_or(DumpError::Damaged("a small set is too large"))?
         }
-        (set, Fit::By(limits)) => set.insert(member, limits),
-        (set, Fit::As(_)) => set.insert(member, &Limits::default()),
     };
     if new { Ok(()) } else { Err(TWICE) }
 }
@@ -222,18 +217,16 @@ fn sorted_set<R: Read>(
     fit: Fit<'_>,
 ) -> Result<SortedSet, DumpError> {
     let mut made = Accumulator::default();
-    let mut add = |member: Entry<'_>, score: f64| {
-        let before = made.len();
-        made.merge(member, score, |kept| kept);
-        if made.len() == before { Err(TWICE) } else { Ok(()) }
-    };
+    let mut add =
+        |member: Entry<'_>, score| if made.insert(member, score) { Ok(()) } else { Err(TWICE) };
     match kind {
         kind::ZSET | kind::ZSET_2 => {
+            let mut room = Vec::new();
             for _ in 0..source.length()? {
-                let member = source.string()?;
+                let member = source.string_in(&mut room)?;
                 let score =
                     if kind == kind::ZSET { source.old_score()? } else { source.score()? };
-                add(Entry::Bytes(&member), score)?;
+                add(Entry::Bytes(member), score)?;
             }
         }
         _ => {
@@ -246,12 +239,21 @@ fn sorted_set<R: Read>(
             let (pairs, []) = entries.as_chunks::<2>() else {
                 return Err(DumpError::Damaged("a member without a score"));
             };
+            let mut scores = ordered_map(pairs.len());
             for [member, score] in pairs {
                 let score = match score {
                     Entry::Integer(number) => *number as f64,
                     Entry::Bytes(text) => score_of_text(text)?,
                 };
-                add(*member, score)?;
+                if scores.insert(member.canonical(), score).is_some() {
+                    return Err(TWICE);
+                }
+            }
+            match fit {
+                Fit::By(limits) if !scores.is_empty() => {
+                    return Ok(SortedSet::of_distinct(scores.into_iter().collect(), 0, limits));
+                }
+                _ => scores.into_iter().try_for_each(|(member, score)| add(member, score))?,
             }
         }
     }

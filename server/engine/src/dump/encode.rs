@@ -114,7 +114,7 @@ fn encode_object(object: &Object, sink: &mut Sink<impl Drain>) {
 fn push_score(score: f64, writer: &mut ListpackWriter) {
     /// Whole numbers up to this one are written as integers, as in Redis.
     const WHOLE_MAX: f64 = (i64::MAX / 2) as f64;
-    if score.trunc() == score && score.abs() <= WHOLE_MAX {
+    if score.abs() <= WHOLE_MAX && score as i64 as f64 == score {
         writer.push(Entry::Integer(score as i64));
     } else {
         writer.push_bytes(crate::value::number::format_g17(score).as_bytes());

@@ -9,7 +9,7 @@ use super::source::{DumpError, Source, capacity};
 use super::template;
 use crate::time::Date;
 use crate::value::hash::{FieldExpiry, FieldSet, Hash, HashLimits, Table as HashTable};
-use crate::value::listpack::{Listpack, Packed};
+use crate::value::listpack::{Entry, Listpack, Packed};
 
 /// Builds a hash from fields and values.
 struct HashMaker {
@@ -74,6 +74,14 @@ impl HashMaker {
     }
 }
 
+/// Whether alternating fields and values make a hash in the small encoding.
+fn is_small(entries: &[Entry<'_>], fit: Fit<'_>) -> bool {
+    let Fit::By(limits) = fit else { return true };
+    let limits = HashLimits::from(limits);
+    entries.len() / 2 <= limits.entries
+        && entries.iter().all(|one| one.text_len() <= limits.value_len)
+}
+
 pub(super) fn hash<R: Read>(
     kind: u8,
     source: &mut Source<R>,
@@ -82,9 +90,9 @@ pub(super) fn hash<R: Read>(
     if kind == kind::HASH {
         let count = source.length()?;
         let mut maker = HashMaker::new(false, count, fit);
+        let (mut field, mut value) = (Vec::new(), Vec::new());
         for _ in 0..count {
-            let (field, value) = (source.string()?, source.string()?);
-            maker.add(&field, &value)?;
+            maker.add(source.string_in(&mut field)?, source.string_in(&mut value)?)?;
         }
         return maker.finish();
     }
@@ -97,6 +105,12 @@ pub(super) fn hash<R: Read>(
     let (pairs, []) = entries.as_chunks::<2>() else {
         return Err(DumpError::Damaged("a field without a value"));
     };
+    if !entries.is_empty()
+        && is_small(&entries, fit)
+        && let Some(hash) = Hash::of_entries(&entries)
+    {
+        return Ok(hash);
+    }
     let mut maker = HashMaker::new(true, pairs.len() as u64, fit);
     let (room, value_room) = (&mut itoa::Buffer::new(), &mut itoa::Buffer::new());
     for [field, value] in pairs {

@@ -31,6 +31,9 @@ pub fn dump(record: &Record, offset: DateOffset) -> Vec<u8> {
 
 /// [`dump`] through an empty sink, which decides about compression and dates.
 pub(crate) fn dump_into(record: &Record, mut sink: Sink) -> Vec<u8> {
+    /// Most payloads fit, and so need one allocation.
+    const USUAL_LEN: usize = 256;
+    sink.bytes.reserve(USUAL_LEN);
     let mut version = RDB_VERSION_WRITTEN;
     if let Some((hash, earliest)) = expiring_hash(record) {
         version = RDB_VERSION_FIELD_EXPIRY;

@@ -1,6 +1,6 @@
 //! Writing RDB's primitives: lengths, strings, fixed-width numbers.
 
-use super::lzf::Compressor;
+use super::lzf;
 use crate::time::{DateOffset, UnixMillis};
 
 /// Strings of at least this length may be compressed.
@@ -49,7 +49,7 @@ pub(crate) type Streaming<'a> = Sink<&'a mut dyn FnMut(&[u8])>;
 pub struct Sink<D = Closed> {
     /// The encoded data that has not gone to the drain.
     pub bytes: Vec<u8>,
-    lzf: Option<Compressor>,
+    compresses: bool,
     drain: D,
     pub(super) offset: DateOffset,
 }
@@ -64,7 +64,7 @@ impl Sink {
     /// A sink that compresses long strings if that saves space.
     #[must_use]
     pub fn compressing() -> Self {
-        Self { lzf: Some(Compressor::default()), ..Self::default() }
+        Self { compresses: true, ..Self::default() }
     }
 
     /// This sink, which writes times as the dates that `offset` gives. Otherwise it writes them as they are stored.
@@ -74,20 +74,23 @@ impl Sink {
     }
 
     pub(super) fn compresses(&self) -> bool {
-        self.lzf.is_some()
+        self.compresses
     }
 
     /// Gives `put` what `write` writes, piece by piece, and compressed as this sink would.
     pub(crate) fn stream(
-        &mut self,
+        &self,
         put: &mut dyn FnMut(&[u8]),
         write: impl FnOnce(&mut Streaming<'_>),
     ) {
-        let mut sink: Streaming<'_> =
-            Sink { bytes: Vec::new(), lzf: self.lzf.take(), drain: put, offset: self.offset };
+        let mut sink: Streaming<'_> = Sink {
+            bytes: Vec::new(),
+            compresses: self.compresses,
+            drain: put,
+            offset: self.offset,
+        };
         write(&mut sink);
         sink.flush();
-        self.lzf = sink.lzf;
     }
 }
 
@@ -207,13 +210,14 @@ impl<D: Drain> Sink<D> {
     fn compressed(&mut self, text: &[u8]) -> bool {
         /// Room for the encoding byte and two lengths of at most nine bytes each.
         const FRAME: usize = 19;
-        let Some(mut lzf) = self.lzf.take() else { return false };
+        if !self.compresses {
+            return false;
+        }
         let begin = self.bytes.len();
         // The lengths come first but are not known yet. So the data is written after a gap, then
         // moved.
         self.bytes.resize(begin + FRAME, 0);
-        let done = lzf.compress(text, &mut self.bytes);
-        self.lzf = Some(lzf);
+        let done = lzf::compress(text, &mut self.bytes);
         let body = self.bytes.len() - begin - FRAME;
         if !done {
             self.bytes.truncate(begin);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::lzf;
 use super::spool::Spool;
 use crate::time::{Date, DateOffset, UnixMillis};
+use crate::value::number::short_decimal;
 
 const WAY_AROUND: &str =
     "At the source, delete such keys, or store their content in a type of Redis 7";
@@ -226,6 +227,24 @@ impl<R: Read> Source<R> {
         self.string_of(length)
     }
 
+    /// Reads a string in any encoding into `room`. A short one needs no allocation.
+    #[inline]
+    pub(super) fn string_in<'r>(&mut self, room: &'r mut Vec<u8>) -> Result<&'r [u8], DumpError> {
+        const SHORT_LEN_MAX: u64 = 4096;
+        match self.length_or_encoding()? {
+            Length::Of(len) if len <= SHORT_LEN_MAX => {
+                room.resize(len as usize, 0);
+                self.inner.read_exact(room)?;
+            }
+            Length::Encoded(width @ ..=ENCODED_INT32) => {
+                room.clear();
+                room.extend_from_slice(itoa::Buffer::new().format(self.integer(width)?).as_bytes());
+            }
+            length => *room = self.string_of(length)?,
+        }
+        Ok(room)
+    }
+
     /// Reads a string that may be as large as the value that will be decoded from it.
     pub(super) fn spool(&mut self) -> Result<Spool, DumpError> {
         /// The allocator keeps blocks of this size among the small ones, so that elements can reuse their memory.
@@ -243,13 +262,21 @@ impl<R: Read> Source<R> {
     }
 
     #[inline]
+    fn integer(&mut self, width: u8) -> Result<i32, DumpError> {
+        Ok(match width {
+            ENCODED_INT8 => i8::from_le_bytes(self.array()?).into(),
+            ENCODED_INT16 => i16::from_le_bytes(self.array()?).into(),
+            _ => i32::from_le_bytes(self.array()?),
+        })
+    }
+
+    #[inline]
     fn string_of(&mut self, length: Length) -> Result<Vec<u8>, DumpError> {
-        let text = |number: i64| itoa::Buffer::new().format(number).as_bytes().to_vec();
         match length {
             Length::Of(len) => self.bytes(len),
-            Length::Encoded(ENCODED_INT8) => Ok(text(i8::from_le_bytes(self.array()?).into())),
-            Length::Encoded(ENCODED_INT16) => Ok(text(i16::from_le_bytes(self.array()?).into())),
-            Length::Encoded(ENCODED_INT32) => Ok(text(i32::from_le_bytes(self.array()?).into())),
+            Length::Encoded(width @ ..=ENCODED_INT32) => {
+                Ok(itoa::Buffer::new().format(self.integer(width)?).into())
+            }
             Length::Encoded(ENCODED_LZF) => {
                 let (packed, len) = (self.length()?, self.length()?);
                 let packed = self.bytes(packed)?;
@@ -297,7 +324,7 @@ fn number(score: f64) -> Result<f64, DumpError> {
 
 /// Parses the text of a score.
 pub(super) fn score_of_text(text: &[u8]) -> Result<f64, DumpError> {
-    let score = std::str::from_utf8(text).ok().and_then(|text| text.trim().parse().ok());
+    let score = short_decimal(text).or_else(|| std::str::from_utf8(text).ok()?.trim().parse().ok());
     number(score.unwrap_or(f64::NAN))
 }
 

@@ -26,6 +26,7 @@ use crate::limits::Limits;
 use crate::time::{Date, UnixMillis};
 use crate::value::listpack::{Entry, LISTPACK_ENTRIES_MAX, Listpack, Packed};
 use crate::value::search::SearchStep;
+use crate::value::seen::Seen;
 
 /// The latest expiry that commands give a field: 46 bits, as in Redis.
 pub const FIELD_EXPIRY_MAX: Date = Date((1 << 46) - 1);
@@ -148,6 +149,22 @@ impl Hash {
         }
     }
 
+    /// [`Hash::compact`] for entries that are not yet packed. `None` if a field occurs twice, or if they might not fit the
+    /// format.
+    pub(crate) fn of_entries(entries: &[Entry<'_>]) -> Option<Self> {
+        let packed = entries.iter().map(|entry| Packed::from(*entry));
+        if let Some(shaped) = Shaped::new(packed.clone()) {
+            return Some(Self(Form::Boxed(Boxed::Shaped(shaped))));
+        }
+        let pack = Listpack::of(packed.clone())?;
+        let mut seen = Seen::new();
+        let is_first = |(index, field): (usize, Packed<'_>)| {
+            seen.is_surely_new(field.entry()) || pack.find(&field, 0, 2) == Some(index)
+        };
+        let are_distinct = packed.enumerate().step_by(2).all(is_first);
+        are_distinct.then_some(Self(Form::Compact(pack)))
+    }
+
     /// The same hash. A small one shares the names of its fields with others if it can.
     #[must_use]
     pub fn with_shared_names(self) -> Self {
@@ -240,7 +257,8 @@ impl Hash {
 
     #[inline]
     fn is_field_expired(&self, field: &[u8], now: UnixMillis) -> bool {
-        self.expiries().is_some_and(|expiries| expiries.of(field).is_some_and(|at| at <= now))
+        let due = self.expiries().filter(|expiries| expiries.is_due(now));
+        due.is_some_and(|expiries| expiries.of(field).is_some_and(|at| at <= now))
     }
 
     /// The value of a live field.
@@ -251,10 +269,7 @@ impl Hash {
             return None;
         }
         match self.fields() {
-            FieldsRef::Compact(pack) => {
-                let index = pack.find(&Packed::new(field), 0, 2)?;
-                pack.get(index + 1)
-            }
+            FieldsRef::Compact(pack) => Some(pack.find_pair(&Packed::new(field))?.1),
             FieldsRef::Shaped(shaped) => shaped.value(shaped.find(field)?),
             FieldsRef::Table(table) => table.get(field).map(Entry::Bytes),
         }

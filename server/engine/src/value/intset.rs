@@ -18,6 +18,7 @@ pub struct IntSet {
 }
 
 /// Bytes an integer needs: 2, 4 or 8.
+#[inline]
 fn width_of(number: i64) -> usize {
     if i16::try_from(number).is_ok() {
         2
@@ -28,6 +29,7 @@ fn width_of(number: i64) -> usize {
     }
 }
 
+#[inline]
 fn read(bytes: &[u8]) -> i64 {
     match *bytes {
         [a, b] => i64::from(i16::from_le_bytes([a, b])),
@@ -49,6 +51,29 @@ impl IntSet {
     pub fn with_capacity(count: usize, like: i64) -> Self {
         let width = width_of(like);
         Self { buf: vec![0; count * width].into(), len: 0, width: width as u8 }
+    }
+
+    /// The set of these ascending, distinct integers, without spare room.
+    pub(crate) fn of_ascending(numbers: &[i64]) -> Self {
+        fn packed<const WIDTH: usize>(numbers: &[i64]) -> Box<[u8]> {
+            let mut buf = vec![0; numbers.len() * WIDTH];
+            for (bytes, number) in buf.as_chunks_mut::<WIDTH>().0.iter_mut().zip(numbers) {
+                bytes.copy_from_slice(&number.to_le_bytes()[..WIDTH]);
+            }
+            buf.into()
+        }
+        let ends = [numbers.first(), numbers.last()].into_iter().flatten();
+        let (buf, width) = match ends.copied().map(width_of).max() {
+            Some(8) => (packed::<8>(numbers), 8),
+            Some(4) => (packed::<4>(numbers), 4),
+            _ => (packed::<2>(numbers), 2),
+        };
+        Self { buf, len: numbers.len() as u32, width }
+    }
+
+    /// The integers in their little-endian form, if each has this many bytes.
+    pub(crate) fn packed_as(&self, width: usize) -> Option<&[u8]> {
+        (width == self.width()).then(|| self.packed())
     }
 
     #[inline]
@@ -90,21 +115,18 @@ impl IntSet {
 
     /// The index of `number`, or the index at which to insert it.
     fn search(&self, number: i64) -> Result<usize, usize> {
-        let (packed, width) = (self.packed(), self.width());
-        let (mut low, mut high) = (0, packed.len() / width);
-        while low < high {
-            let middle = (low + high) / 2;
-            let found = read(&packed[middle * width..(middle + 1) * width]);
-            match found.cmp(&number) {
-                std::cmp::Ordering::Less => low = middle + 1,
-                std::cmp::Ordering::Equal => return Ok(middle),
-                std::cmp::Ordering::Greater => high = middle,
-            }
+        fn among<const WIDTH: usize>(packed: &[u8], number: i64) -> Result<usize, usize> {
+            packed.as_chunks::<WIDTH>().0.binary_search_by_key(&number, |bytes| read(bytes))
         }
-        Err(low)
+        match self.width() {
+            2 => among::<2>(self.packed(), number),
+            4 => among::<4>(self.packed(), number),
+            _ => among::<8>(self.packed(), number),
+        }
     }
 
     /// Whether `number` is a member.
+    #[inline]
     #[must_use]
     pub fn contains(&self, number: i64) -> bool {
         width_of(number) <= self.width() && self.search(number).is_ok()
@@ -127,7 +149,7 @@ impl IntSet {
             self.resize(self.len() + 1 + self.len() / 8, width);
         }
         self.buf.copy_within(at..end, at + width);
-        self.buf[at..at + width].copy_from_slice(&number.to_le_bytes()[..width]);
+        super::copy(&mut self.buf[at..at + width], &number.to_le_bytes()[..width]);
         self.len += 1;
         true
     }
@@ -136,8 +158,10 @@ impl IntSet {
     fn resize(&mut self, count: usize, width: usize) {
         const STEP: usize = 8;
         let mut buf = Vec::with_capacity((count * width).next_multiple_of(STEP));
-        for number in self.iter() {
-            buf.extend_from_slice(&number.to_le_bytes()[..width]);
+        if width == self.width() {
+            buf.extend_from_slice(self.packed());
+        } else {
+            self.iter().for_each(|number| buf.extend_from_slice(&number.to_le_bytes()[..width]));
         }
         buf.resize(buf.capacity(), 0);
         self.buf = buf.into();

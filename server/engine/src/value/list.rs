@@ -12,12 +12,15 @@ mod quicklist;
 
 pub use iter::Iter;
 pub use node::{Beside, End, ListForm, NodeLimit};
-use node::{pop_from, redis_len_at_most, remove_from};
+use node::{REDIS_EXTRA_MAX, fitting, pop_from, redis_len_at_most, remove_from};
 pub use quicklist::Quicklist;
 
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 use crate::value::listpack::{Entry, Listpack, Packed};
+
+/// An entry of a listpack is at most this much longer than its text.
+const PACKED_EXTRA_MAX: usize = 9;
 
 /// A sequence of strings.
 #[derive(Debug, Clone)]
@@ -55,7 +58,7 @@ impl List {
     }
 
     /// The listpacks in order: one for a small list, else one per node.
-    pub fn nodes(&self) -> impl Iterator<Item = &Listpack> {
+    pub fn nodes(&self) -> impl DoubleEndedIterator<Item = &Listpack> {
         let (small, large) = match &self.0 {
             Form::Small(pack) => (Some(pack), None),
             Form::Large(quick) => (None, Some(quick.packs())),
@@ -96,9 +99,9 @@ impl List {
     pub fn prepare(&mut self, elements: &[&[u8]], limit: NodeLimit) {
         let len: usize = elements.iter().map(|element| element.len()).sum();
         if let Form::Small(pack) = &mut self.0 {
-            let packed_at_most = len + 9 * elements.len();
+            let packed_at_most = len + PACKED_EXTRA_MAX * elements.len();
             if !limit.is_exceeded_by(
-                redis_len_at_most(pack) + packed_at_most + 3 * elements.len(),
+                redis_len_at_most(pack) + packed_at_most + REDIS_EXTRA_MAX * elements.len(),
                 pack.len() + elements.len(),
             ) {
                 if pack.is_empty() {
@@ -144,6 +147,30 @@ impl List {
         }
     }
 
+    /// Appends elements. The list becomes what it would if each were prepared and pushed alone.
+    pub(crate) fn extend(&mut self, mut elements: &[Entry<'_>], limit: NodeLimit) {
+        loop {
+            let taken = match &mut self.0 {
+                Form::Small(pack) => {
+                    let size = redis_len_at_most(pack) + PACKED_EXTRA_MAX + REDIS_EXTRA_MAX;
+                    let growth = |entry| Packed::from(entry).packed_len() + REDIS_EXTRA_MAX;
+                    let (count, _) = fitting(elements, size, pack.len(), limit, growth);
+                    if count > 0 {
+                        pack.extend(elements[..count].iter().copied().map(Packed::from));
+                    }
+                    count
+                }
+                Form::Large(quick) => quick.fill_last_node(elements, limit),
+            };
+            let Some((next, rest)) = elements[taken..].split_first() else { return };
+            let room = &mut itoa::Buffer::new();
+            let text = next.text(room);
+            self.prepare(&[text], limit);
+            self.push(End::Right, text, limit);
+            elements = rest;
+        }
+    }
+
     /// Removes the element at an end. [`List::settle`] must be called after the last removal.
     #[inline]
     pub fn pop<T>(&mut self, end: End, taken: impl FnOnce(Entry<'_>) -> T) -> Option<T> {
@@ -178,6 +205,34 @@ impl List {
             Form::Small(pack) => Iter::over(pack.iter_from(index), &[], &[]),
             Form::Large(quick) => quick.iter_from(index),
         }
+    }
+
+    /// Compares `count` elements from `end` on with `element`. Calls `found` with the index of each
+    /// equal one, until it returns false.
+    pub fn each_equal(
+        &self,
+        end: End,
+        element: &[u8],
+        count: usize,
+        mut found: impl FnMut(usize) -> bool,
+    ) {
+        let (element, len) = (Packed::new(element), self.len());
+        let mut passed = 0;
+        let search = |node: &Listpack| {
+            let left = count - passed;
+            let goes_on = match end {
+                End::Left => node.each_equal(&element, left, |nth| found(passed + nth)),
+                End::Right => {
+                    node.each_equal_back(&element, left, |nth| found(len - 1 - passed - nth))
+                }
+            };
+            passed += node.len();
+            goes_on && passed < count
+        };
+        match end {
+            End::Left => self.nodes().all(search),
+            End::Right => self.nodes().rev().all(search),
+        };
     }
 
     /// Replaces the element at `index`. Returns whether it exists.

@@ -13,10 +13,12 @@ mod entry;
 mod iter;
 mod pairs;
 pub(crate) mod room;
+mod search;
 
 use holdfast_alloc::cow::CowBlock;
 use holdfast_alloc::defrag::{Defrag, Mover};
 
+pub(crate) use entry::signed;
 use entry::{BODY_LEN, LONG, decode, len_at, len_before};
 pub use entry::{Entry, Packed};
 pub use iter::Iter;
@@ -94,6 +96,20 @@ impl Listpack {
         const STEP: usize = 8;
         let len = len.next_multiple_of(STEP).min(GAP_MAX);
         Self { buf: CowBlock::new(vec![0; len].into()), gap: gap_of(len), ..Self::default() }
+    }
+
+    /// A sequence of these entries without spare room; `None` if they might not fit the format.
+    pub(crate) fn of<'a>(
+        entries: impl ExactSizeIterator<Item = Packed<'a>> + Clone,
+    ) -> Option<Self> {
+        /// Leaves room for what callers of [`Listpack::has_room_for`] add to the length of an entry.
+        const LEN_MAX: usize = LISTPACK_LEN_MAX / 2;
+        let len: usize = entries.clone().map(|entry| entry.packed_len()).sum();
+        (entries.len() <= LISTPACK_ENTRIES_MAX && len <= LEN_MAX).then(|| {
+            let mut pack = Self::new();
+            pack.extend(entries);
+            pack
+        })
     }
 
     /// Number of entries.
@@ -206,35 +222,6 @@ impl Listpack {
         Iter { bodies: &self.bodies()[at..], heads: &self.heads()[..self.len() - index] }
     }
 
-    /// The index of the first entry equal to `needle` among `first`, `first + step`, …
-    #[must_use]
-    pub fn find(&self, needle: &Packed<'_>, first: usize, step: usize) -> Option<usize> {
-        self.find_with_end(needle, first, step).map(|(index, _)| index)
-    }
-
-    /// As [`Listpack::find`], and where the body of that entry ends.
-    #[inline(always)]
-    fn find_with_end(
-        &self,
-        needle: &Packed<'_>,
-        first: usize,
-        step: usize,
-    ) -> Option<(usize, usize)> {
-        let bodies = self.bodies();
-        let (mut at, mut next) = (0, first);
-        for (index, &head) in self.heads().iter().rev().enumerate() {
-            let len = len_at(bodies, head, at);
-            if index == next {
-                if head == needle.head && needle.is_body(&bodies[at..at + len]) {
-                    return Some((index, at + len));
-                }
-                next += step;
-            }
-            at += len;
-        }
-        None
-    }
-
     /// Rebuilds the allocation with `entry`, if any, in place of `count` entries from `index` on,
     /// and with new gaps on `side`. This is the slow path of every change.
     #[cold]
@@ -344,6 +331,30 @@ impl Listpack {
         self.buf[place] = entry.head;
         self.gap -= body as u16 + 1;
         self.count += 1;
+    }
+
+    /// Appends entries, which must fit the limits of the format, and leaves no spare room.
+    pub(crate) fn extend<'a>(
+        &mut self,
+        entries: impl ExactSizeIterator<Item = Packed<'a>> + Clone,
+    ) {
+        let count = self.len() + entries.len();
+        let more: usize = entries.clone().map(|entry| entry.packed_len()).sum();
+        let mut buf = vec![0; self.packed_len() + more].into_boxed_slice();
+        let (bodies, heads) = buf.split_at_mut(self.packed_len() + more - count);
+        let (old_bodies, mut bodies) = bodies.split_at_mut(self.bodies_len());
+        let (heads, old_heads) = heads.split_at_mut(entries.len());
+        old_bodies.copy_from_slice(self.bodies());
+        old_heads.copy_from_slice(self.heads());
+        for (entry, head) in entries.zip(heads.iter_mut().rev()) {
+            let body;
+            (body, bodies) = bodies.split_at_mut(entry.body_len());
+            entry.write(body);
+            *head = entry.head;
+        }
+        let count =
+            u16::try_from(count).expect("Invariant: callers keep within LISTPACK_ENTRIES_MAX");
+        *self = Self { buf: CowBlock::new(buf), count, ..Self::default() };
     }
 
     /// Prepends an entry.

@@ -7,7 +7,7 @@
 
 use std::cmp::Ordering;
 
-use super::number::{Format, is_infinity, scan_exponent, scan_hex};
+use super::number::{Format, f64_parts, is_infinity, push_fixed, scan_exponent, scan_hex};
 
 /// The 80-bit format.
 const X87: Format = Format { bits: 64, exponent_min: -16445, exponent_max: 16320 };
@@ -16,8 +16,9 @@ const X87: Format = Format { bits: 64, exponent_min: -16445, exponent_max: 16320
 const TEXT_LEN_MAX: usize = 5 * 1024 - 1;
 
 /// Maximum number of decimals that are printed.
-const DECIMALS: usize = 17;
-const DECIMALS_SCALE: u128 = 10u128.pow(DECIMALS as u32);
+const DECIMALS: u32 = 17;
+/// A sign, the digits of 64 bits, the point and the decimals.
+const USUAL_TEXT_LEN: usize = 40;
 
 /// A finite or infinite extended-precision number; never NaN.
 ///
@@ -66,6 +67,19 @@ impl LongDouble {
             Some((0, _)) => None,
             Some((mantissa, exponent)) => {
                 Some(Self { negative, mantissa, exponent, infinite: false })
+            }
+        }
+    }
+
+    /// A finite double, exactly.
+    #[must_use]
+    pub fn of_finite(value: f64) -> Self {
+        let (mantissa, exponent) = f64_parts(value);
+        let zero = Self { negative: value.is_sign_negative(), ..Self::ZERO };
+        match mantissa.leading_zeros() {
+            64 => zero,
+            zeros => {
+                Self { mantissa: mantissa << zeros, exponent: exponent - zeros as i32, ..zero }
             }
         }
     }
@@ -151,29 +165,18 @@ impl LongDouble {
         if self.infinite {
             return if self.negative { "-inf".into() } else { "inf".into() };
         }
-        let magnitude = if self.exponent >= 0 {
+        let mut text = if self.exponent > 0 {
             Big::from_u64(self.mantissa).shifted_left(self.exponent as usize).to_decimal()
         } else {
-            fixed_text(self.mantissa, self.exponent.unsigned_abs())
+            let mut text = String::with_capacity(USUAL_TEXT_LEN);
+            push_fixed(&mut text, self.mantissa, self.exponent.unsigned_abs(), DECIMALS);
+            text
         };
-        if self.negative && magnitude != "0" { format!("-{magnitude}") } else { magnitude }
+        if self.negative && text != "0" {
+            text.insert(0, '-');
+        }
+        text
     }
-}
-
-/// Prints `mantissa / 2^shift` with 17 decimals, ties to even, and trims them.
-fn fixed_text(mantissa: u64, shift: u32) -> String {
-    // 64 bits times 10^17 is less than 2^121, so this is exact.
-    let scaled = u128::from(mantissa) * DECIMALS_SCALE;
-    let rounded = if shift >= 128 {
-        0
-    } else {
-        let kept = scaled >> shift;
-        let cut = scaled & ((1 << shift) - 1);
-        let half = 1 << (shift - 1);
-        kept + u128::from(cut > half || cut == half && kept & 1 == 1)
-    };
-    let text = format!("{}.{:017}", rounded / DECIMALS_SCALE, rounded % DECIMALS_SCALE);
-    text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 /// A decimal number, split into `significant digits * 10^scale`.

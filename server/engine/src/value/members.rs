@@ -44,6 +44,7 @@ pub fn seed_members(seed: u64) {
 }
 
 /// The hash that decides the position of a member.
+#[inline]
 pub(crate) fn hash_of(member: &[u8]) -> u32 {
     static UNSEEDED: SharedSeed = SharedSeed::from_u64(0);
     let mut hasher = FoldHasher::with_seed(0, SHARED.get().unwrap_or(&UNSEEDED));

@@ -17,11 +17,13 @@ pub mod number;
 mod object;
 pub mod offered;
 pub(crate) mod search;
+mod seen;
 pub mod set;
 pub mod sorted_set;
 pub mod stream;
 pub mod vector;
 
+pub(crate) use equal::copy;
 pub use equal::equal;
 pub use members::seed_members;
 pub use number::integer_text;

@@ -46,6 +46,38 @@ fn parse_negative(digits: &[u8]) -> Option<i64> {
     0i64.checked_sub_unsigned(value)
 }
 
+const POWERS_OF_TEN: [u128; 21] = {
+    let mut powers = [1; 21];
+    let mut exponent = 1;
+    while exponent < powers.len() {
+        powers[exponent] = 10 * powers[exponent - 1];
+        exponent += 1;
+    }
+    powers
+};
+
+/// Reads a number such as `-12.25`; `None` for any other spelling, and for more than 15 digits.
+///
+/// So many digits and their power of ten are exact as doubles, so their quotient is rounded as parsing does.
+#[inline]
+pub(crate) fn short_decimal(text: &[u8]) -> Option<f64> {
+    const LEN_MAX: usize = 16;
+    let unsigned = text.strip_prefix(b"-").unwrap_or(text);
+    if !(2..=LEN_MAX).contains(&unsigned.len()) {
+        return None;
+    }
+    let (mut digits, mut point) = (0i64, None);
+    for (at, byte) in unsigned.iter().enumerate() {
+        match byte {
+            b'0'..=b'9' => digits = digits * 10 + i64::from(byte - b'0'),
+            b'.' if point.is_none() => point = Some(at),
+            _ => return None,
+        }
+    }
+    let value = digits as f64 / POWERS_OF_TEN[unsigned.len() - 1 - point?] as i64 as f64;
+    Some(if unsigned.len() < text.len() { -value } else { value })
+}
+
 /// Reads a double as strictly as Redis reads scores. The whole text must be a decimal or
 /// hexadecimal number, or `inf` or `infinity` in any case. NaN, spaces, and numbers that overflow
 /// or underflow to zero are refused.
@@ -54,6 +86,9 @@ pub fn parse_f64(text: &[u8]) -> Option<f64> {
     // Most scores are whole numbers. The conversion rounds as parsing does.
     if let Some(whole) = integer_text(text) {
         return Some(whole as f64);
+    }
+    if let Some(value) = short_decimal(text) {
+        return Some(value);
     }
     let unsigned = match text {
         [b'+' | b'-', rest @ ..] => rest,
@@ -208,6 +243,15 @@ fn f64_from_parts(mantissa: u64, exponent: i32) -> f64 {
     }
 }
 
+/// The magnitude of a finite double as `mantissa * 2^exponent`.
+pub(super) fn f64_parts(value: f64) -> (u64, i32) {
+    let fraction = value.to_bits() & ((1 << 52) - 1);
+    match (value.abs().to_bits() >> 52) as i32 {
+        0 => (fraction, F64.exponent_min),
+        biased => (fraction | 1 << 52, biased - 1075),
+    }
+}
+
 /// Room for the longest double: sign, 17 digits, point, `e-308` or leading zeros.
 const DOUBLE_TEXT_MAX: usize = 32;
 
@@ -235,7 +279,7 @@ impl DoubleText {
             out.put(if value < 0.0 { b"-inf" } else { b"inf" });
         } else if value == 0.0 {
             out.put(if value.is_sign_negative() { b"-0" } else { b"0" });
-        } else if value.abs() <= WHOLE_MAX && value.trunc() == value {
+        } else if value.abs() <= WHOLE_MAX && value as i64 as f64 == value {
             out.put(itoa::Buffer::new().format(value as i64).as_bytes());
         } else {
             out.put_shortest(value);
@@ -244,32 +288,32 @@ impl DoubleText {
     }
 
     /// The text.
+    #[inline]
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.text[..self.len]
     }
 
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
-        self.text[self.len..][..bytes.len()].copy_from_slice(bytes);
+        super::copy(&mut self.text[self.len..][..bytes.len()], bytes);
         self.len += bytes.len();
     }
 
     /// Prints the shortest digits. Numbers with at most 7 trailing zeros, with at most 6 decimals,
     /// or with a decimal exponent from -3 to 3 are printed without an exponent.
     fn put_shortest(&mut self, value: f64) {
-        let mut buffer = ryu::Buffer::new();
+        if value < 0.0 {
+            self.put(b"-");
+        }
+        let mut buffer = zmij::Buffer::new();
         let shortest = buffer.format_finite(value.abs()).as_bytes();
-        if is_plain(shortest) {
-            self.put(if value < 0.0 { b"-" } else { b"" });
-            self.put(shortest);
-            return;
+        if (0.001..10_000.0).contains(&value.abs()) || is_plain(shortest) {
+            return self.put(shortest);
         }
         let mut digits = [0; 20];
         let (count, scale) = shortest_digits(shortest, &mut digits);
         let digits = &digits[..count];
-        if value < 0.0 {
-            self.put(b"-");
-        }
         // The value is 0.digits * 10^point.
         let point = count as i32 + scale;
         let exponent = (point - 1).unsigned_abs();
@@ -305,7 +349,7 @@ impl std::fmt::Debug for DoubleText {
     }
 }
 
-/// Whether ryu's text of a number that is not whole is laid out as Redis does it. It differs only
+/// Whether zmij's text of a number that is not whole is laid out as Redis does it. It differs only
 /// for very small numbers and for some with seven decimals or more.
 fn is_plain(text: &[u8]) -> bool {
     let Some(point) = text.iter().position(|byte| *byte == b'.') else {
@@ -319,7 +363,7 @@ fn is_plain(text: &[u8]) -> bool {
     decimals.len() < 7 || small_exponent
 }
 
-/// Splits ryu's text into the digits without outer zeros and the power of ten of the last digit.
+/// Splits zmij's text into the digits without outer zeros and the power of ten of the last digit.
 fn shortest_digits(text: &[u8], digits: &mut [u8; 20]) -> (usize, i32) {
     let (mut count, mut scale, mut after_point) = (0, 0i32, false);
     let mut rest = text;
@@ -328,7 +372,7 @@ fn shortest_digits(text: &[u8], digits: &mut [u8; 20]) -> (usize, i32) {
         match byte {
             b'.' => after_point = true,
             b'e' => {
-                scale += parse_i64(rest).unwrap_or(0) as i32;
+                scale += scan_exponent(rest).unwrap_or(0) as i32;
                 break;
             }
             digit => {
@@ -356,6 +400,56 @@ pub fn format_g17(value: f64) -> String {
     if value.is_infinite() {
         return if value < 0.0 { "-inf".into() } else { "inf".into() };
     }
+    let magnitude = value.abs();
+    if !(0.0001..1e15).contains(&magnitude) {
+        return general_g17(value);
+    }
+    // Each of these powers is the least double above the exact one.
+    let zeros = [0.1, 0.01, 0.001].iter().filter(|power| magnitude < **power).count() as u32;
+    let whole_digits = (magnitude as u64).checked_ilog10().map_or(0, |log| log + 1);
+    let (mantissa, exponent) = f64_parts(magnitude);
+    let mut text = String::with_capacity(DOUBLE_TEXT_MAX);
+    if value < 0.0 {
+        text.push('-');
+    }
+    push_fixed(&mut text, mantissa, exponent.unsigned_abs(), 17 + zeros - whole_digits);
+    text
+}
+
+/// Appends `mantissa / 2^shift` with this many decimals, ties to even, and without trailing zeros.
+///
+/// There is at least one decimal, and as an integer the decimals fit 64 bits.
+pub(super) fn push_fixed(text: &mut String, mantissa: u64, shift: u32, decimals: u32) {
+    let mut whole = mantissa.unbounded_shr(shift);
+    let scale = POWERS_OF_TEN[decimals as usize];
+    let scaled = u128::from(mantissa - whole.unbounded_shl(shift)) * scale;
+    let kept = scaled.unbounded_shr(shift);
+    let cut = scaled - kept.unbounded_shl(shift);
+    let half = 1 << (shift.clamp(1, 128) - 1);
+    let mut fraction = kept + u128::from(cut > half || cut == half && kept & 1 == 1);
+    if fraction == scale {
+        whole += 1;
+        fraction = 0;
+    }
+    let mut room = itoa::Buffer::new();
+    text.push_str(room.format(whole));
+    if fraction > 0 {
+        let (mut fraction, mut decimals) = (fraction as u64, decimals as usize);
+        for zeros in [16, 8, 4, 2, 1] {
+            let power = POWERS_OF_TEN[zeros] as u64;
+            if fraction.is_multiple_of(power) {
+                fraction /= power;
+                decimals -= zeros;
+            }
+        }
+        let digits = room.format(fraction);
+        text.push_str(&".0000000000000000000"[..1 + decimals - digits.len()]);
+        text.push_str(digits);
+    }
+}
+
+/// [`format_g17`] for any finite number. It is several times slower.
+fn general_g17(value: f64) -> String {
     let scientific = format!("{value:.16e}");
     let Some((mantissa, exponent)) = scientific.split_once('e') else {
         return scientific;

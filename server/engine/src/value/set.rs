@@ -5,6 +5,7 @@
 //! iteration depends only on the commands that built the set: ascending, or the order of insertion,
 //! where a removal moves the last member to the free place.
 
+pub(crate) mod filler;
 mod table;
 
 use table::Table;
@@ -106,15 +107,25 @@ impl Default for Set {
 }
 
 /// A threshold as a count. A negative threshold means 0.
+#[inline]
 fn bound(limit: i64) -> usize {
     usize::try_from(limit).unwrap_or(0)
 }
 
 /// Maximum number of integers in an intset, whatever the configuration says.
+#[inline]
 fn intset_max(limits: &Limits) -> usize {
     /// An insertion into a larger set would move gigabytes.
     const HARD_MAX: usize = 1 << 30;
     bound(limits.set_max_intset_entries()).min(HARD_MAX)
+}
+
+/// Whether a set in the small encoding keeps it with another member.
+#[inline]
+fn has_room(pack: &Listpack, member: &Packed<'_>, limits: &Limits) -> bool {
+    pack.len() < bound(limits.set_max_listpack_entries()).min(LISTPACK_ENTRIES_MAX / 2)
+        && member.entry().text_len() <= bound(limits.set_max_listpack_value())
+        && pack.has_room_for(member.packed_len())
 }
 
 impl Set {
@@ -133,6 +144,7 @@ impl Set {
     }
 
     /// The members in their encoding, without the expiries.
+    #[inline]
     #[must_use]
     pub fn plain(&self) -> &Self {
         match self {
@@ -145,6 +157,11 @@ impl Set {
     #[must_use]
     pub fn hashed(count: usize) -> Self {
         Self::Table(Box::new(Table::with_capacity(count)))
+    }
+
+    /// The intset of these ascending, distinct integers; `None` if they are too many for one.
+    pub(crate) fn of_ascending(numbers: &[i64], limits: &Limits) -> Option<Self> {
+        (numbers.len() <= intset_max(limits)).then(|| Self::Ints(IntSet::of_ascending(numbers)))
     }
 
     /// Prepares the set for `count` new members.
@@ -218,11 +235,7 @@ impl Set {
                 if pack.find(&packed, 0, 1).is_some() {
                     return false;
                 }
-                if pack.len()
-                    < bound(limits.set_max_listpack_entries()).min(LISTPACK_ENTRIES_MAX / 2)
-                    && member.len() <= bound(limits.set_max_listpack_value())
-                    && pack.has_room_for(packed.packed_len())
-                {
+                if has_room(pack, &packed, limits) {
                     pack.push_back_packed(&packed);
                 } else {
                     self.become_table(self.len() + 1).insert(member);
@@ -248,7 +261,12 @@ impl Set {
     /// Adds a member of another set. Returns whether it is new.
     #[inline]
     pub fn insert_entry(&mut self, member: Entry<'_>, limits: &Limits) -> bool {
-        self.insert(member.text(&mut itoa::Buffer::new()), limits)
+        match (&mut *self, member) {
+            (Self::Ints(ints), Entry::Integer(number)) if ints.len() < intset_max(limits) => {
+                ints.insert(number)
+            }
+            _ => self.insert(member.text(&mut itoa::Buffer::new()), limits),
+        }
     }
 
     /// Adds the first member that is not an integer, which changes the encoding.
@@ -307,7 +325,7 @@ impl Set {
             .collect();
         if let Some(mut numbers) = numbers {
             numbers.sort_unstable();
-            *self = Self::Ints(numbers.into_iter().collect());
+            *self = Self::Ints(IntSet::of_ascending(&numbers));
         }
     }
 
@@ -358,6 +376,7 @@ impl Set {
     }
 
     /// The members.
+    #[inline]
     #[must_use]
     pub fn iter(&self) -> Members<'_> {
         let plain = self.plain();

@@ -4,11 +4,14 @@
 //! encoding at Redis's limits and only to the larger one. Ranks count from 0 in ascending order.
 //! Scores are never NaN, and 0 equals -0.
 
+pub(crate) mod accumulator;
 mod bound;
 mod loader;
 mod pack;
 mod table;
 mod tree;
+
+use std::cmp::Ordering;
 
 pub use bound::Bound;
 use bound::SCORE_LEN;
@@ -134,17 +137,33 @@ pub enum Upsert {
 }
 
 /// A threshold as a count. A negative threshold means 0.
+#[inline]
 fn limit(limit: i64) -> usize {
     usize::try_from(limit).unwrap_or(0)
+}
+
+/// Whether so many members of at most this length have the small encoding.
+#[inline]
+fn fits_pack(count: usize, member_len: usize, limits: &Limits) -> bool {
+    count <= limit(limits.zset_max_listpack_entries()).min(LISTPACK_ENTRIES_MAX / 2)
+        && member_len <= limit(limits.zset_max_listpack_value())
+}
+
+/// A member with its score.
+pub type Element<'a> = (Entry<'a>, f64);
+
+/// Sorts elements as a sorted set does. That takes one pass if they are in order.
+pub fn sort(elements: &mut [Element<'_>]) {
+    elements.sort_by(|(a, one), (b, other)| {
+        one.partial_cmp(other).unwrap_or(Ordering::Equal).then_with(|| a.cmp_text(*b))
+    });
 }
 
 impl SortedSet {
     /// An empty set in the encoding for about `count` members of about `member_len` bytes.
     #[must_use]
     pub fn for_members(count: usize, member_len: usize, limits: &Limits) -> Self {
-        if count <= limit(limits.zset_max_listpack_entries()).min(LISTPACK_ENTRIES_MAX / 2)
-            && member_len <= limit(limits.zset_max_listpack_value())
-        {
+        if fits_pack(count, member_len, limits) {
             Self::default()
         } else {
             Self::Boxed(Boxed::Table(Box::new(Table::with_capacity(count))))
@@ -152,6 +171,7 @@ impl SortedSet {
     }
 
     /// The members in their encoding, without the expiries.
+    #[inline]
     #[must_use]
     pub fn plain(&self) -> &Self {
         match self {
@@ -241,10 +261,14 @@ impl SortedSet {
     fn become_table(&mut self, count: usize) -> &mut Table {
         if let Self::Pack(pack) = self {
             let mut members = Members::with_capacity(count.max(pack.len() / 2));
-            for (member, score) in pack::elements(pack) {
-                members.insert(member.text(&mut itoa::Buffer::new()), score.to_le_bytes());
-            }
-            *self = Self::Boxed(Boxed::Table(Box::new(Table::from_members(members))));
+            let insert = |(member, score): Element<'_>| {
+                (
+                    score,
+                    members.insert(member.text(&mut itoa::Buffer::new()), score.to_le_bytes()).0,
+                )
+            };
+            let elements = pack::elements(pack).map(insert).collect();
+            *self = Self::Boxed(Boxed::Table(Box::new(Table::from_members(members, elements))));
         }
         match self {
             Self::Boxed(Boxed::Table(table)) => table,
@@ -304,8 +328,8 @@ impl SortedSet {
         }
         match self {
             Self::Pack(pack) => {
-                let score = pack.get(2 * rank + 1).map(pack::score_of)?;
-                Some((pack.get(2 * rank)?, score))
+                let mut entries = pack.iter_from(2 * rank);
+                Some((entries.next()?, pack::score_of(entries.next()?)))
             }
             Self::Boxed(Boxed::Table(table)) => {
                 let (member, score) = table.at(rank);
@@ -316,12 +340,12 @@ impl SortedSet {
     }
 
     /// Visits `count` elements from rank `start` on in either direction. All of them must exist.
-    pub fn visit(
-        &self,
+    pub fn visit<'s>(
+        &'s self,
         start: usize,
         count: usize,
         direction: Direction,
-        mut found: impl FnMut(Entry<'_>, f64),
+        mut found: impl FnMut(Entry<'s>, f64),
     ) {
         if count == 0 {
             return;
@@ -361,7 +385,7 @@ impl SortedSet {
     }
 
     /// Visits all elements in ascending order.
-    pub fn for_each(&self, found: impl FnMut(Entry<'_>, f64)) {
+    pub fn for_each<'s>(&'s self, found: impl FnMut(Entry<'s>, f64)) {
         self.visit(0, self.len(), Direction::Ascending, found);
     }
 
@@ -454,99 +478,6 @@ impl PartialEq for SortedSet {
         });
         equal
     }
-}
-
-/// Collects elements in any order, each member once, and sorts them at the end. ZUNION,
-/// GEOSEARCHSTORE and similar commands build their results with it.
-#[derive(Debug, Default)]
-pub struct Accumulator {
-    members: Members<SCORE_LEN>,
-}
-
-impl Accumulator {
-    /// An empty accumulator with room for `count` members.
-    #[must_use]
-    pub fn with_capacity(count: usize) -> Self {
-        Self { members: Members::with_capacity(count) }
-    }
-
-    /// Adds a member. If it exists, `combine` gets its score and returns the new one.
-    pub fn merge(&mut self, member: Entry<'_>, score: f64, combine: impl FnOnce(f64) -> f64) {
-        let text = &mut itoa::Buffer::new();
-        let (handle, new) = self.members.insert(member.text(text), score.to_le_bytes());
-        if !new {
-            let before = f64::from_le_bytes(self.members.owned(handle));
-            self.members.set_owned(handle, combine(before).to_le_bytes());
-        }
-    }
-
-    /// Removes a member if it exists.
-    pub fn remove(&mut self, member: Entry<'_>) {
-        let text = &mut itoa::Buffer::new();
-        if let Some(handle) = self.members.find(member.text(text)) {
-            self.members.remove(handle);
-        }
-    }
-
-    /// Number of members.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.members.len()
-    }
-
-    /// Whether there are no members.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.members.len() == 0
-    }
-
-    /// The collected elements in the large encoding, for a result that is replied and not stored.
-    /// It keeps -0, which the small encoding would turn into 0.
-    #[must_use]
-    pub fn finish_large(self) -> SortedSet {
-        SortedSet::Boxed(Boxed::Table(Box::new(Table::from_members(self.members))))
-    }
-
-    /// The collected elements in the small encoding if they fit its format.
-    #[must_use]
-    pub fn finish_compact(self) -> SortedSet {
-        compact(Table::from_members(self.members))
-    }
-
-    /// The collected elements in the encoding for their number and length.
-    #[must_use]
-    pub fn finish(self, limits: &Limits) -> SortedSet {
-        let mut longest = 0;
-        self.members.scan(0, usize::MAX, |handle| {
-            longest = longest.max(self.members.member(handle).len());
-        });
-        let small = self.len()
-            <= limit(limits.zset_max_listpack_entries()).min(LISTPACK_ENTRIES_MAX / 2)
-            && longest <= limit(limits.zset_max_listpack_value());
-        let table = Table::from_members(self.members);
-        if !small {
-            return SortedSet::Boxed(Boxed::Table(Box::new(table)));
-        }
-        compact(table)
-    }
-}
-
-/// Converts a table to the small encoding if it fits its format.
-fn compact(table: Table) -> SortedSet {
-    let mut pack = Listpack::new();
-    let fits = table.ascend(0).all(|(member, score)| {
-        let fits = pack.has_room_for(member.len() + 4 * SCORE_LEN);
-        if fits {
-            pack.push_back(member);
-            pack.push_back_packed(&pack::PackedScore::new(score).packed());
-        }
-        fits
-    });
-    if !fits {
-        return SortedSet::Boxed(Boxed::Table(Box::new(table)));
-    }
-    pack.shrink_to_fit();
-    SortedSet::Pack(pack)
 }
 
 impl Defrag for SortedSet {

@@ -36,6 +36,7 @@ impl Default for KeyExpiry {
 
 impl Expiries {
     /// Number of fields with an expiry.
+    #[inline]
     #[must_use]
     pub fn len(&self) -> usize {
         self.by_field.len()
@@ -49,6 +50,7 @@ impl Expiries {
     }
 
     /// When `field` expires.
+    #[inline]
     #[must_use]
     pub fn of(&self, field: &[u8]) -> Option<UnixMillis> {
         self.by_field.get(field).copied()
@@ -65,6 +67,7 @@ impl Expiries {
     }
 
     /// The earliest expiry.
+    #[inline]
     #[must_use]
     pub fn first(&self) -> Option<UnixMillis> {
         self.by_time.first().map(|(at, _)| *at)
@@ -99,14 +102,20 @@ impl Expiries {
 
     /// Sets or clears the expiry of a field.
     pub(super) fn set(&mut self, field: &[u8], at: Option<UnixMillis>) {
-        if let Some((field, before)) = self.by_field.remove_entry(field) {
-            self.by_time.remove(&(before, field));
+        let before = self.by_field.get_key_value(field).map(|(field, at)| (*at, Arc::clone(field)));
+        if before.as_ref().map(|(before, _)| *before) == at {
+            return;
         }
-        if let Some(at) = at {
-            let field: Arc<[u8]> = field.into();
-            self.by_field.insert(Arc::clone(&field), at);
-            self.by_time.insert((at, field));
+        if let Some(before) = &before {
+            self.by_time.remove(before);
         }
+        let Some(at) = at else {
+            self.by_field.remove(field);
+            return;
+        };
+        let field = before.map_or_else(|| field.into(), |(_, field)| field);
+        self.by_field.insert(Arc::clone(&field), at);
+        self.by_time.insert((at, field));
     }
 
     pub(super) fn own_expiry(&self, in_record: Option<UnixMillis>) -> Option<UnixMillis> {

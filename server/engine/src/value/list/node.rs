@@ -94,10 +94,32 @@ impl NodeLimit {
     }
 }
 
-/// Upper bound of the listpack's length in Redis's format, where an entry takes at most three bytes
-/// more.
+/// In Redis's format, an entry takes at most this many bytes more.
+pub(super) const REDIS_EXTRA_MAX: usize = 3;
+
+/// How many of the first `elements` fit into a node of `size` bytes and `entries` entries, and the sum of their
+/// `growth`. Each must fit with the length of its text.
+#[inline]
+pub(super) fn fitting<'a>(
+    elements: &[Entry<'a>],
+    size: usize,
+    entries: usize,
+    limit: NodeLimit,
+    growth: impl Fn(Entry<'a>) -> usize,
+) -> (usize, usize) {
+    let mut grown = 0;
+    for (count, element) in elements.iter().enumerate() {
+        if limit.is_exceeded_by(size + grown + element.text_len(), entries + count + 1) {
+            return (count, grown);
+        }
+        grown += growth(*element);
+    }
+    (elements.len(), grown)
+}
+
+/// Upper bound of the listpack's length in Redis's format.
 pub(super) fn redis_len_at_most(pack: &Listpack) -> usize {
-    REDIS_LISTPACK_FRAME + pack.packed_len() + 3 * pack.len()
+    REDIS_LISTPACK_FRAME + pack.packed_len() + REDIS_EXTRA_MAX * pack.len()
 }
 
 #[inline]
@@ -129,15 +151,16 @@ pub(super) fn remove_from(
     mut removed: impl FnMut(Entry<'_>),
 ) -> usize {
     let wanted = element.entry();
-    let mut indices: Vec<usize> = match end {
-        End::Left => {
-            let equal = pack.iter().enumerate().filter(|(_, entry)| *entry == wanted);
-            equal.map(|(index, _)| index).take(count).collect()
+    let mut indices = smallvec::SmallVec::<usize, 4>::new();
+    let mut note = |index| {
+        if indices.len() < count {
+            indices.push(index);
         }
-        End::Right => {
-            let backward = pack.iter().enumerate().rev().filter(|(_, entry)| *entry == wanted);
-            backward.map(|(index, _)| index).take(count).collect()
-        }
+        indices.len() < count
+    };
+    match end {
+        End::Left => pack.each_equal(element, pack.len(), note),
+        End::Right => pack.each_equal_back(element, pack.len(), |nth| note(pack.len() - 1 - nth)),
     };
     if let [index] = indices[..] {
         pack.remove(index);
@@ -160,7 +183,7 @@ pub(super) fn remove_from(
 }
 
 /// Redis adds this to an element's length when it checks whether a node has room.
-const SIZE_ESTIMATE_OVERHEAD: usize = 8;
+pub(super) const SIZE_ESTIMATE_OVERHEAD: usize = 8;
 
 /// One node of a list.
 #[derive(Debug, Clone)]

@@ -10,7 +10,8 @@ use holdfast_alloc::defrag::{Defrag, Mover};
 
 use super::iter::Iter;
 use super::node::{
-    Beside, End, ListForm, Node, NodeLimit, pop_from, redis_len_at_most, remove_from,
+    Beside, End, ListForm, Node, NodeLimit, SIZE_ESTIMATE_OVERHEAD, fitting, pop_from,
+    redis_len_at_most, remove_from,
 };
 use crate::value::listpack::{Entry, Listpack, Packed};
 
@@ -52,7 +53,7 @@ impl Quicklist {
         }
     }
 
-    pub(super) fn packs(&self) -> impl Iterator<Item = &Listpack> {
+    pub(super) fn packs(&self) -> impl DoubleEndedIterator<Item = &Listpack> {
         self.nodes.iter().map(Node::pack)
     }
 
@@ -139,6 +140,23 @@ impl Quicklist {
             }
             _ => self.push_node(end, &packed),
         }
+    }
+
+    /// Appends as many of the first elements as the last node takes, and returns their number.
+    pub(super) fn fill_last_node(&mut self, elements: &[Entry<'_>], limit: NodeLimit) -> usize {
+        let Some(node) = self.nodes.back_mut() else { return 0 };
+        let size = match self.encoding {
+            Encoding::Listpack => node.size(),
+            Encoding::Quicklist => node.size() + SIZE_ESTIMATE_OVERHEAD,
+        };
+        let growth = |entry: Entry<'_>| entry.canonical().redis_len();
+        let (count, grown) = fitting(elements, size, node.pack.len(), limit, growth);
+        if count > 0 {
+            node.pack.extend(elements[..count].iter().copied().map(Packed::from));
+            node.redis_len += grown;
+            self.len += count;
+        }
+        count
     }
 
     #[cold]

@@ -188,3 +188,35 @@ fn the_directive_means_bytes_below_zero_and_entries_above() {
 fn a_small_list_takes_no_more_room_than_its_listpack() {
     assert!(size_of::<List>() <= 24, "{}", size_of::<List>());
 }
+
+#[test]
+fn extending_gives_the_nodes_of_single_pushes() {
+    let mut seed = 7;
+    let mut below = |bound: u64| crate::random::next(&mut seed) % bound;
+    for round in 0..200 {
+        let limit = NodeLimit::of([-1, -2, 1, 5, 128][round % 5]);
+        let len_max = [8, 70, 300, 9000][below(4) as usize];
+        let (mut extended, mut pushed) = (List::default(), List::default());
+        for _ in 0..4 {
+            let count = below(10_000 / len_max + 2);
+            let text = |_| match below(3) {
+                0 => (below(u64::MAX) as i64 >> below(64)).to_string(),
+                _ => "x".repeat(below(len_max) as usize),
+            };
+            let texts: Vec<String> = (0..count).map(text).collect();
+            let mut entries: Vec<_> =
+                texts.iter().map(|text| Entry::Bytes(text.as_bytes())).collect();
+            entries.iter_mut().step_by(2).for_each(|entry| *entry = entry.canonical());
+            extended.extend(&entries, limit);
+            for text in &texts {
+                pushed.prepare(&[text.as_bytes()], limit);
+                pushed.push(End::Right, text.as_bytes(), limit);
+            }
+            assert_eq!(extended.form(), pushed.form());
+            assert!(extended.nodes().eq(pushed.nodes()));
+            if let Form::Large(quick) = &extended.0 {
+                quick.check();
+            }
+        }
+    }
+}

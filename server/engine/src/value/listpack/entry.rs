@@ -1,7 +1,7 @@
 //! One entry of a listpack: its head, its body, and the integer or string they encode.
 
 use crate::reply::{BulkList, Reply};
-use crate::value::integer_text;
+use crate::value::{copy, equal, integer_text};
 
 /// Heads up to this are strings of that many bytes.
 const SHORT_MAX: u8 = 191;
@@ -33,7 +33,7 @@ pub(super) const BODY_LEN: [u8; 256] = {
 };
 
 /// One entry, as it is stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Entry<'a> {
     /// Bytes that are not a canonical integer.
     Bytes(&'a [u8]),
@@ -54,6 +54,23 @@ impl<'a> Entry<'a> {
         }
     }
 
+    /// The same text in the one form that a listpack gives it. A large collection lends integers as bytes.
+    #[inline]
+    #[must_use]
+    pub fn canonical(self) -> Self {
+        match self {
+            Self::Bytes(bytes) => integer_text(bytes).map_or(self, Self::Integer),
+            Self::Integer(_) => self,
+        }
+    }
+
+    /// The order of the texts.
+    #[inline]
+    #[must_use]
+    pub fn cmp_text(self, other: Self) -> std::cmp::Ordering {
+        self.text(&mut itoa::Buffer::new()).cmp(other.text(&mut itoa::Buffer::new()))
+    }
+
     /// A copy of the entry's bytes.
     #[must_use]
     pub fn to_vec(self) -> Vec<u8> {
@@ -61,9 +78,16 @@ impl<'a> Entry<'a> {
     }
 
     /// Length of the entry's bytes.
+    #[inline]
     #[must_use]
     pub fn text_len(self) -> usize {
-        self.text(&mut itoa::Buffer::new()).len()
+        match self {
+            Self::Bytes(bytes) => bytes.len(),
+            Self::Integer(number) => {
+                let log = number.unsigned_abs().checked_ilog10().unwrap_or(0);
+                1 + log as usize + usize::from(number < 0)
+            }
+        }
     }
 
     /// The bulk reply of this entry.
@@ -83,6 +107,7 @@ impl<'a> Entry<'a> {
     }
 
     /// The number, if the entry is one in canonical decimal.
+    #[inline]
     #[must_use]
     pub fn integer(self) -> Option<i64> {
         match self {
@@ -92,6 +117,7 @@ impl<'a> Entry<'a> {
     }
 
     /// Bytes of this entry in Redis's listpack. Redis chooses encodings by this size.
+    #[inline]
     #[must_use]
     pub fn redis_len(self) -> usize {
         match self {
@@ -109,6 +135,7 @@ impl<'a> Entry<'a> {
 }
 
 /// Bytes of a string of `len` bytes in Redis's listpack: head, content, back length.
+#[inline]
 fn redis_len_of_bytes(len: usize) -> usize {
     let headed = len
         + match len {
@@ -136,7 +163,7 @@ pub struct Packed<'a> {
 
 impl<'a> Packed<'a> {
     /// Encodes `bytes`.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         match integer_text(bytes) {
@@ -174,6 +201,7 @@ impl<'a> Packed<'a> {
     }
 
     /// The entry that this encodes.
+    #[inline]
     #[must_use]
     pub fn entry(self) -> Entry<'a> {
         if self.head <= SHORT_MAX || self.head == LONG {
@@ -196,10 +224,10 @@ impl<'a> Packed<'a> {
         if self.head == LONG { len + self.text.len() } else { len }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn write(&self, body: &mut [u8]) {
         if self.head <= SHORT_MAX {
-            body.copy_from_slice(self.text);
+            copy(body, self.text);
         } else if self.head == LONG {
             let len = (self.text.len() as u32).to_le_bytes();
             let (text, behind) = body[4..].split_at_mut(self.text.len());
@@ -207,24 +235,46 @@ impl<'a> Packed<'a> {
             behind.copy_from_slice(&len);
             body[..4].copy_from_slice(&len);
         } else {
-            body.copy_from_slice(&self.number[..body.len()]);
+            copy(body, &self.number[..body.len()]);
         }
+    }
+
+    /// The last bytes of the body, as the highest of a little-endian word, and the mask of those.
+    #[inline(always)]
+    pub(super) fn ending(&self) -> (u64, u64) {
+        let len = usize::from(BODY_LEN[usize::from(self.head)]).min(8) as u32;
+        let mask = !u64::MAX.unbounded_shr(8 * len);
+        let text = self.text;
+        let word = if self.head == LONG {
+            return (0, 0);
+        } else if self.head > SHORT_MAX {
+            u64::from_le_bytes(self.number).unbounded_shl(64 - 8 * len)
+        } else if let Some(last) = text.last_chunk() {
+            u64::from_le_bytes(*last)
+        } else if let (Some(first), Some(last)) = (text.first_chunk(), text.last_chunk()) {
+            u64::from(u32::from_le_bytes(*first)) << (64 - 8 * len)
+                | u64::from(u32::from_le_bytes(*last)) << 32
+        } else {
+            text.iter().fold(0, |word, byte| word >> 8 | u64::from(*byte) << 56)
+        };
+        (word, mask)
     }
 
     #[inline]
     pub(super) fn is_body(&self, body: &[u8]) -> bool {
         if self.head <= SHORT_MAX {
-            crate::value::equal(body, self.text)
+            // Long strings that end alike mostly begin differently.
+            body.first_chunk::<8>() == self.text.first_chunk() && equal(body, self.text)
         } else if self.head == LONG {
             &body[4..body.len() - 4] == self.text
         } else {
-            body == &self.number[..body.len()]
+            equal(body, &self.number[..body.len()])
         }
     }
 }
 
 impl<'a> From<Entry<'a>> for Packed<'a> {
-    #[inline]
+    #[inline(always)]
     fn from(entry: Entry<'a>) -> Self {
         match entry {
             Entry::Bytes(bytes) => Self::new(bytes),
@@ -233,18 +283,28 @@ impl<'a> From<Entry<'a>> for Packed<'a> {
     }
 }
 
-#[inline]
+#[inline(always)]
 pub(super) fn decode(head: u8, body: &[u8]) -> Entry<'_> {
     match head {
         ..=SHORT_MAX => Entry::Bytes(body),
         SMALL_FIRST..=SMALL_LAST => Entry::Integer(i64::from(head - SMALL_FIRST)),
         LONG => Entry::Bytes(&body[4..body.len() - 4]),
-        _ => {
-            let negative = body.last().is_some_and(|byte| byte & 0x80 != 0);
-            let mut number = [if negative { 0xff } else { 0 }; 8];
-            number[..body.len()].copy_from_slice(body);
-            Entry::Integer(i64::from_le_bytes(number))
-        }
+        _ => Entry::Integer(signed(body)),
+    }
+}
+
+/// The number of 1 to 8 little-endian bytes in two's complement.
+#[inline]
+#[must_use]
+pub(crate) fn signed(bytes: &[u8]) -> i64 {
+    // Two reads that may overlap. A copy of a variable length would be a call.
+    let shift = 8 * bytes.len() as u32;
+    if let (Some(low), Some(high)) = (bytes.first_chunk(), bytes.last_chunk()) {
+        i64::from(u32::from_le_bytes(*low)) | i64::from(i32::from_le_bytes(*high)) << (shift - 32)
+    } else if let (Some(low), Some(high)) = (bytes.first_chunk(), bytes.last()) {
+        i64::from(u16::from_le_bytes(*low)) | i64::from(high.cast_signed()) << (shift - 8)
+    } else {
+        i64::from(bytes[0].cast_signed())
     }
 }
 

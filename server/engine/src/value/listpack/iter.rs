@@ -21,7 +21,7 @@ impl Iter<'_> {
 impl<'a> Iterator for Iter<'a> {
     type Item = Entry<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Entry<'a>> {
         let (&head, heads) = self.heads.split_last()?;
         let (body, bodies) = self.bodies.split_at(len_at(self.bodies, head, 0));

@@ -180,3 +180,38 @@ fn gaps_stay_small_whatever_is_removed() {
     assert_eq!(pack.memory_len() / 100, 0, "{}", pack.memory_len());
     assert_eq!(size_of::<Listpack>(), 24);
 }
+
+#[test]
+fn searches_find_exactly_the_equal_entries() {
+    let lens = [0, 1, 2, 3, 4, 5, 7, 8, 9, 17, 191, 192, 300];
+    let mut texts: Vec<Vec<u8>> = Vec::new();
+    for len in lens {
+        texts.push(vec![b'x'; len]);
+        for at in [0, len / 2, len.saturating_sub(1)].into_iter().filter(|at| *at < len) {
+            texts.push((0..len).map(|place| if place == at { b'y' } else { b'x' }).collect());
+        }
+    }
+    let numbers = (0..64).flat_map(|shift| [i64::MAX >> shift, i64::MIN >> shift]);
+    texts.extend(numbers.map(|number| number.to_string().into_bytes()));
+    for first in 0..texts.len() {
+        let stored = || texts.iter().cycle().skip(first).take(60).map(Vec::as_slice);
+        let pack: Listpack = stored().collect();
+        assert!(pack.iter().map(Entry::to_vec).eq(stored()));
+        for text in &texts {
+            let needle = Packed::new(text);
+            let equal = stored().enumerate().filter(|(_, other)| other == text);
+            let expected: Vec<usize> = equal.map(|(index, _)| index).collect();
+            assert_eq!(pack.find(&needle, 0, 1), expected.first().copied());
+            let (mut forward, mut backward) = (Vec::new(), Vec::new());
+            pack.each_equal(&needle, usize::MAX, |index| {
+                forward.push(index);
+                true
+            });
+            pack.each_equal_back(&needle, usize::MAX, |nth| {
+                backward.insert(0, pack.len() - 1 - nth);
+                true
+            });
+            assert_eq!((&forward, &backward), (&expected, &expected));
+        }
+    }
+}

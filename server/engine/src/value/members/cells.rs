@@ -85,6 +85,7 @@ struct Page {
 }
 
 impl Page {
+    #[inline]
     fn is_open(&self, size: usize) -> bool {
         self.free != NO_CELL || self.bytes.len() < PAGE_CELLS * size
     }
@@ -182,7 +183,7 @@ impl<const H: usize> Cells<H> {
                 self.classes[class].overwrite(index, size, 0..size, move |cell| {
                     cell[0] = member.len() as u8;
                     cell[1..=H].copy_from_slice(&owned);
-                    cell[1 + H..1 + H + member.len()].copy_from_slice(member);
+                    crate::value::copy(&mut cell[1 + H..1 + H + member.len()], member);
                 });
                 return Handle::new(class, index);
             }

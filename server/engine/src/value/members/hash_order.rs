@@ -108,6 +108,7 @@ impl HashOrder {
     }
 
     /// Adds a handle that is not in the table.
+    #[inline]
     pub(super) fn insert(&mut self, hash: u32, handle: Handle) {
         // Up to a load of 13/16 a search reads about three slots, in one or two cache lines.
         if self.len() * 16 >= self.size() * 13 {

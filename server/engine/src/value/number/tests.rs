@@ -160,6 +160,17 @@ fn g17_prints_as_c_does() {
     }
 }
 
+/// Doubles of everyday size. Those with few bits are exact ties, and powers of ten change the layout.
+fn ordinary() -> impl Strategy<Value = f64> {
+    let binary = (any::<i64>(), 10..60u32, 0..70i32)
+        .prop_map(|(bits, dropped, shift)| (bits >> dropped) as f64 / 2f64.powi(shift));
+    let near_power = (-6..18i32, -2..=2i64).prop_map(|(exponent, steps)| {
+        let power: f64 = format!("1e{exponent}").parse().unwrap();
+        f64::from_bits(power.to_bits().wrapping_add_signed(steps))
+    });
+    prop_oneof![binary, near_power]
+}
+
 proptest! {
     #[test]
     fn what_is_printed_reads_back(bits: u64) {
@@ -171,15 +182,39 @@ proptest! {
 
     #[test]
     fn the_shortcut_agrees_with_the_general_layout(value in prop_oneof![any::<f64>(), -1e6..1e6, -0.1..0.1]) {
-        // The general layout by exponent and digits must agree with the shortcut for ryu's own
+        // The general layout by exponent and digits must agree with the shortcut for zmij's own
         // text.
-        let mut buffer = ryu::Buffer::new();
+        let mut buffer = zmij::Buffer::new();
         prop_assume!(value.is_finite() && value.trunc() != value);
         let shortest = buffer.format_finite(value.abs()).as_bytes();
         let mut digits = [0; 20];
         let (count, scale) = shortest_digits(shortest, &mut digits);
         let exponent = (count as i32 + scale - 1).unsigned_abs();
         prop_assert_eq!(is_plain(shortest), scale < 0 && (scale > -7 || exponent < 4));
+    }
+
+    #[test]
+    fn the_digits_are_those_of_earlier_releases(value in prop_oneof![any::<f64>(), ordinary()]) {
+        prop_assume!(value.is_finite() && value != 0.0);
+        let split = |text: &str| {
+            let mut digits = [0; 20];
+            let (count, scale) = shortest_digits(text.as_bytes(), &mut digits);
+            (digits[..count].to_vec(), scale)
+        };
+        let ours = split(zmij::Buffer::new().format_finite(value.abs()));
+        prop_assert_eq!(ours, split(ryu::Buffer::new().format_finite(value.abs())));
+    }
+
+    #[test]
+    fn the_shortcut_prints_17_digits_as_the_standard_library(value in ordinary()) {
+        prop_assert_eq!(format_g17(value), general_g17(value));
+    }
+
+    #[test]
+    fn the_shortcut_reads_as_the_standard_library(text in "-?[0-9]{0,9}\\.[0-9]{0,8}|[-.0-9e]{0,4}") {
+        if let Some(value) = short_decimal(text.as_bytes()) {
+            prop_assert_eq!(text.parse().map(f64::to_bits), Ok(value.to_bits()));
+        }
     }
 
     #[test]

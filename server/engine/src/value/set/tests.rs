@@ -109,3 +109,25 @@ proptest! {
         prop_assert_eq!(&scanned, &model);
     }
 }
+
+#[test]
+fn filling_gives_the_set_of_single_insertions() {
+    let mut seed = 7;
+    let mut below = |bound: u64| crate::random::next(&mut seed) % bound;
+    let limits = Limits::default();
+    for _ in 0..500 {
+        let (count, integers) = (below(200), below(3) * below(150));
+        let text = |nth: u64| match below(400) {
+            0 => "x".repeat(65),
+            choice if nth < integers || choice % 5 == 0 => below(100).to_string(),
+            _ => format!("m{}", below(100)),
+        };
+        let texts: Vec<String> = (0..count).map(text).collect();
+        let members = texts.iter().map(|text| Entry::Bytes(text.as_bytes()));
+        let mut inserted = Set::default();
+        texts.iter().for_each(|text| _ = inserted.insert(text.as_bytes(), &limits));
+        let filled = Set::default().filled(members, &limits);
+        assert_eq!(filled.encoding(), inserted.encoding());
+        assert!(filled.iter().eq(inserted.iter()));
+    }
+}

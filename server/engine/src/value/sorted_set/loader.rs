@@ -4,7 +4,7 @@ use super::bound::SCORE_LEN;
 use super::table::Table;
 use crate::time::UnixMillis;
 use crate::value::deadlines::Deadlines;
-use crate::value::members::Members;
+use crate::value::members::{Handle, Members};
 
 /// Marks a member whose score has not arrived. No real score is NaN.
 const NO_SCORE: [u8; SCORE_LEN] = f64::NAN.to_le_bytes();
@@ -14,7 +14,7 @@ const NO_SCORE: [u8; SCORE_LEN] = f64::NAN.to_le_bytes();
 pub(crate) struct Loader {
     members: Members<SCORE_LEN>,
     deadlines: Deadlines,
-    scored: usize,
+    scored: Vec<(f64, Handle)>,
 }
 
 impl Loader {
@@ -30,13 +30,13 @@ impl Loader {
             return false;
         }
         self.members.set_owned(handle, score.to_le_bytes());
-        self.scored += 1;
+        self.scored.push((score, handle));
         true
     }
 
     /// `None` if a member has no score, or none expires.
     pub(super) fn finish(self) -> Option<(Table, Deadlines)> {
-        (self.scored == self.members.len() && self.deadlines.len() > 0)
-            .then(|| (Table::from_members(self.members), self.deadlines))
+        (self.scored.len() == self.members.len() && self.deadlines.len() > 0)
+            .then(|| (Table::from_members(self.members, self.scored), self.deadlines))
     }
 }

@@ -21,9 +21,10 @@ pub(super) struct PackedScore {
 }
 
 impl PackedScore {
+    #[inline]
     pub(super) fn new(score: f64) -> Self {
         let (mut bytes, mut len, mut whole) = ([DOUBLE; 9], 9, None);
-        if score.abs() <= WHOLE_MAX && score.trunc() == score {
+        if score.abs() <= WHOLE_MAX && score as i64 as f64 == score {
             whole = Some(score as i64);
         } else if f64::from(score as f32) == score {
             bytes[0] = SINGLE;
@@ -35,6 +36,7 @@ impl PackedScore {
         Self { bytes, len, whole }
     }
 
+    #[inline]
     pub(super) fn packed(&self) -> Packed<'_> {
         match self.whole {
             Some(number) => Packed::integer(number),
@@ -53,6 +55,15 @@ pub(super) fn score_of(entry: Entry<'_>) -> f64 {
         }
         Entry::Bytes(_) => unreachable!("Invariant: every second entry of a sorted set is a score"),
     }
+}
+
+/// The listpack of sorted elements; `None` if they might not fit its format.
+pub(super) fn of_sorted(elements: &[(Entry<'_>, f64)]) -> Option<Listpack> {
+    let scores: Vec<_> = elements.iter().map(|(_, score)| PackedScore::new(*score)).collect();
+    Listpack::of((0..2 * elements.len()).map(|index| match index % 2 {
+        0 => Packed::from(elements[index / 2].0),
+        _ => scores[index / 2].packed(),
+    }))
 }
 
 /// The index of the member's entry, and its score.
@@ -91,8 +102,13 @@ pub(super) fn insert(pack: &mut Listpack, member: &[u8], score: f64) {
         *pack = Listpack::pair(&first, &second);
         return;
     }
-    let index = 2 * rank(pack, Bound::Element(score, member));
     pack.reserve(first.packed_len() + second.packed_len());
+    // Scores are often times, and so ascend.
+    if pack.last().is_some_and(|last| score_of(last) < score) {
+        pack.push_back_packed(&first);
+        return pack.push_back_packed(&second);
+    }
+    let index = 2 * rank(pack, Bound::Element(score, member));
     pack.insert_packed(index, &first);
     pack.insert_packed(index + 1, &second);
 }

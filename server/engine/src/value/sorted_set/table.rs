@@ -25,13 +25,12 @@ impl Table {
         Self { members: Members::with_capacity(count), tree: Tree::default() }
     }
 
-    /// Builds a set from members in any order, which it sorts once.
-    pub(super) fn from_members(members: Members<SCORE_LEN>) -> Self {
-        let mut elements = Vec::with_capacity(members.len());
-        members.scan(0, usize::MAX, |handle| {
-            elements.push((f64::from_le_bytes(members.owned(handle)), handle));
-        });
-        elements.sort_unstable_by(|(one, a), (other, b)| {
+    /// Builds a set from members, and the score and handle of each in any order.
+    pub(super) fn from_members(
+        members: Members<SCORE_LEN>,
+        mut elements: Vec<(f64, Handle)>,
+    ) -> Self {
+        elements.sort_by(|(one, a), (other, b)| {
             one.partial_cmp(other)
                 .unwrap_or(std::cmp::Ordering::Equal)
                 .then_with(|| members.member(*a).cmp(members.member(*b)))
@@ -45,10 +44,12 @@ impl Table {
         self.tree.len()
     }
 
+    #[inline]
     fn score_of(&self, handle: Handle) -> f64 {
         f64::from_le_bytes(self.members.owned(handle))
     }
 
+    #[inline]
     pub(super) fn score(&self, member: &[u8]) -> Option<f64> {
         self.members.find(member).map(|handle| self.score_of(handle))
     }
@@ -88,8 +89,7 @@ impl Table {
 
     pub(super) fn remove_range(&mut self, start: usize, count: usize) {
         for _ in 0..count {
-            let (score, handle) = self.tree.at(start);
-            self.remove_handle(score, handle);
+            self.members.remove(self.tree.remove_at(start));
         }
     }
 

@@ -39,18 +39,32 @@ struct Path {
     leaf: u32,
 }
 
+/// Number of the sorted scores for which `is_before` holds.
+#[inline(always)]
+fn count_scores(scores: &[f64], is_before: impl Fn(f64) -> bool) -> usize {
+    /// The scores of one cache line.
+    const LINE: usize = 8;
+    // Unlike the steps of a bisection, these reads do not wait for each other.
+    let lines = scores.as_chunks::<LINE>().0.iter().filter(|line| is_before(line[LINE - 1]));
+    let from = LINE * lines.count();
+    from + scores[from..].iter().take(LINE - 1).filter(|score| is_before(**score)).count()
+}
+
 /// Number of the sorted elements before `bound`.
 #[inline]
 fn count_before(scores: &[f64], handles: &[Handle], bound: Bound<'_>, names: &Names) -> usize {
-    // Counting all scores is faster than a bisection: it has no branches to mispredict.
-    let below = |limit: f64| scores.iter().filter(|score| **score < limit).count();
-    let up_to = |limit: f64| scores.iter().filter(|score| **score <= limit).count();
+    let below = |limit: f64| count_scores(scores, |score| score < limit);
+    let up_to = |limit: f64| count_scores(scores, |score| score <= limit);
     match bound {
         Bound::Below(limit) => below(limit),
         Bound::UpTo(limit) => up_to(limit),
         Bound::Element(score, member) => {
-            let (from, to) = (below(score), up_to(score));
-            from + handles[from..to].partition_point(|handle| names.member(*handle) < member)
+            let from = below(score);
+            if scores.get(from) != Some(&score) {
+                return from;
+            }
+            let equal = &handles[from..up_to(score)];
+            from + equal.partition_point(|handle| names.member(*handle) < member)
         }
         Bound::LexBelow(limit) => handles.partition_point(|handle| names.member(*handle) < limit),
         Bound::LexUpTo(limit) => handles.partition_point(|handle| names.member(*handle) <= limit),
@@ -78,10 +92,7 @@ impl Tree {
         tree.len = elements.len();
         let mut level: Vec<u32> = Vec::new();
         for chunk in elements.chunks(FILL) {
-            let mut leaf = Leaf::default();
-            for (score, handle) in chunk {
-                leaf.insert(leaf.len(), *score, *handle);
-            }
+            let mut leaf = Leaf::of(chunk);
             leaf.prev = level.last().copied().unwrap_or(NONE);
             let added = tree.leaves.add(leaf);
             if let Some(before) = level.last() {
@@ -106,11 +117,13 @@ impl Tree {
         tree
     }
 
+    #[inline]
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
     /// The number of elements of a node, and its first element.
+    #[inline]
     fn summary(&self, node: u32, height: usize) -> (u32, (f64, Handle)) {
         if height == 0 {
             let leaf = self.leaves.get(node);
@@ -136,11 +149,16 @@ impl Tree {
     }
 
     /// The leaf that contains the element at this rank, and its place there. The rank must be less
-    /// than the length.
-    fn seek(&self, mut rank: usize) -> (u32, usize) {
+    /// than the length. `pass` gets each inner node on the way, with its level and the child taken.
+    #[inline]
+    fn seek_through(
+        &self,
+        mut rank: usize,
+        mut pass: impl FnMut(usize, (u32, usize)),
+    ) -> (u32, usize) {
         debug_assert!(rank < self.len);
         let mut node = self.root;
-        for _ in 0..self.height {
+        for level in 0..self.height {
             let inner = self.inners.get(node);
             let mut child = 0;
             for count in inner.counts() {
@@ -150,9 +168,14 @@ impl Tree {
                 rank -= *count as usize;
                 child += 1;
             }
+            pass(level, (node, child));
             node = inner.children()[child];
         }
         (node, rank)
+    }
+
+    fn seek(&self, rank: usize) -> (u32, usize) {
+        self.seek_through(rank, |_, _| {})
     }
 
     /// The element at this rank, which must be less than the length.
@@ -161,41 +184,26 @@ impl Tree {
         self.leaves.get(leaf).at(place)
     }
 
+    /// The leaves from this one on, where `next` gives the one after each.
+    fn leaves_from(&self, first: u32, next: impl Fn(&Leaf) -> u32) -> impl Iterator<Item = &Leaf> {
+        let leaf = |number: u32| (number != NONE).then(|| self.leaves.get(number));
+        std::iter::successors(leaf(first), move |before| leaf(next(before)))
+    }
+
     /// The elements from `rank` upward.
     pub(super) fn ascend(&self, rank: usize) -> impl Iterator<Item = (f64, Handle)> {
-        let (mut node, mut place) = if rank < self.len { self.seek(rank) } else { (NONE, 0) };
-        std::iter::from_fn(move || {
-            if node == NONE {
-                return None;
-            }
-            let leaf = self.leaves.get(node);
-            let element = leaf.at(place);
-            place += 1;
-            if place == leaf.len() {
-                (node, place) = (leaf.next, 0);
-            }
-            Some(element)
+        let (first, mut place) = if rank < self.len { self.seek(rank) } else { (NONE, 0) };
+        self.leaves_from(first, |leaf| leaf.next).flat_map(move |leaf| {
+            (std::mem::take(&mut place)..leaf.len()).map(|place| leaf.at(place))
         })
     }
 
     /// The elements from `rank` downward.
     pub(super) fn descend(&self, rank: usize) -> impl Iterator<Item = (f64, Handle)> {
-        let (mut node, mut place) = if rank < self.len { self.seek(rank) } else { (NONE, 0) };
-        std::iter::from_fn(move || {
-            if node == NONE {
-                return None;
-            }
-            let leaf = self.leaves.get(node);
-            let element = leaf.at(place);
-            if place == 0 {
-                node = leaf.prev;
-                if node != NONE {
-                    place = self.leaves.get(node).len() - 1;
-                }
-            } else {
-                place -= 1;
-            }
-            Some(element)
+        let (first, place) = if rank < self.len { self.seek(rank) } else { (NONE, 0) };
+        let mut end = Some(place + 1);
+        self.leaves_from(first, |leaf| leaf.prev).flat_map(move |leaf| {
+            (0..end.take().unwrap_or(leaf.len())).rev().map(|place| leaf.at(place))
         })
     }
 
@@ -297,12 +305,25 @@ impl Tree {
     /// Removes an element that is in the tree. Its member must still be in `names`.
     pub(super) fn remove(&mut self, score: f64, handle: Handle, names: &Names) {
         let path = self.path_to(score, handle, names);
-        let leaf = self.leaves.get_mut(path.leaf);
+        let leaf = self.leaves.get(path.leaf);
         let Some(place) = leaf.handles().iter().position(|other| *other == handle) else {
             debug_assert!(false, "Invariant: every member is in the tree");
             return;
         };
-        leaf.remove(place);
+        self.remove_in_leaf(&path, place);
+    }
+
+    /// Removes the element at this rank, which must be less than the length.
+    pub(super) fn remove_at(&mut self, rank: usize) -> Handle {
+        let mut steps = [(NONE, 0); HEIGHT_MAX];
+        let (leaf, place) = self.seek_through(rank, |level, step| steps[level] = step);
+        let (_, handle) = self.leaves.get(leaf).at(place);
+        self.remove_in_leaf(&Path { steps, leaf }, place);
+        handle
+    }
+
+    fn remove_in_leaf(&mut self, path: &Path, place: usize) {
+        self.leaves.get_mut(path.leaf).remove(place);
         self.len -= 1;
         let mut below = path.leaf;
         for (level, &(number, child)) in path.steps[..self.height].iter().enumerate().rev() {

@@ -70,6 +70,7 @@ pub struct Fields<'a> {
 impl<'a> Iterator for Fields<'a> {
     type Item = (Entry<'a>, Entry<'a>);
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
         let name = match &mut self.names {
@@ -147,6 +148,7 @@ impl Block {
         self.bytes = CowBlock::new(self.bytes.to_vec());
     }
 
+    #[inline]
     fn names(&self) -> (usize, &[u8]) {
         let mut rest = &self.bytes[..self.names_len];
         let count = element::take(&mut rest).and_then(Entry::integer);
@@ -256,16 +258,18 @@ impl Block {
     }
 
     /// The entry that begins at offset `at`, and the offset at which it ends.
+    #[inline]
     fn item_at(&self, first: StreamId, at: usize) -> Option<(Item<'_>, usize)> {
         let mut rest = self.bytes.get(at..)?;
-        let mut number = || element::take(&mut rest)?.integer();
-        let flags = number()? as u8;
-        let id = StreamId::at_distance(first, (number()?, number()?));
+        let flags = element::take(&mut rest)?.integer()? as u8;
+        let ms = element::take(&mut rest)?.integer()?;
+        let seq = element::take(&mut rest)?.integer()?;
+        let id = StreamId::at_distance(first, (ms, seq));
         let (count, names, texts) = if flags & SAME_NAMES != 0 {
             let (count, names) = self.names();
             (count, Some(names), count)
         } else {
-            let count = usize::try_from(number()?).ok()?;
+            let count = usize::try_from(element::take(&mut rest)?.integer()?).ok()?;
             (count, None, count.checked_mul(2)?)
         };
         let values = rest;
@@ -411,6 +415,7 @@ pub struct Items<'a> {
 impl<'a> Iterator for Items<'a> {
     type Item = Item<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Item<'a>> {
         if self.from >= self.to {
             return None;
@@ -422,6 +427,7 @@ impl<'a> Iterator for Items<'a> {
 }
 
 impl DoubleEndedIterator for Items<'_> {
+    #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
         if self.from >= self.to {
             return None;

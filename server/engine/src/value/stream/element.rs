@@ -2,10 +2,11 @@
 //! backwards]`. Streams store their entries in this layout, and RDB files their small collections.
 
 use crate::value::integer_text;
-use crate::value::listpack::Entry;
+use crate::value::listpack::{Entry, signed};
 
 /// Number of bytes that store the length `len` after an element. The bounds are Redis's, with their
 /// off-by-one errors.
+#[inline]
 #[must_use]
 pub fn back_len(len: usize) -> usize {
     match len {
@@ -18,7 +19,20 @@ pub fn back_len(len: usize) -> usize {
 }
 
 /// Appends an element.
+#[inline]
 pub fn push(out: &mut Vec<u8>, entry: Entry<'_>) {
+    match entry {
+        Entry::Integer(small @ 0..=127) => out.extend_from_slice(&[small as u8, 1]),
+        Entry::Bytes(short) if short.len() <= 63 => {
+            out.push(0x80 | short.len() as u8);
+            out.extend_from_slice(short);
+            out.push(1 + short.len() as u8);
+        }
+        _ => push_other(out, entry),
+    }
+}
+
+fn push_other(out: &mut Vec<u8>, entry: Entry<'_>) {
     let begin = out.len();
     match entry {
         Entry::Integer(number) => write_integer(out, number),
@@ -39,28 +53,26 @@ pub fn push_text(out: &mut Vec<u8>, text: &[u8]) {
 
 fn write_integer(out: &mut Vec<u8>, number: i64) {
     match number {
-        0..=127 => out.push(number as u8),
         -4096..=4095 => {
             let bits = (number & 0x1fff) as u16;
             out.extend((0xc000 | bits).to_be_bytes());
         }
-        _ => {
-            let (mark, len) = match number {
-                -32_768..=32_767 => (0xf1, 2),
-                -8_388_608..=8_388_607 => (0xf2, 3),
-                -2_147_483_648..=2_147_483_647 => (0xf3, 4),
-                _ => (0xf4, 8),
-            };
-            out.push(mark);
-            out.extend_from_slice(&number.to_le_bytes()[..len]);
-        }
+        -32_768..=32_767 => write_wide::<2>(out, 0xf1, number),
+        -8_388_608..=8_388_607 => write_wide::<3>(out, 0xf2, number),
+        -2_147_483_648..=2_147_483_647 => write_wide::<4>(out, 0xf3, number),
+        _ => write_wide::<8>(out, 0xf4, number),
     }
+}
+
+#[inline]
+fn write_wide<const LEN: usize>(out: &mut Vec<u8>, mark: u8, number: i64) {
+    out.push(mark);
+    out.extend_from_slice(&number.to_le_bytes()[..LEN]);
 }
 
 fn write_bytes(out: &mut Vec<u8>, text: &[u8]) {
     match text.len() {
-        len @ 0..=63 => out.push(0x80 | len as u8),
-        len @ 64..=4095 => out.extend((0xe000 | len as u16).to_be_bytes()),
+        len @ ..=4095 => out.extend((0xe000 | len as u16).to_be_bytes()),
         len => {
             out.push(0xf0);
             out.extend((len as u32).to_le_bytes());
@@ -70,6 +82,7 @@ fn write_bytes(out: &mut Vec<u8>, text: &[u8]) {
 }
 
 /// The element at the beginning of `rest`, and its length without the trailing length.
+#[inline]
 #[must_use]
 pub fn decode(rest: &[u8]) -> Option<(Entry<'_>, usize)> {
     let first = *rest.first()?;
@@ -95,27 +108,29 @@ pub fn decode(rest: &[u8]) -> Option<(Entry<'_>, usize)> {
     }
 }
 
-/// The number of these little-endian bytes in two's complement.
-#[must_use]
-pub fn signed(bytes: &[u8]) -> i64 {
-    let negative = bytes.last().is_some_and(|byte| byte & 0x80 != 0);
-    let mut number = [if negative { 0xff } else { 0 }; 8];
-    number[..bytes.len()].copy_from_slice(bytes);
-    i64::from_le_bytes(number)
-}
-
 /// Removes the first element from `rest`, which must consist of whole elements.
-#[inline]
+#[inline(always)]
 #[must_use]
 pub fn take<'a>(rest: &mut &'a [u8]) -> Option<Entry<'a>> {
-    let (entry, len) = decode(rest)?;
-    *rest = rest.get(len + back_len(len)..)?;
+    let (entry, len) = match **rest {
+        [small @ ..=0x7f, ..] => (Entry::Integer(small.into()), 2),
+        [head @ 0x80..=0xbf, ..] => {
+            let len = usize::from(head & 0x3f);
+            (Entry::Bytes(rest.get(1..1 + len)?), len + 2)
+        }
+        _ => decode(rest).map(|(entry, len)| (entry, len + back_len(len)))?,
+    };
+    *rest = rest.get(len..)?;
     Some(entry)
 }
 
 /// Length of the last element of `bytes`, including its trailing length.
+#[inline]
 #[must_use]
 pub fn last_len(bytes: &[u8]) -> Option<usize> {
+    if let Some(&short @ ..0x80) = bytes.last() {
+        return Some(usize::from(short) + 1).filter(|whole| *whole <= bytes.len());
+    }
     let mut len = 0;
     for (group, byte) in bytes.iter().rev().take(5).enumerate() {
         len |= usize::from(byte & 0x7f) << (7 * group);

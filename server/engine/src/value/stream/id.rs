@@ -2,6 +2,8 @@
 
 use smallvec::SmallVec;
 
+use crate::value::copy;
+
 /// Longest text that is parsed as an id, as in Redis.
 const TEXT_LEN_MAX: usize = 127;
 
@@ -62,12 +64,15 @@ impl StreamId {
 
     /// The id as text. It is faster than [`std::fmt::Display`], and replies contain one for each
     /// entry.
+    #[inline]
     #[must_use]
     pub fn text(self) -> SmallVec<u8, 48> {
-        let room = &mut itoa::Buffer::new();
-        let mut text = SmallVec::from(room.format(self.ms).as_bytes());
-        text.push(b'-');
-        text.extend_from_slice_copy(room.format(self.seq).as_bytes());
+        let (mut ms_room, mut seq_room) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let (ms, seq) = (ms_room.format(self.ms).as_bytes(), seq_room.format(self.seq).as_bytes());
+        let mut text = SmallVec::<u8, 48>::inline([b'-'; 48]);
+        copy(&mut text[..ms.len()], ms);
+        copy(&mut text[ms.len() + 1..][..seq.len()], seq);
+        text.truncate(ms.len() + 1 + seq.len());
         text
     }
 
@@ -90,6 +95,7 @@ impl StreamId {
     }
 
     /// The id with these differences from `first`.
+    #[inline]
     pub(super) fn at_distance(first: Self, (ms, seq): (i64, i64)) -> Self {
         Self { ms: first.ms.wrapping_add(ms as u64), seq: first.seq.wrapping_add(seq as u64) }
     }

@@ -92,6 +92,14 @@ impl Default for Leaf {
 }
 
 impl Leaf {
+    pub(super) fn of(elements: &[(f64, Handle)]) -> Self {
+        let mut leaf = Self { len: elements.len() as u16, ..Self::default() };
+        for (place, element) in elements.iter().enumerate() {
+            (leaf.scores[place], leaf.handles[place]) = *element;
+        }
+        leaf
+    }
+
     #[inline]
     pub(super) fn len(&self) -> usize {
         usize::from(self.len)
@@ -194,14 +202,17 @@ impl Inner {
         &self.counts[..self.len()]
     }
 
+    #[inline]
     pub(super) fn total(&self) -> u32 {
         self.counts().iter().sum()
     }
 
+    #[inline]
     pub(super) fn first(&self) -> (f64, Handle) {
         (self.scores[0], self.handles[0])
     }
 
+    #[inline]
     pub(super) fn set(&mut self, place: usize, count: u32, first: (f64, Handle)) {
         self.counts[place] = count;
         (self.scores[place], self.handles[place]) = first;
