@@ -121,7 +121,7 @@ fn check(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let token = token_of(args[2])?;
     view.note_token_check();
     let (lock, expires_at) = find(view, args[1])?.ok_or(FENCED)?;
-    if lock.holders(expires_at, view.now()).any(|holder| holder.token == token) {
+    if lock.has_token(token, expires_at, view.now()) {
         return Ok(Reply::Ok);
     }
     Err(FENCED)

@@ -98,7 +98,7 @@ fn tied(
     for (db, key) in keys {
         view.select(db);
         let belongs = view.peek(&key).is_some_and(|record| match super::lock_in(record) {
-            Ok((lock, ends_at)) => lock.holders(ends_at, now).any(|one| one.lease == Some(id)),
+            Ok((lock, _)) => lock.has_lease(id, now),
             Err(_) => record.expires_at() == Some(expires_at),
         });
         if belongs {
@@ -152,11 +152,8 @@ fn revoke(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
             effects.event(EventClass::GENERIC, "del", db, &key);
             continue;
         };
-        let holders = lock.into_iter().flat_map(|(lock, ends_at)| lock.holders(ends_at, now));
-        let held: Vec<_> = holders
-            .filter(|one| one.lease == Some(id))
-            .map(|one| (one.owner.to_vec(), one.token))
-            .collect();
+        let holders = lock.into_iter().flat_map(|(lock, _)| lock.tied(id, now));
+        let held: Vec<_> = holders.map(|one| (one.owner.to_vec(), one.token)).collect();
         super::change(view, &key, effects, |full| full.revoke(id));
         locks::count(&view.locks().counts.released, held.len());
         for (owner, token) in &held {
