@@ -61,6 +61,12 @@ fn check_password(
              'requirepass' in {other}. Remove that user's line, or replace its 'nopass' by \
              '>PASSWORD'. For a server without a password, remove 'requirepass'"
         ),
+        // To remove it from a running server would let everybody in.
+        false if requirepass.is_none() => format!(
+            "'user default' in {place} lacks the password of 'requirepass', so the next start would \
+             fail. Run CONFIG SET requirepass with a password of that line first, and give the \
+             configuration file the same"
+        ),
         false => format!(
             "'user default' in {place} lacks the password of 'requirepass' in {other}, which would \
              have no effect. Remove one of the two, or give both the same password"

@@ -143,8 +143,8 @@ fn rewrite_file(call: &mut Call<'_>) -> Answer {
             .map_err(|error| CommandError::new(format!("ERR Rewriting config file: {error}")))?;
         rewrite(&node.config, &users)
     });
-    if rewritten.is_ok() && node.settings.aclfile().is_empty() {
-        shared::note_users_saved(node);
+    if rewritten.is_ok() {
+        shared::note_rewritten(node);
     }
     // With Raft the files stay until the log has their content.
     if rewritten.is_ok() && !node.settings.raft() {

@@ -104,8 +104,11 @@ async fn catch_up(node: &Arc<Node>) -> Result<(), String> {
         match &returning {
             Some(member) if member.learn_users().await => accept_files(node)?,
             Some(_) => {
-                // Its own log may lack a change, so the files are checked again later.
-                users::check_edits(node)?;
+                // Its own log may lack a change that its files have, so the check waits for a majority, unless
+                // everybody could log in until then.
+                if !node.acl.asks_password() {
+                    users::check_edits(node)?;
+                }
                 task::spawn(review_start(Arc::clone(node)));
             }
             None if node.settings.raft() => edits::begin(&node.settings.dir(), node.acl.at_start()),

@@ -125,6 +125,15 @@ fn an_aclfile_may_have_tabs_and_leaves_default_to_requirepass() {
     std::fs::write(server.dir().join("users.acl"), "user default on >other +@all\n").unwrap();
     let log = server.start_again(&args).unwrap_err();
     assert!(log.contains("'user default' in line 1 of users.acl lacks the password"), "{log}");
+
+    std::fs::write(server.dir().join("users.acl"), "").unwrap();
+    server.start_again(&args).unwrap();
+    std::fs::write(server.dir().join("users.acl"), "user default on >other +@all\n").unwrap();
+    let mut client = server.client();
+    assert!(client.line("AUTH secret").is_ok());
+    let refusal = client.line("ACL LOAD");
+    assert!(format!("{refusal:?}").contains("Run CONFIG SET requirepass"), "{refusal:?}");
+    holdfast_tests::feeds::run(&mut client, "CONFIG SET requirepass other;ACL LOAD");
 }
 
 #[test]

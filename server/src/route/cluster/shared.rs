@@ -201,6 +201,24 @@ pub fn note_users_saved(node: &Node) {
     }
 }
 
+/// Notes what a CONFIG REWRITE leaves for the next start.
+pub fn note_rewritten(node: &Node) {
+    if !node.settings.raft() {
+        return;
+    }
+    let default = if node.settings.aclfile().is_empty() {
+        note_users_saved(node);
+        // A `requirepass` on the command line stays as it was, and overrides the file.
+        node.acl.at_start().iter().find(|user| user.is_default()).map(Arc::clone)
+    } else {
+        // The file loses `requirepass` if this member knows only its hash.
+        Some(Arc::new(node.acl.configured_default()))
+    };
+    if let Some(user) = default {
+        run_long(|| edits::note_change(&node.settings.dir(), user.name(), Some(&user)));
+    }
+}
+
 /// Disconnects clients of a user that are subscribed to channels which it may no longer use.
 pub fn end_listeners(node: &Node, user: &User) {
     if user.is_unrestricted() {

@@ -6,6 +6,7 @@ use std::fs;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place, SECRET};
 use holdfast_tests::feeds::run;
+use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 
 use super::upgrade::previous_release;
@@ -113,6 +114,47 @@ fn a_new_requirepass_that_the_log_overrides_stops_the_start_until_the_command_ha
     restart(&mut cluster.nodes[0], &["--requirepass", "second"], ("default", "third"));
     for args in [&["--requirepass", "fourth"][..], &[]] {
         assert_refuses(&mut cluster.nodes[0], args, "default", "CONFIG SET requirepass");
+    }
+}
+
+#[test]
+fn a_member_that_has_missed_a_rotation_starts_first_with_the_new_password() {
+    let mut cluster = Cluster::new(3, &[]);
+    run(&mut cluster.client(), "CONFIG SET requirepass old");
+    assert_eq!(cluster.nodes[0].stop(), Some(0));
+    let mut operator = log_in(&cluster.nodes[1], "default", "old");
+    wait_until("it is rotated", || operator.succeeds("CONFIG SET requirepass new"));
+    for node in &mut cluster.nodes[1..] {
+        node.kill();
+    }
+    cluster.nodes.iter_mut().for_each(|node| node.set_args(&["--requirepass", "new"]));
+    cluster.nodes[0].start();
+    wait_until("it has its own users", || admits(&cluster.nodes[0], "default", "old"));
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    wait_until("it has the cluster's", || admits(&cluster.nodes[0], "default", "new"));
+    let mut client = log_in(&cluster.nodes[0], "default", "new");
+    wait_until("it serves", || client.succeeds("SET k v"));
+}
+
+#[test]
+fn config_rewrite_after_a_rotation_is_no_edit() {
+    for (lines, more, rotation) in [
+        ("requirepass old\naclfile users.acl\n", &[][..], "ACL SETUSER default >new <old"),
+        ("", &["--requirepass", "old"], "CONFIG SET requirepass new"),
+    ] {
+        let mut server = Server::start(Kind::Ours, &[]);
+        let path = server.dir().join("member.conf");
+        fs::write(&path, format!("raft yes\n{lines}")).unwrap();
+        fs::write(server.dir().join("users.acl"), "").unwrap();
+        let port = free_port().to_string();
+        let args = [&[path.to_str().unwrap(), "--raft-port", &port], more].concat();
+        server.start_again(&args).unwrap();
+        let mut client = server.client();
+        run(&mut client, "AUTH old;RAFT.CLUSTER INIT;SET k v");
+        run(&mut client, &format!("{rotation};CONFIG REWRITE"));
+        server.start_again(&args).unwrap();
+        let mut client = server.client();
+        wait_until("it serves", || client.succeeds("AUTH new") && client.succeeds("GET k"));
     }
 }
 
