@@ -5,6 +5,15 @@ import json
 from .load import Data, Load, family
 
 RELEASE = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0"
+# A token bucket, as rate limiters have it.
+LIMIT = """
+local rate, capacity, now = tonumber(ARGV[1]), tonumber(ARGV[2]), tonumber(ARGV[3])
+local state = redis.call('HMGET', KEYS[1], 'tokens', 'at')
+local tokens = math.min(capacity, (tonumber(state[1]) or capacity) + math.max(0, now - (tonumber(state[2]) or now)) * rate)
+local allowed = tokens >= 1
+redis.call('HSET', KEYS[1], 'tokens', allowed and tokens - 1 or tokens, 'at', now)
+redis.call('EXPIRE', KEYS[1], math.ceil(capacity / rate * 2))
+return {allowed and 1 or 0, math.floor(tokens)}"""
 # Each gets a job as JSON, and the number of its items.
 SCRIPTS = {
     "cjson.decode": "return #cjson.decode(ARGV[1]).items",
@@ -37,6 +46,10 @@ def library(functions: int) -> Data:
 
 SHORT = Data("", "SET k:$N other; SHA = SCRIPT LOAD $RELEASE; GET = SCRIPT LOAD $READ", 512,
              {"RELEASE": RELEASE, "READ": "return redis.call('GET', KEYS[1])"})
+COUNTING = Data("", "FUNCTION LOAD $CODE", values={"CODE": """#!lua name=library
+local calls, last = 0, {}
+for n = 1, 500 do redis.register_function('f' .. n, function() return n end) end
+redis.register_function('count', function(keys) calls, last.key = calls + 1, keys[1] return 1 end)"""})
 
 LUA_LOADS = [
     *family([SHORT], """
@@ -47,6 +60,8 @@ LUA_LOADS = [
         EVALSHA_RO $GET 1 k:$N
         SCRIPT LOAD: SCRIPT LOAD $RELEASE
         SCRIPT EXISTS: SCRIPT EXISTS $SHA"""),
+    Load("EVALSHA of a limiter", "EVALSHA $SHA 1 bucket:$N 0.5 100.5 1700000000.25", Data("", "SHA = SCRIPT LOAD $LIMIT", 512, {"LIMIT": LIMIT})),
+    Load("FCALL that changes its library", "FCALL count 1 k", COUNTING),
     *(Load(f"Lua {name} {size}", "EVALSHA $SHA 1 k $JOB $ITEMS", with_job(size, script, items))
       for name, script in SCRIPTS.items() for size, items in (("small", 3), ("large", 1000))),
     *family([library(1), library(45), library(500)], """

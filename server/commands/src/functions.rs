@@ -382,7 +382,7 @@ const FUNCTION: &[Command] = &[
         .differs("reports the longest-running function, because several can run at once"),
 ];
 
-const STATELESS: &str = "the library's code runs again before each call, so its variables do not keep values between calls";
+const STATELESS: &str = "a call's changes to the library's variables are undone, so they do not keep values between calls";
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[

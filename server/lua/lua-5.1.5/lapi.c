@@ -20,6 +20,7 @@
 #include "ldo.h"
 #include "lfunc.h"
 #include "lgc.h"
+#include "lkeep.h"
 #include "lmem.h"
 #include "lobject.h"
 #include "lstate.h"
@@ -46,7 +47,7 @@ const char lua_ident[] =
 
 
 
-static TValue *index2adr (lua_State *L, int idx) {
+static inline TValue *index2adr (lua_State *L, int idx) {
   if (idx > 0) {
     TValue *o = L->base + (idx - 1);
     api_check(L, idx <= L->ci->top - L->base);
@@ -222,6 +223,7 @@ LUA_API void lua_replace (lua_State *L, int idx) {
     luaC_barrier(L, func, L->top - 1);
   }
   else {
+    if (idx < LUA_GLOBALSINDEX) luaP_touch(L, curr_func(L));  /* Holdfast */
     setobj(L, o, L->top - 1);
     if (idx < LUA_GLOBALSINDEX)  /* function upvalue? */
       luaC_barrier(L, curr_func(L), L->top - 1);
@@ -722,6 +724,7 @@ LUA_API int lua_setmetatable (lua_State *L, int objindex) {
   }
   switch (ttype(obj)) {
     case LUA_TTABLE: {
+      luaP_touch(L, hvalue(obj));  /* Holdfast */
       hvalue(obj)->metatable = mt;
       if (mt)
         luaC_objbarriert(L, hvalue(obj), mt);
@@ -863,24 +866,10 @@ static void f_Ccall (lua_State *L, void *ud) {
 LUA_API int lua_cpcall (lua_State *L, lua_CFunction func, void *ud) {
   struct CCallS c;
   int status;
-  global_State *g = G(L);
-  lua_Interrupt interrupt = g->interrupt;
-  size_t allowance = g->allowance;
-  /* Holdfast: mlua keeps its references on an idle thread, and grows that stack by this call.
-     When it does so depends on earlier scripts, so the running one is not charged. */
-  int idle = (L != g->mainthread && L->ci == L->base_ci);
   lua_lock(L);
   c.func = func;
   c.ud = ud;
-  if (idle) {
-    g->interrupt = NULL;
-    g->allowance = 0;
-  }
   status = luaD_pcall(L, f_Ccall, &c, savestack(L, L->top), 0);
-  if (idle) {
-    g->interrupt = interrupt;
-    g->allowance = allowance;
-  }
   lua_unlock(L);
   return status;
 }

@@ -434,8 +434,15 @@ LUALIB_API char *luaL_prepbuffer (luaL_Buffer *B) {
 
 
 LUALIB_API void luaL_addlstring (luaL_Buffer *B, const char *s, size_t l) {
-  while (l--)
-    luaL_addchar(B, *s++);
+  while (l > 0) {  /* Holdfast: was byte by byte */
+    size_t n;
+    if (bufffree(B) == 0) luaL_prepbuffer(B);
+    n = (l < bufffree(B)) ? l : bufffree(B);
+    memcpy(B->p, s, n);
+    B->p += n;
+    s += n;
+    l -= n;
+  }
 }
 
 

@@ -15,6 +15,7 @@
 #include "ldo.h"
 #include "lfunc.h"
 #include "lgc.h"
+#include "lkeep.h"
 #include "lmem.h"
 #include "lobject.h"
 #include "lstate.h"
@@ -56,7 +57,14 @@
 		reallymarkobject(g, obj2gco(t)); }
 
 
-#define setthreshold(g)  (g->GCthreshold = (g->estimate/100) * g->gcpause)
+/* Holdfast: each cycle marks the whole sandbox, so in a small heap it waits for this much garbage */
+#define GCMINPAUSE	((lu_mem)192 << 10)
+
+static void setthreshold (global_State *g) {
+  lu_mem least = g->estimate + (GCMINPAUSE < g->heaplimit/16 ? GCMINPAUSE : g->heaplimit/16);
+  g->GCthreshold = (g->estimate/100) * g->gcpause;
+  if (g->GCthreshold < least) g->GCthreshold = least;
+}
 
 
 static void removeentry (Node *n) {
@@ -529,6 +537,16 @@ static void remarkupvals (global_State *g) {
 }
 
 
+/* Holdfast: what lua_undochanges needs */
+static void markchanges (global_State *g) {
+  int i;
+  for (i=0; i<g->nchanges; i++) {
+    markobject(g, g->changes[i].object);
+    markvalue(g, &g->changes[i].old);
+  }
+}
+
+
 static void atomic (lua_State *L) {
   global_State *g = G(L);
   size_t udsize;  /* total size of userdata to be finalized */
@@ -542,6 +560,7 @@ static void atomic (lua_State *L) {
   lua_assert(!iswhite(obj2gco(g->mainthread)));
   markobject(g, L);  /* mark running thread */
   markmt(g);  /* mark basic metatables (again) */
+  markchanges(g);
   propagateall(g);
   /* remark gray again */
   g->gray = g->grayagain;
@@ -665,6 +684,7 @@ void luaC_fullgc (lua_State *L) {
     singlestep(L);
   }
   setthreshold(g);
+  luaM_freespare(L);  /* Holdfast */
 }
 
 

@@ -6,6 +6,7 @@
 
 
 #include <stddef.h>
+#include <string.h>
 
 #define lmem_c
 #define LUA_CORE
@@ -82,16 +83,108 @@ static size_t slack (size_t size) {
 
 
 /*
+** Holdfast: most blocks are small and short-lived, so freed ones wait in lists for their next use. Their
+** sizes are rounded up no further than the allocator would round them.
+*/
+#ifndef LUAI_MAXSPARE
+#define LUAI_MAXSPARE	((size_t)512 << 10)
+#endif
+
+#define issmall(size)	((size) - 9 <= SPARESIZES * SPARESTEP - 9)
+#define sparelist(size)	(((size) - 1) / SPARESTEP)
+#define rounded(size)	(issmall(size) ? (sparelist(size) + 1) * SPARESTEP : (size))
+
+
+static void *obtain (global_State *g, size_t size) {
+  if (issmall(size) && g->spare[sparelist(size)] != NULL) {
+    void *block = g->spare[sparelist(size)];
+    g->spare[sparelist(size)] = *cast(void **, block);
+    g->sparebytes -= size + slack(size);
+    return block;
+  }
+  return (*g->frealloc)(g->ud, NULL, 0, rounded(size));
+}
+
+
+static void release (global_State *g, void *block, size_t size) {
+  if (issmall(size) && g->sparebytes < LUAI_MAXSPARE) {
+    *cast(void **, block) = g->spare[sparelist(size)];
+    g->spare[sparelist(size)] = block;
+    g->sparebytes += size + slack(size);
+  }
+  else (*g->frealloc)(g->ud, block, rounded(size), 0);
+}
+
+
+void luaM_freespare (lua_State *L) {
+  global_State *g = G(L);
+  size_t i;
+  for (i = 0; i < SPARESIZES; i++) {
+    while (g->spare[i] != NULL) {
+      void *block = g->spare[i];
+      g->spare[i] = *cast(void **, block);
+      (*g->frealloc)(g->ud, block, (i + 1) * SPARESTEP, 0);
+    }
+  }
+  g->sparebytes = 0;
+}
+
+
+static void refuse (lua_State *L) {
+  global_State *g = G(L);
+  /* the script may catch the error, so the host would not learn of it */
+  if (g->interrupt != NULL) (void)(*g->interrupt)(g->interruptud, LUA_REFUSED);
+  luaD_throw(L, LUA_ERRMEM);
+}
+
+
+/* Holdfast: the two common cases of luaM_realloc_, which the compiler can simplify for a known size */
+
+inline void *luaM_malloc_ (lua_State *L, size_t size) {
+  global_State *g = G(L);
+  void *block;
+  if (size == 0) return NULL;
+  if (size > g->heaplimit || g->totalbytes > g->heaplimit - size) refuse(L);
+  block = obtain(g, size);
+  if (block == NULL) refuse(L);
+  g->totalbytes += size;
+  g->slack += slack(size);
+  return block;
+}
+
+
+inline void luaM_free_ (lua_State *L, void *block, size_t size) {
+  global_State *g = G(L);
+  if (size == 0) return;
+  release(g, block, size);
+  g->totalbytes -= size;
+  g->slack -= slack(size);
+}
+
+
+/*
 ** generic allocation routine.
 */
 void *luaM_realloc_ (lua_State *L, void *block, size_t osize, size_t nsize) {
   global_State *g = G(L);
   lua_assert((osize == 0) == (block == NULL));
-  block = (*g->frealloc)(g->ud, block, osize, nsize);
-  if (block == NULL && nsize > 0) {
-    /* Holdfast: the script may catch the error, so the host would not learn of it */
-    if (g->interrupt != NULL) (void)(*g->interrupt)(g->interruptud, LUA_REFUSED);
-    luaD_throw(L, LUA_ERRMEM);
+  if (osize == 0) return luaM_malloc_(L, nsize);  /* Holdfast: from here to the next assertion */
+  if (nsize == 0) {
+    luaM_free_(L, block, osize);
+    return NULL;
+  }
+  if (nsize > osize && (nsize > g->heaplimit || g->totalbytes - osize > g->heaplimit - nsize))
+    refuse(L);
+  if (issmall(osize) || issmall(nsize)) {
+    void *old = block;
+    block = obtain(g, nsize);
+    if (block == NULL) refuse(L);
+    memcpy(block, old, osize < nsize ? osize : nsize);
+    release(g, old, osize);
+  }
+  else {
+    block = (*g->frealloc)(g->ud, block, osize, nsize);
+    if (block == NULL) refuse(L);
   }
   lua_assert((nsize == 0) == (block == NULL));
   g->totalbytes = (g->totalbytes - osize) + nsize;

@@ -16,6 +16,7 @@
 #include "lua.h"
 
 #include "ldo.h"
+#include "lkeep.h"
 #include "lmem.h"
 #include "lobject.h"
 #include "lstate.h"
@@ -74,7 +75,10 @@ int luaO_log2 (unsigned int x) {
 ** the order in which it does: their addresses differ from one run, thread or machine to the next.
 */
 unsigned int luaO_identify (lua_State *L, GCObject *o) {
-  if (o->ident.id == 0) o->ident.id = ++G(L)->lastid;
+  if (o->ident.id == 0) {
+    luaP_touch(L, o);
+    o->ident.id = ++G(L)->lastid;
+  }
   return o->ident.id;
 }
 
@@ -97,8 +101,31 @@ int luaO_rawequalObj (const TValue *t1, const TValue *t2) {
 }
 
 
+/*
+** Holdfast: reads a decimal of up to 15 digits without `strtod'. The digits and their power of ten are
+** both exact, so the quotient is rounded correctly.
+*/
+static int shortdecimal (const char *s, lua_Number *result) {
+  int negative = (*s == '-');
+  int digits = 0;
+  long long whole = 0, scale = 0;
+  for (s += negative; *s != '\0'; s++) {
+    if (*s == '.' && scale == 0) scale = 1;
+    else if (*s < '0' || *s > '9' || ++digits > 15) return 0;
+    else {
+      whole = whole * 10 + (*s - '0');
+      scale *= 10;
+    }
+  }
+  *result = (scale == 0) ? cast_num(whole) : cast_num(whole) / cast_num(scale);
+  if (negative) *result = -*result;
+  return digits > 0;
+}
+
+
 int luaO_str2d (const char *s, lua_Number *result) {
   char *endptr;
+  if (shortdecimal(s, result)) return 1;
   *result = lua_str2number(s, &endptr);
   if (endptr == s) return 0;  /* conversion failed */
   if (*endptr == 'x' || *endptr == 'X')  /* maybe an hexadecimal constant? */
@@ -109,6 +136,15 @@ int luaO_str2d (const char *s, lua_Number *result) {
   return 1;
 }
 
+
+
+/* Holdfast: writes an integer so that it ends before `end', and returns where it begins */
+char *luaO_int2str (char *end, long long n) {
+  unsigned long long rest = (n < 0) ? 0 - cast(unsigned long long, n) : cast(unsigned long long, n);
+  do *--end = cast(char, '0' + rest % 10); while ((rest /= 10) != 0);
+  if (n < 0) *--end = '-';
+  return end;
+}
 
 
 static void pushstr (lua_State *L, const char *str) {

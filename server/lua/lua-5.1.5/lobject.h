@@ -359,6 +359,7 @@ typedef struct Table {
   Node *lastfree;  /* any free position is before this position */
   GCObject *gclist;
   int sizearray;  /* size of `array' array */
+  int view;  /* Holdfast: its place in `views' of the global state, or 0 */
 } Table;
 
 
@@ -380,6 +381,7 @@ LUAI_DATA const TValue luaO_nilobject_;
 
 #define ceillog2(x)	(luaO_log2((x)-1) + 1)
 
+LUAI_FUNC char *luaO_int2str (char *end, long long n);
 LUAI_FUNC unsigned int luaO_identify (lua_State *L, GCObject *o);
 LUAI_FUNC int luaO_log2 (unsigned int x);
 LUAI_FUNC int luaO_int2fb (unsigned int x);

@@ -114,6 +114,7 @@ static void close_state (lua_State *L) {
   luaM_freearray(L, G(L)->strt.hash, G(L)->strt.size, TString *);
   luaZ_freebuffer(L, &g->buff);
   freestack(L, L);
+  luaM_freespare(L);  /* Holdfast */
   lua_assert(g->totalbytes == sizeof(LG));
   (*g->frealloc)(g->ud, fromstate(L), state_size(LG), 0);
 }
@@ -177,6 +178,11 @@ LUA_API lua_State *lua_newstate (lua_Alloc f, void *ud) {
   g->allowance = g->allocated = g->slack = 0;
   g->ending = 0;
   g->lastid = 0;
+  g->heaplimit = MAX_SIZET;
+  for (i=0; i<SPARESIZES; i++) g->spare[i] = NULL;
+  g->sparebytes = 0;
+  g->changes = NULL;
+  g->nchanges = g->sizechanges = 0;
   g->gcstate = GCSpause;
   g->rootgc = obj2gco(L);
   g->sweepstrgc = 0;

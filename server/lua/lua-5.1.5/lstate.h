@@ -62,6 +62,14 @@ typedef struct CallInfo {
 #define isLua(ci)	(ttisfunction((ci)->func) && f_isLua(ci))
 
 
+/* Holdfast: freed blocks of up to SPARESIZES * SPARESTEP bytes are used again: see lmem.c */
+#define SPARESTEP	16
+#define SPARESIZES	20
+
+/* Holdfast: see lua_identifyall */
+#define MAXVIEWS	32
+
+
 /*
 ** `global state', shared by all threads of this state
 */
@@ -97,6 +105,12 @@ typedef struct global_State {
   size_t slack;  /* Holdfast: see lua_slack */
   int ending;  /* Holdfast: the interrupt has ended the script */
   unsigned int lastid;  /* Holdfast: see luaO_identify */
+  size_t heaplimit;  /* Holdfast: see lua_setheaplimit */
+  void *spare[SPARESIZES];  /* Holdfast: lists of freed blocks, by size */
+  size_t sparebytes;
+  const TValue *views[MAXVIEWS];  /* Holdfast: the `__index' of each read-only view */
+  struct Change *changes;  /* Holdfast: see lkeep.c */
+  int nchanges, sizechanges;
 } global_State;
 
 

@@ -91,12 +91,22 @@ static int str_reverse (lua_State *L) {
 }
 
 
-static int long_case (lua_State *L, const char *s, size_t l, int (*change)(int)) {
-  char *to = long_result(L, l);
+/* changes the case of the 26 letters from `first' on, as in the C locale */
+static void change_case (char *to, const char *from, size_t l, char first) {
   size_t i;
-  for (i = 0; i < l; i++) {
-    if (i % PIECE == 0) luaW_charge(L, PIECE / 4);
-    to[i] = (char)change(uchar(s[i]));
+  for (i = 0; i < l; i++)
+    to[i] = (uchar(from[i] - first) < 26) ? from[i] ^ ('a' - 'A') : from[i];
+}
+
+
+static int str_case (lua_State *L, char first) {
+  size_t l, done;
+  char small[LUAL_BUFFERSIZE];
+  const char *s = luaL_checklstring(L, 1, &l);
+  char *to = (l > LUAL_BUFFERSIZE) ? long_result(L, l) : small;
+  for (done = 0; done < l; done += PIECE) {
+    luaW_charge(L, (to == small ? l : PIECE) / 4);
+    change_case(to + done, s + done, (l - done < PIECE) ? l - done : PIECE, first);
   }
   lua_pushlstring(L, to, l);
   return 1;
@@ -104,33 +114,14 @@ static int long_case (lua_State *L, const char *s, size_t l, int (*change)(int))
 
 
 static int str_lower (lua_State *L) {
-  size_t l;
-  size_t i;
-  luaL_Buffer b;
-  const char *s = luaL_checklstring(L, 1, &l);
-  if (l > LUAL_BUFFERSIZE) return long_case(L, s, l, tolower);
-  luaW_charge(L, l / 4);
-  luaL_buffinit(L, &b);
-  for (i=0; i<l; i++)
-    luaL_addchar(&b, tolower(uchar(s[i])));
-  luaL_pushresult(&b);
-  return 1;
+  return str_case(L, 'A');
 }
 
 
 static int str_upper (lua_State *L) {
-  size_t l;
-  size_t i;
-  luaL_Buffer b;
-  const char *s = luaL_checklstring(L, 1, &l);
-  if (l > LUAL_BUFFERSIZE) return long_case(L, s, l, toupper);
-  luaW_charge(L, l / 4);
-  luaL_buffinit(L, &b);
-  for (i=0; i<l; i++)
-    luaL_addchar(&b, toupper(uchar(s[i])));
-  luaL_pushresult(&b);
-  return 1;
+  return str_case(L, 'a');
 }
+
 
 static int str_rep (lua_State *L) {
   size_t l;
@@ -302,7 +293,7 @@ static const char *classend (MatchState *ms, const char *p) {
 }
 
 
-static int match_class (int c, int cl) {
+static inline int match_class (int c, int cl) {
   int res;
   switch (tolower(cl)) {
     case 'a' : res = isalpha(c); break;
@@ -344,7 +335,7 @@ static int matchbracketclass (int c, const char *p, const char *ec) {
 }
 
 
-static int singlematch (int c, const char *p, const char *ep) {
+static inline int singlematch (int c, const char *p, const char *ep) {
   switch (*p) {
     case '.': return 1;  /* matches any char */
     case L_ESC: return match_class(c, uchar(*(p+1)));
@@ -759,6 +750,24 @@ static void add_value (MatchState *ms, luaL_Buffer *b, const char *s,
 }
 
 
+/*
+** Holdfast: copies the characters at which a pattern fails at once, because they do not match its first
+** item, and counts the steps that `match' would.
+*/
+static const char *copy_unmatched (MatchState *ms, luaL_Buffer *b, const char *s, const char *p) {
+  const char *ep;
+  if (*p == '\0' || strchr("()$[", *p) != NULL) return s;
+  if (*p == L_ESC && (p[1] == '\0' || p[1] == 'b' || p[1] == 'f' || isdigit(uchar(p[1])))) return s;
+  ep = classend(ms, p);
+  if (*ep == '?' || *ep == '*' || *ep == '-') return s;
+  while (s < ms->src_end && !singlematch(uchar(*s), p, ep)) {
+    steps(ms, 1);
+    luaL_addchar(b, *s++);
+  }
+  return s;
+}
+
+
 static int str_gsub (lua_State *L) {
   size_t srcl;
   const char *src = luaL_checklstring(L, 1, &srcl);
@@ -780,6 +789,7 @@ static int str_gsub (lua_State *L) {
   ms.depth = MATCHDEPTH;
   while (n < max_s) {
     const char *e;
+    if (!anchor) src = copy_unmatched(&ms, &b, src, p);
     ms.level = 0;
     e = match(&ms, src, p);
     if (e) {
@@ -901,8 +911,15 @@ static int str_format (lua_State *L) {
           break;
         }
         case 'd':  case 'i': {
+          LUA_INTFRM_T n = (LUA_INTFRM_T)luaL_checknumber(L, arg);
+          if (form[2] == '\0') {  /* Holdfast: no flags, so no sprintf */
+            char digits[LUAI_MAXNUMBER2STR];
+            digits[sizeof(digits) - 1] = '\0';
+            strcpy(buff, luaO_int2str(digits + sizeof(digits) - 1, n));
+            break;
+          }
           addintlen(form);
-          sprintf(buff, form, (LUA_INTFRM_T)luaL_checknumber(L, arg));
+          sprintf(buff, form, n);
           break;
         }
         case 'o':  case 'u':  case 'x':  case 'X': {
@@ -930,7 +947,8 @@ static int str_format (lua_State *L) {
             continue;  /* skip the `addsize' at the end */
           }
           else {
-            sprintf(buff, form, s);
+            if (form[2] == '\0') strcpy(buff, s);  /* Holdfast: no flags, so no sprintf */
+            else sprintf(buff, form, s);
             break;
           }
         }

@@ -29,6 +29,7 @@
 #include "ldebug.h"
 #include "ldo.h"
 #include "lgc.h"
+#include "lkeep.h"
 #include "lmem.h"
 #include "lobject.h"
 #include "lstate.h"
@@ -98,12 +99,11 @@ static Node *hashnum (const Table *t, lua_Number n) {
 ** returns the `main' position of an element in a table (that is, the index
 ** of its hash value)
 */
-static Node *mainposition (const Table *t, const TValue *key) {
+static inline Node *mainposition (const Table *t, const TValue *key) {
+  if (ttisstring(key)) return hashstr(t, rawtsvalue(key));  /* Holdfast: the common case first */
   switch (ttype(key)) {
     case LUA_TNUMBER:
       return hashnum(t, nvalue(key));
-    case LUA_TSTRING:
-      return hashstr(t, rawtsvalue(key));
     case LUA_TBOOLEAN:
       return hashboolean(t, bvalue(key));
     case LUA_TLIGHTUSERDATA:
@@ -314,6 +314,9 @@ static size_t partsbytes (int narray, int nhash) {
 }
 
 
+static TValue *newkey (lua_State *L, Table *t, const TValue *key);
+
+
 static void resize (lua_State *L, Table *t, int nasize, int nhsize) {
   int i;
   int oldasize = t->sizearray;
@@ -347,8 +350,10 @@ static void resize (lua_State *L, Table *t, int nasize, int nhsize) {
         luaW_raise(L, error);
       }
     }
-    if (!ttisnil(gval(old)))
-      setobjt2t(L, luaH_set(L, t, key2tval(old)), gval(old));
+    if (!ttisnil(gval(old))) {  /* Holdfast: a string cannot be there yet, so it is not searched */
+      const TValue *key = key2tval(old);
+      setobjt2t(L, ttisstring(key) ? newkey(L, t, key) : luaH_set(L, t, key), gval(old));
+    }
   }
   if (nold != dummynode)
     luaM_freearray(L, nold, twoto(oldhsize), Node);  /* free old array */
@@ -366,6 +371,14 @@ static void rehash (lua_State *L, Table *t, const TValue *ek) {
   int nums[MAXBITS+1];  /* nums[i] = number of keys between 2^(i-1) and 2^i */
   int i;
   int totaluse;
+  if (t->sizearray == 0 && ttisstring(ek)) {  /* Holdfast: a record needs no count of its indices */
+    int nodes = (t->node == dummynode) ? 0 : sizenode(t);
+    for (i = 0; i < nodes && ttisstring(gkey(gnode(t, i))) && !ttisnil(gval(gnode(t, i))); i++) ;
+    if (i == nodes) {
+      resize(L, t, 0, nodes + 1);
+      return;
+    }
+  }
   for (i=0; i<=MAXBITS; i++) nums[i] = 0;  /* reset counts */
   nasize = numusearray(t, nums);  /* count keys in array part */
   totaluse = nasize;  /* all those keys are integer keys */
@@ -386,24 +399,60 @@ static void rehash (lua_State *L, Table *t, const TValue *ek) {
 */
 
 
-Table *luaH_new (lua_State *L, int narray, int nhash) {
-  Table *t;
-  /* Holdfast: work, with what it takes to collect the table */
-  luaW_charge(L, 12 + cast(size_t, narray) / SLOTS + cast(size_t, nhash) * 2);
-  luaW_allocate(L, LUAW_OBJECT + partsbytes(narray, nhash));
-  t = luaM_new(L, Table);
+/* Holdfast: luaH_new without its charges */
+static Table *newtable (lua_State *L, int narray, int nhash) {
+  Table *t = luaM_new(L, Table);
   luaC_link(L, obj2gco(t), LUA_TTABLE);
   t->metatable = NULL;
-  t->id = 0;  /* Holdfast */
+  t->id = t->view = 0;  /* Holdfast */
   t->flags = cast_byte(~0);
   /* temporary values (kept only if some malloc fails) */
   t->array = NULL;
   t->sizearray = 0;
   t->lsizenode = 0;
   t->node = cast(Node *, dummynode);
-  setarrayvector(L, t, narray);
+  if (narray > 0) setarrayvector(L, t, narray);
   setnodevector(L, t, nhash);
   return t;
+}
+
+
+Table *luaH_new (lua_State *L, int narray, int nhash) {
+  /* Holdfast: work, with what it takes to collect the table */
+  luaW_charge(L, 12 + cast(size_t, narray) / SLOTS + cast(size_t, nhash) * 2);
+  luaW_allocate(L, LUAW_OBJECT + partsbytes(narray, nhash));
+  return newtable(L, narray, nhash);
+}
+
+
+/* Holdfast: a copy with every entry in the same place, so that it also grows alike; nothing is charged */
+Table *luaH_copy (lua_State *L, const Table *from) {
+  int i, nodes = (from->node == dummynode) ? 0 : sizenode(from);
+  Table *t = newtable(L, from->sizearray, nodes);
+  t->flags = 0;
+  t->id = from->id;
+  t->metatable = from->metatable;
+  for (i = 0; i < from->sizearray; i++) t->array[i] = from->array[i];
+  for (i = 0; i < nodes; i++) {
+    Node *n = gnode(t, i);
+    *n = from->node[i];
+    if (gnext(n) != NULL) gnext(n) = t->node + (gnext(n) - from->node);
+  }
+  t->lastfree = t->node + (from->lastfree - from->node);
+  return t;
+}
+
+
+/* Holdfast: makes a table like a new one with room for `narray' elements; nothing is charged */
+void luaH_reset (lua_State *L, Table *t, int narray) {
+  int i;
+  if (t->node != dummynode) luaM_freearray(L, t->node, sizenode(t), Node);
+  setnodevector(L, t, 0);
+  t->flags = cast_byte(~0);
+  t->id = 0;
+  t->metatable = NULL;
+  if (narray != t->sizearray) setarrayvector(L, t, narray);
+  for (i = 0; i < narray; i++) setnilvalue(&t->array[i]);
 }
 
 
@@ -471,7 +520,7 @@ static TValue *newkey (lua_State *L, Table *t, const TValue *key) {
 /*
 ** search function for integers
 */
-const TValue *luaH_getnum (Table *t, int key) {
+inline const TValue *luaH_getnum (Table *t, int key) {
   /* (1 <= key && key <= t->sizearray) */
   if (cast(unsigned int, key-1) < cast(unsigned int, t->sizearray))
     return &t->array[key-1];
@@ -491,7 +540,7 @@ const TValue *luaH_getnum (Table *t, int key) {
 /*
 ** search function for strings
 */
-const TValue *luaH_getstr (Table *t, TString *key) {
+inline const TValue *luaH_getstr (Table *t, TString *key) {
   Node *n = hashstr(t, key);
   do {  /* check whether `key' is somewhere in the chain */
     if (ttisstring(gkey(n)) && rawtsvalue(gkey(n)) == key)
@@ -531,7 +580,9 @@ const TValue *luaH_get (Table *t, const TValue *key) {
 
 
 TValue *luaH_set (lua_State *L, Table *t, const TValue *key) {
-  const TValue *p = luaH_get(t, key);
+  const TValue *p;
+  luaP_touch(L, t);  /* Holdfast */
+  p = luaH_get(t, key);
   t->flags = 0;
   if (p != luaO_nilobject)
     return cast(TValue *, p);
@@ -545,7 +596,9 @@ TValue *luaH_set (lua_State *L, Table *t, const TValue *key) {
 
 
 TValue *luaH_setnum (lua_State *L, Table *t, int key) {
-  const TValue *p = luaH_getnum(t, key);
+  const TValue *p;
+  luaP_touch(L, t);  /* Holdfast */
+  p = luaH_getnum(t, key);
   if (p != luaO_nilobject)
     return cast(TValue *, p);
   else {
@@ -557,7 +610,9 @@ TValue *luaH_setnum (lua_State *L, Table *t, int key) {
 
 
 TValue *luaH_setstr (lua_State *L, Table *t, TString *key) {
-  const TValue *p = luaH_getstr(t, key);
+  const TValue *p;
+  luaP_touch(L, t);  /* Holdfast */
+  p = luaH_getstr(t, key);
   if (p != luaO_nilobject)
     return cast(TValue *, p);
   else {

@@ -132,12 +132,18 @@ LUA_API size_t (lua_allocated) (lua_State *L);
 /* Holdfast: `f' is called with this when the allocator has refused a block. Its answer is ignored. */
 #define LUA_REFUSED	(~(size_t)1)
 
-/* Holdfast: the bytes that the blocks of the heap take beyond their sizes. */
+/* Holdfast: the size of all blocks of the heap, and the limit beyond which a block is refused. */
+LUA_API size_t (lua_heapbytes) (lua_State *L);
+LUA_API void (lua_setheaplimit) (lua_State *L, size_t bytes);
+
+/* Holdfast: the bytes that the heap takes beyond that: for rounding, and for blocks that await reuse. */
 LUA_API size_t (lua_slack) (lua_State *L);
 
 /*
 ** Holdfast: numbers all objects there are, which stay, so that the scripts to come, which number
-** theirs anew, see the same numbers whatever ran before.
+** theirs anew, see the same numbers whatever ran before. It also notes the read-only views: empty tables
+** with a function for `__newindex' and a table for `__index'. Those must stay alive and empty, and their
+** metatables must get no new key.
 */
 LUA_API void (lua_identifyall) (lua_State *L);
 
@@ -146,12 +152,6 @@ LUA_API const void *(lua_identity) (lua_State *L, int idx);
 
 /* Holdfast: counts work of C functions; may raise the error that `f' answers */
 LUA_API void (lua_charge) (lua_State *L, size_t work);
-
-/*
-** Holdfast: sets how much may be done until `f' is called, unless `count' is 0, and answers what it
-** was: so that a host can leave out what its own functions do.
-*/
-LUA_API int (lua_swapcount) (lua_State *L, int count);
 
 /* Holdfast: coroutines go on with the count of whoever resumes them, and he with theirs */
 LUA_API void (lua_passcount) (lua_State *from, lua_State *to);

@@ -218,7 +218,7 @@
 ** ===================================================================
 */
 
-#if defined(lua_c) || defined(luaall_c)
+#if defined(lua_c)  /* Holdfast: the one unit of build.rs has no lua.c */
 
 /*
 @@ lua_stdin_is_tty detects whether the standard input is a 'tty' (that

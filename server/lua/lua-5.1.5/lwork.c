@@ -12,6 +12,7 @@
 #include "ldebug.h"
 #include "ldo.h"
 #include "lstate.h"
+#include "ltable.h"
 #include "lwork.h"
 
 
@@ -47,18 +48,44 @@ LUA_API size_t lua_allocated (lua_State *L) {
 }
 
 
+LUA_API void lua_setheaplimit (lua_State *L, size_t bytes) {
+  G(L)->heaplimit = bytes;
+}
+
+
+LUA_API size_t lua_heapbytes (lua_State *L) {
+  return G(L)->totalbytes;
+}
+
+
 LUA_API size_t lua_slack (lua_State *L) {
-  return G(L)->slack;
+  return G(L)->slack + G(L)->sparebytes;
+}
+
+
+/* the slot with the table that an empty, read-only `t' shows; NULL for any other table */
+static const TValue *shownby (lua_State *L, Table *t) {
+  const TValue *shown;
+  if (t->metatable == NULL || t->sizearray > 0 || t->lsizenode > 0 || !ttisnil(gval(t->node)) ||
+      !ttisfunction(luaH_getstr(t->metatable, G(L)->tmname[TM_NEWINDEX])))
+    return NULL;
+  shown = luaH_getstr(t->metatable, G(L)->tmname[TM_INDEX]);
+  return ttistable(shown) ? shown : NULL;
 }
 
 
 LUA_API void lua_identifyall (lua_State *L) {
   GCObject *o;
+  int views = 0;
   lua_gc(L, LUA_GCCOLLECT, 0);
   for (o = G(L)->rootgc; o != NULL; o = o->gch.next) {
     int tt = o->gch.tt;
     if (tt == LUA_TTABLE || tt == LUA_TFUNCTION || tt == LUA_TUSERDATA || tt == LUA_TTHREAD)
       luaO_identify(L, o);
+    if (tt == LUA_TTABLE && views + 1 < MAXVIEWS && shownby(L, gco2h(o)) != NULL) {
+      gco2h(o)->view = ++views;
+      G(L)->views[views] = shownby(L, gco2h(o));
+    }
   }
   lua_assert(G(L)->lastid < FIRSTID);
 }
@@ -66,13 +93,6 @@ LUA_API void lua_identifyall (lua_State *L) {
 
 LUA_API void lua_charge (lua_State *L, size_t work) {
   luaW_charge(L, work);
-}
-
-
-LUA_API int lua_swapcount (lua_State *L, int count) {
-  int old = L->hookcount;
-  if (count != 0) L->hookcount = count;
-  return old;
 }
 
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use holdfast_config::Settings;
 use holdfast_config::settings::BusyScope;
@@ -16,6 +16,10 @@ use holdfast_engine::command::Args;
 use holdfast_engine::host::{RunningFunction, ScriptKind, ScriptProgress};
 use holdfast_raft::runtime::threads::LongWork;
 use parking_lot::{Mutex, MutexGuard};
+
+/// A younger script is not listed as running. FCALL reports the work of its library at once, and listing
+/// each call would take a lock that all threads share.
+const JUST_BEGUN: Duration = Duration::from_micros(50);
 
 /// A script that has been running for some time.
 #[derive(Debug)]
@@ -181,6 +185,9 @@ impl Scripts {
         wrote: bool,
     ) -> Result<(), CommandError> {
         let elapsed = current.since.elapsed();
+        if elapsed < JUST_BEGUN {
+            return self.check_limit(instructions);
+        }
         current.work.go_on(elapsed.as_micros() as u64);
         let (kind, since) = (current.kind, current.since);
         let running = current.running.get_or_insert_with(|| {
@@ -202,6 +209,10 @@ impl Scripts {
             );
         }
         // This comes last, because a script that has written may run on despite the error.
+        self.check_limit(instructions)
+    }
+
+    fn check_limit(&self, instructions: u64) -> Result<(), CommandError> {
         let limit = self.settings.lua_instruction_limit();
         if limit > 0 && instructions > limit {
             return Err(CommandError::new(format!(

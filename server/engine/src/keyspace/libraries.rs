@@ -67,8 +67,9 @@ impl Libraries {
     /// The function with this name, ignoring case, and its library.
     #[must_use]
     pub fn function(&self, name: &[u8]) -> Option<(&Arc<Library>, &Function)> {
-        let name = std::str::from_utf8(name).ok()?.to_ascii_lowercase();
-        let (library, place) = self.functions.get(&name)?;
+        let name = std::str::from_utf8(name).ok()?;
+        let found = self.functions.get(name);
+        let (library, place) = found.or_else(|| self.functions.get(&name.to_ascii_lowercase()))?;
         Some((library, &library.functions[*place]))
     }
 

@@ -106,6 +106,18 @@ fn cve_2022_24834_cjson_bounds_nesting_and_size() {
 }
 
 #[test]
+fn no_setting_of_cjson_lets_nesting_overflow_the_stack() {
+    refuses(
+        "cjson.encode_max_depth(1e9) local t = {} t[1] = t return cjson.encode(t)",
+        "excessive nesting (10001)",
+    );
+    check(&[(
+        "cjson.decode_max_depth(1e9) return #cjson.decode(('['):rep(1e5) .. (']'):rep(1e5))",
+        ":1",
+    )]);
+}
+
+#[test]
 fn cve_2022_24735_globals_are_nobodys() {
     for body in ["_G.redis = 1", "redis.call = 1", "string.format = 1", "rawset(_G, 'x', 1)"] {
         refuses(body, "Attempt to modify a readonly table");

@@ -17,12 +17,15 @@ mod cjson;
 mod cmsgpack;
 #[cfg(test)]
 mod cve_tests;
+mod lib_error;
 pub mod library;
 pub(crate) mod number;
 #[cfg(test)]
 mod oracle_tests;
 mod random;
 mod redis_lib;
+#[cfg(test)]
+mod replay_tests;
 mod sandbox;
 mod sha;
 mod shebang;
@@ -35,7 +38,7 @@ mod vm;
 mod work_tests;
 
 pub use add::{Collision, add_library};
-pub(crate) use args::LibError;
+pub(crate) use lib_error::LibError;
 pub use sha::Sha;
 pub use shebang::Shebang;
 pub use thread::{compile, with_vm, with_vm_for, with_vm_of};

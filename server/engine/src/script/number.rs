@@ -1,7 +1,12 @@
 //! Numbers as text, as Lua and Redis write them.
 
 use std::fmt::Write as _;
+use std::io::Write as _;
 use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use super::bridge::value::Value;
 
 /// The doubles whose whole part fits an `i64`: from -2^63 up to, but not including, 2^63.
 const I64_RANGE: Range<f64> = -9_223_372_036_854_775_808.0..9_223_372_036_854_775_808.0;
@@ -19,7 +24,7 @@ impl Text {
 
     pub(crate) fn new(n: f64) -> Self {
         let mut text = Self { room: [0; Self::LEN_MAX], len: 0 };
-        if I64_RANGE.contains(&n) && n.trunc() == n {
+        if I64_RANGE.contains(&n) && n as i64 as f64 == n {
             text.push(itoa::Buffer::new().format(n as i64).as_bytes());
         } else if n.is_nan() {
             text.push(b"nan");
@@ -31,6 +36,7 @@ impl Text {
         text
     }
 
+    #[inline]
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.room[..usize::from(self.len)]
     }
@@ -43,11 +49,22 @@ impl Text {
     }
 
     fn push_shortest(&mut self, n: f64) {
+        // A number has only one shortest text of up to 15 digits, and with few decimals that needs no exponent.
+        let mut plain = zmij::Buffer::new();
+        let plain = plain.format_finite(n).as_bytes();
+        let decimals = plain.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+        if plain.len() <= 16 && decimals < 7 && (1e-3..1e15).contains(&n.abs()) {
+            return self.push(plain);
+        }
         // Rust's `{:e}` gives the shortest digits as d.ddde±x.
-        let scientific = format!("{:e}", n.abs());
-        let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
+        let mut room = [0; Self::LEN_MAX];
+        let mut free = &mut room[..];
+        let _ = write!(free, "{:e}", n.abs());
+        let len = Self::LEN_MAX - free.len();
+        let scientific = std::str::from_utf8(&room[..len]).unwrap_or("0");
+        let (mantissa, exponent) = scientific.split_once('e').unwrap_or((scientific, "0"));
         let exponent: i32 = exponent.parse().unwrap_or(0);
-        let digits: Vec<u8> = mantissa.bytes().filter(u8::is_ascii_digit).collect();
+        let digits: SmallVec<u8, 32> = mantissa.bytes().filter(u8::is_ascii_digit).collect();
         // The power of ten of the last digit.
         let last = exponent - (digits.len() as i32 - 1);
         if n < 0.0 {
@@ -79,6 +96,35 @@ impl Text {
     }
 }
 
+/// The integer that a number is exactly; `None` also for -0.
+#[inline]
+pub(crate) fn exact_integer(n: f64) -> Option<i64> {
+    let whole = n as i64;
+    (I64_RANGE.contains(&n) && (whole as f64).to_bits() == n.to_bits()).then_some(whole)
+}
+
+/// The position in an array that a key stands for.
+#[inline]
+pub(crate) fn index_of(key: Value<'_>) -> Option<i64> {
+    let Value::Number(n) = key else { return None };
+    exact_integer(n).filter(|index| *index >= 1)
+}
+
+/// Appends the text of [`format_g`] for a precision of at most 15.
+pub(crate) fn push_g(out: &mut Vec<u8>, n: f64, precision: usize) {
+    // Without an exponent, a number's shortest text is right if it has no more digits than wanted.
+    if (1e-4..1e15).contains(&n.abs()) {
+        let mut room = zmij::Buffer::new();
+        let text = room.format_finite(n);
+        let text = text.strip_suffix(".0").unwrap_or(text);
+        let significant = text.trim_start_matches(['-', '0', '.']);
+        if significant.bytes().filter(u8::is_ascii_digit).count() <= precision {
+            return out.extend_from_slice(text.as_bytes());
+        }
+    }
+    out.extend_from_slice(format_g(n, precision).as_bytes());
+}
+
 /// The text of C's `%.{precision}g`.
 pub(crate) fn format_g(n: f64, precision: usize) -> String {
     if n.is_nan() {
@@ -108,6 +154,7 @@ fn without_trailing_zeros(text: &str) -> &str {
 
 /// A number as an integer reply, truncated toward zero. A number out of range becomes the smallest
 /// integer, as C's conversion does on x86, and therefore Redis.
+#[inline]
 pub(crate) fn truncate(n: f64) -> i64 {
     if I64_RANGE.contains(&n) { n as i64 } else { i64::MIN }
 }
@@ -161,6 +208,19 @@ mod tests {
     }
 
     proptest::proptest! {
+        #[test]
+        fn the_short_way_to_g_gives_the_same_text(
+            digits in -99_999_999_999_999_999_i64..99_999_999_999_999_999,
+            dropped in 0_u32..18,
+            exponent in -20..4,
+            precision in 1_usize..=14,
+        ) {
+            let n: f64 = format!("{}e{exponent}", digits / 10_i64.pow(dropped)).parse().unwrap();
+            let mut text = Vec::new();
+            push_g(&mut text, n, precision);
+            proptest::prop_assert_eq!(String::from_utf8(text).unwrap(), format_g(n, precision));
+        }
+
         #[test]
         fn shortest_text_reads_back(n in proptest::num::f64::NORMAL) {
             let text = Text::new(n);

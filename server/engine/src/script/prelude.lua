@@ -3,7 +3,7 @@
 --   raw       functions on Lua's C interface (crate::script::bridge::lua)
 --   globals   the table behind the scripts' globals; KEYS and ARGV are set in it at every run
 --   standard  Lua's own globals
---   ours      libraries written in Rust, whose functions answer (true, ...) or (false, error)
+--   ours      libraries written in Rust, whose functions raw.make_raising makes callable
 --   new_cjson a fresh cjson library
 --   aliases   the names besides `redis` that its table has
 local raw, globals, standard, ours, new_cjson, aliases = ...
@@ -152,8 +152,8 @@ setmetatable(globals, { __index = raw.no_global })
 local visible = readonly(globals, readonly({ __index = raw.no_global }))
 globals._G = visible
 
--- Libraries of functions. Their code runs anew before every call, so that nothing which a call
--- leaves behind outlives it. While it runs it sees only what registers functions and the log.
+-- Libraries of functions. Their code, or its replay (bridge/replay.rs), runs before every call, so that
+-- nothing which a call leaves behind outlives it. The code sees only what registers functions and the log.
 local loading, quiet = false, false
 local registered, order
 

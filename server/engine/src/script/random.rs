@@ -3,27 +3,21 @@
 //! Every node that executes the same proposal must draw the same numbers. So this does not use the
 //! C library's generator, and no state survives a run.
 
-use std::rc::Rc;
-
-use mlua::{Lua, MultiValue, Table, Value};
-
-use super::args::{Args, LibError, LibResult, one, register};
+use super::LibError;
+use super::args::{Args, Builtin, LibResult, none, one};
 use crate::script::bridge::shared::Shared;
+use crate::script::bridge::value::Value;
 
-/// Replaces the two functions in Lua's `math` library.
-pub(crate) fn install(lua: &Lua, math: &Table, shared: &Rc<Shared>) -> mlua::Result<()> {
-    let this = Rc::clone(shared);
-    register(lua, shared, math, "random", move |args| random(&this, &args))?;
-    let this = Rc::clone(shared);
-    register(lua, shared, math, "randomseed", move |args| {
-        this.random.set(Some(args.integer(1)? as u64));
-        Ok(MultiValue::new())
-    })
-}
+pub(crate) static RANDOM: Builtin = Builtin::new("random", random);
 
-fn random(shared: &Shared, args: &Args<'_>) -> LibResult {
+pub(crate) static RANDOMSEED: Builtin = Builtin::new("randomseed", |args| {
+    args.shared.random.set(Some(args.integer(1)? as u64));
+    none()
+});
+
+fn random<'a>(args: &Args<'a>) -> LibResult<'a> {
     // In [0, 1), with the 53 bits of precision of a double.
-    let unit = (next(shared) >> 11) as f64 / (1_u64 << 53) as f64;
+    let unit = (next(args.shared) >> 11) as f64 / (1_u64 << 53) as f64;
     let (low, high) = match args.len() {
         0 => return one(Value::Number(unit)),
         1 => (1.0, args.number(1)?.trunc()),

@@ -6,12 +6,15 @@
 
 use std::rc::Rc;
 
-use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value};
+use mlua::{Function, Lua, LuaOptions, StdLib, Table};
 
-use super::args::{one, register};
-use super::{bit, cjson, cmsgpack, random, redis_lib, struct_lib};
+use super::args::{Builtin, one};
+use super::{LibError, bit, cjson, cmsgpack, random, redis_lib, struct_lib};
+use crate::script::bridge::builtin::{function, set_functions};
 use crate::script::bridge::lua::Bridge;
+use crate::script::bridge::maker::Maker;
 use crate::script::bridge::shared::Shared;
+use crate::script::bridge::value::Value;
 
 /// The part of the sandbox written in Lua: wrappers that raise errors, and the proxies.
 const PRELUDE: &str = include_str!("prelude.lua");
@@ -24,7 +27,7 @@ pub(crate) struct Names {
 }
 
 /// Creates an interpreter with its sandbox, and the bridge to it.
-pub(crate) fn build(shared: &Rc<Shared>, names: Names) -> mlua::Result<(Lua, Bridge)> {
+pub(crate) fn build(shared: &Rc<Shared>, names: Names) -> mlua::Result<Bridge> {
     // Coroutines come with the base functions. No io, os, package or debug library exists in the
     // interpreter.
     let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
@@ -35,18 +38,19 @@ pub(crate) fn build(shared: &Rc<Shared>, names: Names) -> mlua::Result<(Lua, Bri
     let mut bridge = Bridge::new(&lua, Rc::clone(shared), &raw, &globals)?;
 
     let standard = lua.globals();
-    random::install(&lua, &standard.raw_get::<Table>("math")?, shared)?;
+    let math: Table = standard.raw_get("math")?;
+    math.raw_set("random", bridge.make(|maker| function(maker, &random::RANDOM, None))?)?;
+    math.raw_set("randomseed", bridge.make(|maker| function(maker, &random::RANDOMSEED, None))?)?;
     let ours = lua.create_table()?;
-    ours.raw_set("redis", redis_lib::table(&lua, shared)?)?;
-    ours.raw_set("bit", bit::table(&lua, shared)?)?;
-    ours.raw_set("cjson", cjson::table(&lua, shared)?)?;
-    ours.raw_set("cmsgpack", cmsgpack::table(&lua, shared)?)?;
-    ours.raw_set("struct", struct_lib::table(&lua, shared)?)?;
+    ours.raw_set("redis", bridge.make(redis_lib::table)?)?;
+    ours.raw_set("bit", bridge.make(bit::table)?)?;
+    ours.raw_set("cjson", bridge.make(cjson::table)?)?;
+    ours.raw_set("cmsgpack", bridge.make(cmsgpack::table)?)?;
+    ours.raw_set("struct", bridge.make(struct_lib::table)?)?;
     if names.has_clock {
-        ours.raw_set("os", os_table(&lua, shared)?)?;
+        ours.raw_set("os", bridge.make(os_table)?)?;
     }
-    let this = Rc::clone(shared);
-    let new_cjson = lua.create_function(move |lua, ()| Ok((true, cjson::table(lua, &this)?)))?;
+    let new_cjson = bridge.make(|maker| function(maker, &cjson::NEW, None))?;
 
     // Valkey's name for `redis`.
     let aliases = if names.has_server { vec!["server"] } else { Vec::new() };
@@ -55,16 +59,16 @@ pub(crate) fn build(shared: &Rc<Shared>, names: Names) -> mlua::Result<(Lua, Bri
         prelude.call((raw, globals, standard, ours, new_cjson, aliases))?;
     lua.set_globals(visible)?;
     bridge.set_library_entries(&load, &call, &library_env)?;
-    Ok((lua, bridge))
+    Ok(bridge)
 }
 
 /// The library `os` of Redis 8, which has only `clock`.
-fn os_table(lua: &Lua, shared: &Rc<Shared>) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    let this = Rc::clone(shared);
-    register(lua, shared, &table, "clock", move |_| {
-        let now_ns = this.ask(|caller| caller.clock_ns()).unwrap_or(0);
+fn os_table<'a>(maker: &Maker<'a>) -> Result<Value<'a>, LibError> {
+    const FUNCTIONS: &[Builtin] = &[Builtin::new("clock", |args| {
+        let now_ns = args.shared.ask(|caller| caller.clock_ns()).unwrap_or(0);
         one(Value::Number(now_ns as f64 / 1e9))
-    })?;
-    Ok(table)
+    })];
+    let table = maker.table(None)?;
+    set_functions(maker, table, FUNCTIONS, None)?;
+    Ok(Value::Table(table))
 }

@@ -1,12 +1,13 @@
 //! The name of a script: the SHA-1 of its body.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use data_encoding::HEXLOWER;
 use sha1::{Digest, Sha1};
 
 /// Forty lower-case hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sha([u8; Sha::LEN]);
 
 impl Sha {
@@ -40,6 +41,14 @@ impl Sha {
     pub fn as_str(&self) -> &str {
         // Invariant: the bytes are ASCII digits, so this never takes the fallback.
         std::str::from_utf8(&self.0).unwrap_or("")
+    }
+}
+
+impl Hash for Sha {
+    /// The digits are a hash already, so the first sixteen are enough.
+    #[inline]
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u128(self.0.first_chunk().copied().map_or(0, u128::from_ne_bytes));
     }
 }
 

@@ -4,12 +4,11 @@
 //! `s` zero-ended strings, `c<n>` fixed strings, `x` a pad byte.
 //! Source: <https://redis.io/docs/latest/develop/interact/programmability/lua-api/#struct-library>
 
-use std::rc::Rc;
-
-use mlua::{Lua, MultiValue, Table, Value};
-
-use super::args::{Args, LibError, LibResult, RESULTS_MAX, one, one_string, register};
-use crate::script::bridge::shared::Shared;
+use super::LibError;
+use super::args::{Args, Builtin, LibResult, RESULTS_MAX, Results, Values, one, one_string};
+use crate::script::bridge::builtin::set_functions;
+use crate::script::bridge::maker::Maker;
+use crate::script::bridge::value::Value;
 
 /// Greatest size of an integer in bytes.
 const INTEGER_SIZE_MAX: usize = 32;
@@ -18,13 +17,14 @@ const ALIGN_DEFAULT: usize = 8;
 /// Greatest size in a format: the maximum of a C int.
 const SIZE_MAX: usize = i32::MAX as usize;
 
+const FUNCTIONS: &[Builtin] =
+    &[Builtin::new("pack", pack), Builtin::new("unpack", unpack), Builtin::new("size", size)];
+
 /// The functions.
-pub(crate) fn table(lua: &Lua, shared: &Rc<Shared>) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    register(lua, shared, &table, "pack", pack)?;
-    register(lua, shared, &table, "unpack", unpack)?;
-    register(lua, shared, &table, "size", size)?;
-    Ok(table)
+pub(crate) fn table<'a>(maker: &Maker<'a>) -> Result<Value<'a>, LibError> {
+    let table = maker.table(None)?;
+    set_functions(maker, table, FUNCTIONS, None)?;
+    Ok(Value::Table(table))
 }
 
 /// A partly parsed format, with the state that its control letters change.
@@ -48,6 +48,7 @@ impl<'a> Format<'a> {
     }
 
     /// Returns the next letter with its size. `position` determines the padding.
+    #[inline]
     fn next(&mut self, position: usize) -> Result<Option<Item>, LibError> {
         let Some((&letter, rest)) = self.rest.split_first() else {
             return Ok(None);
@@ -98,6 +99,7 @@ impl<'a> Format<'a> {
     }
 
     /// Applies a control letter, which stands for no value.
+    #[inline]
     fn control(&mut self, letter: u8) -> Result<(), LibError> {
         match letter {
             b' ' => {}
@@ -118,6 +120,7 @@ impl<'a> Format<'a> {
         Ok(())
     }
 
+    #[inline]
     fn ordered<const N: usize>(&self, mut little: [u8; N]) -> [u8; N] {
         if self.big_endian {
             little.reverse();
@@ -126,18 +129,19 @@ impl<'a> Format<'a> {
     }
 }
 
-fn pack(args: Args<'_>) -> LibResult {
+fn pack<'a>(args: &Args<'a>) -> LibResult<'a> {
     let text = args.string(1)?;
-    let text = text.as_bytes();
-    let mut format = Format::new(&args, &text);
-    let mut out = Vec::new();
+    let mut format = Format::new(args, text);
+    let mut out = Vec::with_capacity(INTEGER_SIZE_MAX);
     let mut position = 2;
     while let Some(item) = format.next(out.len())? {
         args.charge(10)?;
-        out.resize(out.len() + item.padding, 0);
+        if item.padding > 0 {
+            out.resize(out.len() + item.padding, 0);
+        }
         match item.letter {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
-                let n = number(&args, position)?;
+                let n = number(args, position)?;
                 // Negative numbers wrap as two's complement in 64 bits.
                 let bits = if n < 0.0 { n as i64 as u64 } else { n as u64 };
                 let mut bytes = [0; INTEGER_SIZE_MAX];
@@ -151,18 +155,17 @@ fn pack(args: Args<'_>) -> LibResult {
             }
             b'x' => out.push(0),
             b'f' => {
-                let n = number(&args, position)? as f32;
+                let n = number(args, position)? as f32;
                 out.extend_from_slice(&format.ordered(n.to_le_bytes()));
                 position += 1;
             }
             b'd' => {
-                let n = number(&args, position)?;
+                let n = number(args, position)?;
                 out.extend_from_slice(&format.ordered(n.to_le_bytes()));
                 position += 1;
             }
             b'c' | b's' => {
-                let value = string(&args, position)?;
-                let value = value.as_bytes();
+                let value = string(args, position)?;
                 position += 1;
                 let size = if item.size == 0 { value.len() } else { item.size };
                 let Some(value) = value.get(..size) else {
@@ -177,10 +180,11 @@ fn pack(args: Args<'_>) -> LibResult {
             letter => format.control(letter)?,
         }
     }
-    one_string(args.lua, &out)
+    one_string(args, &out)
 }
 
 /// The C library puts a nil after its arguments, so its message for a missing argument says nil.
+#[inline]
 fn number(args: &Args<'_>, position: usize) -> Result<f64, LibError> {
     if position > args.len() {
         return Err(args.bad(position, "number expected, got nil"));
@@ -188,26 +192,24 @@ fn number(args: &Args<'_>, position: usize) -> Result<f64, LibError> {
     args.number(position)
 }
 
-fn string(args: &Args<'_>, position: usize) -> Result<mlua::LuaString, LibError> {
+fn string<'a>(args: &Args<'a>, position: usize) -> Result<&'a [u8], LibError> {
     if position > args.len() {
         return Err(args.bad(position, "string expected, got nil"));
     }
     args.string(position)
 }
 
-fn unpack(args: Args<'_>) -> LibResult {
+fn unpack<'a>(args: &Args<'a>) -> LibResult<'a> {
     let text = args.string(1)?;
-    let text = text.as_bytes();
     let data = args.string(2)?;
-    let data = data.as_bytes();
     let start = args.integer_or(3, 1)?;
     if start < 1 {
         return Err(args.bad(3, "offset must be 1 or greater"));
     }
     let too_short = || args.bad(2, "data string too short");
-    let mut format = Format::new(&args, &text);
+    let mut format = Format::new(args, text);
     let mut at = usize::try_from(start - 1).unwrap_or(usize::MAX);
-    let mut results: Vec<Value> = Vec::new();
+    let mut results = Values::new();
     while let Some(item) = format.next(at)? {
         args.charge(10)?;
         at = at.checked_add(item.padding).ok_or_else(too_short)?;
@@ -238,23 +240,23 @@ fn unpack(args: Args<'_>) -> LibResult {
                     _ => return Err(LibError::text("format 'c0' needs a previous size")),
                 };
                 let bytes = rest.get(..len).ok_or_else(too_short)?;
-                results.push(Value::String(args.lua.create_string(bytes)?));
+                results.push(args.maker.string(bytes)?);
                 at += len;
             }
-            b'c' => results.push(Value::String(args.lua.create_string(bytes)?)),
+            b'c' => results.push(args.maker.string(bytes)?),
             b's' => {
                 args.charge(rest.len() / 16)?;
                 let Some(len) = rest.iter().position(|byte| *byte == 0) else {
                     return Err(LibError::text("unfinished string in data"));
                 };
-                results.push(Value::String(args.lua.create_string(&rest[..len])?));
+                results.push(args.maker.string(&rest[..len])?);
                 at += len + 1;
             }
             letter => format.control(letter)?,
         }
     }
     results.push(Value::Number(at as f64 + 1.0));
-    Ok(MultiValue::from_vec(results))
+    Ok(Results::Any(results))
 }
 
 /// Parses an integer of any width. Of more than eight bytes, only the low eight count.
@@ -269,10 +271,9 @@ fn integer(bytes: &[u8], big_endian: bool, signed: bool) -> f64 {
     if unread == 64 { 0.0 } else { ((bits << unread) as i64 >> unread) as f64 }
 }
 
-fn size(args: Args<'_>) -> LibResult {
+fn size<'a>(args: &Args<'a>) -> LibResult<'a> {
     let text = args.string(1)?;
-    let text = text.as_bytes();
-    let mut format = Format::new(&args, &text);
+    let mut format = Format::new(args, text);
     let mut total = 0_usize;
     while let Some(item) = format.next(total)? {
         args.charge(4)?;

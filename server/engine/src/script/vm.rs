@@ -5,13 +5,12 @@ use std::rc::Rc;
 
 use holdfast_alloc::block_len;
 use holdfast_alloc::buffers::{Buffer, Charge};
-use mlua::Lua;
 
 use super::bridge::heap::UNLIMITED;
 use super::library::{self, Metadata};
-use super::{Caller, Sha, Shebang, sandbox};
+use super::{Caller, Interrupt, Sha, Shebang, sandbox};
 use crate::keyspace::{Function, Library};
-use crate::script::bridge::lua::{Bridge, ChunkKind, ChunkRef, Entry, Failure};
+use crate::script::bridge::lua::{Bridge, ChunkKind, ChunkRef, Entry, Failure, Replay};
 use crate::script::bridge::shared::Shared;
 use crate::{CommandError, CommandResult, Reply};
 
@@ -56,18 +55,37 @@ impl Default for Limits {
 /// The garbage that an interpreter may keep between scripts. Lua collects only while it allocates.
 const GARBAGE_BYTES_MAX: usize = 4 << 20;
 
+/// The size of the heap up to which libraries stay loaded, unless a quarter of the memory limit is less.
+const LOADED_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Clone, Copy)]
+struct CompiledLibrary {
+    code: ChunkRef,
+    state: LibraryState,
+}
+
+#[derive(Clone, Copy)]
+enum LibraryState {
+    Unloaded,
+    Loaded(Replay),
+    /// What its code makes would take the memory that scripts need, so the code runs before each call.
+    TooLarge,
+}
+
 /// A Lua interpreter for scripts. It belongs to the thread that created it.
 ///
-/// Nothing that a script does outlives its run, except compiled code and garbage.
+/// Nothing that a script does outlives its run, except garbage.
 pub struct Vm {
-    lua: Lua,
     bridge: Bridge,
     shared: Rc<Shared>,
     limits: Limits,
     compiled: RefCell<hashbrown::HashMap<Sha, ChunkRef, foldhash::fast::FixedState>>,
     /// By [`Library::id`].
-    libraries: RefCell<hashbrown::HashMap<u64, ChunkRef, foldhash::fast::FixedState>>,
+    libraries: RefCell<hashbrown::HashMap<u64, CompiledLibrary, foldhash::fast::FixedState>>,
     running: Cell<bool>,
+    /// Whether a failure may have left the prelude in the middle of a library's code. A rehearsal ends that state,
+    /// and a replay would not.
+    may_be_loading: Cell<bool>,
     /// The size of the heap after the last collection between scripts.
     live_bytes: Cell<usize>,
     heap_charge: RefCell<Charge>,
@@ -84,7 +102,7 @@ impl Vm {
     pub fn new(limits: Limits) -> Self {
         let shared = Rc::new(Shared::default());
         let names = sandbox::Names { has_server: limits.has_server, has_clock: limits.has_clock };
-        let (lua, bridge) = match sandbox::build(&shared, names) {
+        let bridge = match sandbox::build(&shared, names) {
             Ok(built) => built,
             // All inputs are constants of this module, so only a lack of memory can cause this.
             Err(error) => panic!("the Lua sandbox cannot be built: {error}"),
@@ -94,15 +112,15 @@ impl Vm {
             false => (limits.memory_bytes_max, 0),
         };
         shared.allowance.set(allowance);
-        shared.heap_limit.set(heap_max);
+        bridge.limit_heap(heap_max);
         Self {
             compiled: RefCell::default(),
             libraries: RefCell::default(),
             running: Cell::new(false),
-            live_bytes: Cell::new(lua.used_memory()),
-            heap_charge: RefCell::new(Buffer::Lua.charge(lua.used_memory() + bridge.slack())),
+            may_be_loading: Cell::new(false),
+            live_bytes: Cell::new(bridge.heap_bytes()),
+            heap_charge: RefCell::new(Buffer::Lua.charge(bridge.heap_bytes() + bridge.slack())),
             table_charge: RefCell::default(),
-            lua,
             bridge,
             shared,
             limits,
@@ -137,8 +155,9 @@ impl Vm {
         for (_, chunk) in self.compiled.borrow_mut().drain() {
             self.bridge.release(chunk);
         }
-        for (_, chunk) in self.libraries.borrow_mut().drain() {
-            self.bridge.release(chunk);
+        self.unload_libraries();
+        for (_, library) in self.libraries.borrow_mut().drain() {
+            self.bridge.release(library.code);
         }
     }
 
@@ -180,7 +199,7 @@ impl Vm {
     ) -> Result<Vec<Function>, CommandError> {
         self.make_room();
         let chunk = self.bridge.compile(metadata.code, ChunkKind::Library).map_err(uncompiled)?;
-        let result = self.enter(chunk, Entry::Load, caller);
+        let result = self.enter_library(chunk, Entry::Load, caller);
         self.bridge.release(chunk);
         match result? {
             Ok(reply) => Ok(library::registered(reply)),
@@ -196,7 +215,7 @@ impl Vm {
 
     /// Calls a function of a library.
     ///
-    /// The library's code runs again before each call. So no call sees variables that an earlier
+    /// Each call finds the library as its code has left it. So no call sees variables that an earlier
     /// call has changed, and the result is the same on every thread and node.
     ///
     /// # Errors
@@ -212,10 +231,77 @@ impl Vm {
         caller: &mut dyn Caller,
     ) -> CommandResult {
         self.make_room();
-        let chunk = self.library_chunk(library)?;
         let name = function.name.as_bytes();
-        self.enter(chunk, Entry::Function { name, keys, argv }, caller)?
-            .map_err(|failure| worded(failure, name, "user_function"))
+        let worded = |failure| worded(failure, name, "user_function");
+        if self.may_be_loading.get() {
+            self.unload_libraries();
+        }
+        let CompiledLibrary { code, mut state } = self.compiled_library(library)?;
+        if let LibraryState::Unloaded = state {
+            state = self.rehearse(code, caller)?.map_err(worded)?;
+            self.libraries.borrow_mut().insert(library.id, CompiledLibrary { code, state });
+        }
+        let entry = Entry::Function { name, keys, argv };
+        let ended = match state {
+            // The caller hears of the work that is skipped. If that ends the call, only the code can tell at which line.
+            LibraryState::Loaded(Replay { chunk, work })
+                if work == 0 || caller.interrupt(work) == Interrupt::Continue =>
+            {
+                self.enter(chunk, entry, caller)
+            }
+            _ => self.enter_library(code, entry, caller),
+        };
+        ended?.map_err(worded)
+    }
+
+    /// Runs the code of a library itself.
+    fn enter_library(
+        &self,
+        code: ChunkRef,
+        entry: Entry<'_>,
+        caller: &mut dyn Caller,
+    ) -> Result<Result<Reply, Failure>, CommandError> {
+        self.may_be_loading.set(true);
+        let ended = self.enter(code, entry, caller);
+        self.may_be_loading.set(!matches!(ended, Ok(Ok(_))));
+        ended
+    }
+
+    /// Runs the code of a library, and keeps what it makes if there is room. If the code fails, the call
+    /// would have failed in the same way.
+    #[cold]
+    fn rehearse(
+        &self,
+        code: ChunkRef,
+        caller: &mut dyn Caller,
+    ) -> Result<Result<LibraryState, Failure>, CommandError> {
+        let Some(blank) = self.bridge.blank_replay() else { return Ok(Ok(LibraryState::Unloaded)) };
+        let ended = self.enter_library(code, Entry::Rehearsal, caller);
+        let Some(replay) = self.bridge.record(blank) else {
+            self.bridge.release(blank);
+            return Ok(ended?.map(|_| LibraryState::Unloaded));
+        };
+        self.may_be_loading.set(false);
+        let bytes_max = LOADED_BYTES_MAX.min(self.limits.memory_bytes_max / 4);
+        let is_crowded = || self.bridge.heap_bytes() > bytes_max && self.collect_all() > bytes_max;
+        if is_crowded() {
+            self.unload_libraries();
+            if is_crowded() {
+                self.bridge.release(blank);
+                self.bridge.collect();
+                return Ok(Ok(LibraryState::TooLarge));
+            }
+        }
+        Ok(Ok(LibraryState::Loaded(replay)))
+    }
+
+    fn unload_libraries(&self) {
+        for library in self.libraries.borrow_mut().values_mut() {
+            if let LibraryState::Loaded(replay) = library.state {
+                self.bridge.release(replay.chunk);
+                library.state = LibraryState::Unloaded;
+            }
+        }
     }
 
     /// Runs a compiled chunk to its end.
@@ -240,7 +326,7 @@ impl Vm {
     /// Collects excess garbage, and keeps the rest of the heap from counting toward `maxmemory`.
     #[inline]
     fn settle_heap(&self) {
-        let mut used = self.lua.used_memory();
+        let mut used = self.bridge.heap_bytes();
         if used > 2 * self.live_bytes.get() + GARBAGE_BYTES_MAX {
             used = self.collect_all();
             self.live_bytes.set(used);
@@ -252,11 +338,10 @@ impl Vm {
     #[cold]
     fn collect_all(&self) -> usize {
         loop {
-            let before = self.lua.used_memory();
-            // Only a finalizer could cause an error, and there are none.
-            let _ = self.lua.gc_collect();
-            if self.lua.used_memory() + GARBAGE_BYTES_MAX / 16 > before {
-                return self.lua.used_memory();
+            let before = self.bridge.heap_bytes();
+            self.bridge.collect();
+            if self.bridge.heap_bytes() + GARBAGE_BYTES_MAX / 16 > before {
+                return self.bridge.heap_bytes();
             }
         }
     }
@@ -280,29 +365,29 @@ impl Vm {
         Ok(chunk)
     }
 
-    fn library_chunk(&self, library: &Library) -> Result<ChunkRef, CommandError> {
-        if let Some(chunk) = self.libraries.borrow().get(&library.id) {
-            return Ok(*chunk);
+    fn compiled_library(&self, library: &Library) -> Result<CompiledLibrary, CommandError> {
+        if let Some(compiled) = self.libraries.borrow().get(&library.id) {
+            return Ok(*compiled);
         }
         let code = Metadata::parse(&library.code)?.code;
         let chunk = self.bridge.compile(code, ChunkKind::Library).map_err(uncompiled)?;
         if self.libraries.borrow().len() >= self.limits.compiled_scripts_max {
             self.forget_compiled();
         }
-        self.libraries.borrow_mut().insert(library.id, chunk);
-        Ok(chunk)
+        let compiled = CompiledLibrary { code: chunk, state: LibraryState::Unloaded };
+        self.libraries.borrow_mut().insert(library.id, compiled);
+        Ok(compiled)
     }
 
     /// Collects garbage if the interpreter uses much memory, because Lua 5.1 does not do so before
     /// it fails an allocation beyond the limit.
     fn make_room(&self) {
         let much = self.limits.memory_bytes_max / 4;
-        if self.lua.used_memory() > much {
-            // Only a finalizer could cause an error, and there are none.
-            let _ = self.lua.gc_collect();
-            if self.lua.used_memory() > much {
+        if self.bridge.heap_bytes() > much {
+            self.bridge.collect();
+            if self.bridge.heap_bytes() > much {
                 self.forget_compiled();
-                let _ = self.lua.gc_collect();
+                self.bridge.collect();
             }
         }
     }
@@ -353,12 +438,11 @@ impl Drop for ResetOnDrop<'_> {
 impl Vm {
     /// Bytes that the interpreter really uses.
     pub(super) fn heap_bytes(&self) -> usize {
-        self.lua.used_memory()
+        self.bridge.heap_bytes()
     }
 
-    /// Leaves garbage with a finalizer, as mlua does after some errors.
+    /// Leaves garbage with a finalizer.
     pub(super) fn leave_finalizer(&self) {
-        self.lua.gc_collect().expect("a collection");
-        drop(self.lua.create_any_userdata(String::new()).expect("memory"));
+        self.bridge.leave_finalizer();
     }
 }

@@ -168,6 +168,68 @@ fn the_same_script_does_the_same_work_wherever_it_runs() {
 
 const FROZEN: &[(&str, u64)] = &[("return 1", 14)];
 
+/// Scripts with the work and the bytes that 0.9.0 charges for them.
+const FROZEN_LIBRARIES: &[(&str, u64, usize)] = &[
+    (
+        "return cjson.encode(cjson.decode('{\"c\":[1,2.5,1e15],\"a\":{\"x\":null},\"b\":\"\\\\\\\\n/\",\"d\":true,\"e\":[]}'))",
+        808,
+        1_831,
+    ),
+    (
+        "return cjson.encode({cmsgpack.unpack(cmsgpack.pack({z = 1, y = {1, 2, 3}, [7] = -0.5}, 'text'))})",
+        1_182,
+        1_720,
+    ),
+    ("return cjson.new().encode({[1] = 1, [4] = 4})", 1_018, 6_815),
+    ("return {struct.unpack('>I2sd', struct.pack('>I2sd', '7', 12, 3))}", 300, 865),
+    ("return bit.tohex(bit.bxor(bit.lshift(1, '4'), 3, math.random(9)))", 292, 632),
+    (
+        "return {select(2, pcall(bit.band, {})), select(2, pcall(redis.setresp, 9)), redis.sha1hex(1)}",
+        372,
+        1_331,
+    ),
+    (
+        "return ('%d %s'):format(tonumber('-12.5'), 1e13) .. ('a1b22'):gsub('%d+', '#'):upper()",
+        304,
+        798,
+    ),
+];
+
+#[test]
+fn libraries_are_charged_as_on_members_of_older_releases() {
+    let vm = of_a_member();
+    for (body, work, bytes) in FROZEN_LIBRARIES {
+        assert_eq!((run(&vm, body, u64::MAX).0, vm.allocated_bytes()), (*work, *bytes), "{body}");
+    }
+}
+
+#[test]
+fn functions_have_the_numbers_and_the_depth_of_older_releases() {
+    const NUMBERS: &str = "local n = 0
+        for _, name in ipairs{'bit', 'cjson', 'cmsgpack', 'math', 'redis', 'string', 'struct'} do
+            for _, f in pairs(_G[name]) do n = n * 31 % 1e9 + tonumber(tostring(f):match('0x%x+') or '0') end
+        end return n";
+    let vm = of_a_member();
+    assert_eq!(run(&vm, NUMBERS, u64::MAX).1, ":45832790");
+    for (call, depth) in
+        [("bit.bnot(1)", ":196"), ("cmsgpack.pack(1)", ":195"), ("cjson.decode('[1]')", ":196")]
+    {
+        let body = format!(
+            "local n = 0 local function f() {call} n = n + 1 pcall(f) end pcall(f) return n"
+        );
+        assert_eq!(run(&vm, &body, u64::MAX).1, depth, "{call}");
+    }
+}
+
+#[test]
+fn a_script_does_not_see_what_the_last_one_did_to_its_arguments() {
+    const LOOK: &str = "return {KEYS.a or 0, ARGV[1] or 0, tostring({}), tostring(ARGV), #KEYS}";
+    let vm = of_a_member();
+    let fresh = run(&vm, LOOK, u64::MAX);
+    run(&vm, "KEYS.a, KEYS[1] = 1, 1 tostring(setmetatable(ARGV, {__index = {5}}))", u64::MAX);
+    assert_eq!(run(&vm, LOOK, u64::MAX), fresh);
+}
+
 #[test]
 fn calls_nest_equally_deep_whatever_ran_before() {
     const DEPTH: &str = "local n = 0 local function f() n = n + 1 f() end pcall(f) ";
@@ -183,16 +245,6 @@ fn calls_nest_equally_deep_whatever_ran_before() {
         run(&used, &catch, u64::MAX);
         assert_eq!(run(&used, &body, u64::MAX), fresh, "{short}");
     }
-}
-
-/// Nested values make mlua grow its stack of references, which it does once per interpreter.
-#[test]
-fn the_first_deep_value_costs_as_much_as_later_ones() {
-    const BODY: &str = "cjson.decode(('['):rep(200) .. (']'):rep(200)) return tostring({})";
-    let vm = of_a_member();
-    let first = run(&vm, BODY, u64::MAX);
-    assert!(first.1.contains("table"), "{first:?}");
-    assert_eq!(run(&vm, BODY, u64::MAX), first);
 }
 
 #[test]

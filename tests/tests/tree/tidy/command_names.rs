@@ -75,6 +75,7 @@ const HOMONYMS: &[(&str, &str)] = &[
     ("cluster/src/state/marks.rs", "copy"),
     ("engine/src/engine/plan.rs", "GET"),
     ("engine/src/script/bridge/lua.rs", "KEYS"),
+    ("engine/src/script/bridge/value.rs", "function"),
     ("src/acl/user.rs", "reset"),
     ("src/observe/slowlog.rs", "RESET"),
     ("src/route/client_line.rs", "pubsub"),

@@ -9,7 +9,7 @@ use std::ffi::c_int;
 use mlua::ffi::{self, lua_State};
 
 use super::command::push_bytes;
-use super::shared::{is_kill, raise_kill, shared_upvalue};
+use super::shared::{is_kill, raise_kill};
 use super::work::lua_charge;
 
 /// Cost of a protected call in instructions.
@@ -24,7 +24,6 @@ pub(super) unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
         let status = ffi::lua_pcall(state, ffi::lua_gettop(state) - 1, ffi::LUA_MULTRET, 0);
         ffi::luaL_checkstack(state, 3, std::ptr::null());
         if status != 0 {
-            shared_upvalue(state).work.in_library.set(false);
             if is_kill(state, -1) {
                 ffi::lua_error(state);
             }
@@ -55,17 +54,13 @@ pub(super) unsafe extern "C-unwind" fn xpcall(state: *mut lua_State) -> c_int {
         ffi::lua_pushvalue(state, 1);
         let status = ffi::lua_pcall(state, 0, ffi::LUA_MULTRET, 0);
         if status != 0 {
-            shared_upvalue(state).work.in_library.set(false);
             if is_kill(state, -1) {
                 ffi::lua_error(state);
             }
             ffi::lua_pushvalue(state, 2);
             ffi::lua_insert(state, 3);
-            if ffi::lua_pcall(state, 1, 1, 0) != 0 {
-                shared_upvalue(state).work.in_library.set(false);
-                if is_kill(state, -1) {
-                    ffi::lua_error(state);
-                }
+            if ffi::lua_pcall(state, 1, 1, 0) != 0 && is_kill(state, -1) {
+                ffi::lua_error(state);
             }
         }
         ffi::lua_pushboolean(state, c_int::from(status == 0));
@@ -79,52 +74,10 @@ pub(super) unsafe extern "C-unwind" fn xpcall(state: *mut lua_State) -> c_int {
 pub(super) unsafe extern "C-unwind" fn rethrow_kill(state: *mut lua_State) -> c_int {
     // SAFETY: owns no value with a destructor.
     unsafe {
-        shared_upvalue(state).work.in_library.set(false);
         if is_kill(state, 1) {
             raise_kill(state);
         }
         0
-    }
-}
-
-/// Creates a closure of `raising`: (function) → function.
-pub(super) unsafe extern "C-unwind" fn make_raising(state: *mut lua_State) -> c_int {
-    // SAFETY: owns no value with a destructor.
-    unsafe {
-        ffi::lua_settop(state, 1);
-        ffi::lua_pushvalue(state, ffi::lua_upvalueindex(1));
-        ffi::lua_insert(state, 1);
-        ffi::lua_pushcclosure(state, raising, 2);
-        1
-    }
-}
-
-/// Calls a library function written in Rust, which returns `true` and its results, or `false` and
-/// an error. Then raises the error with the position of the caller, as a C function would.
-unsafe extern "C-unwind" fn raising(state: *mut lua_State) -> c_int {
-    /// Cost of calling such a function, without its own work.
-    const WORK: usize = 60;
-    // SAFETY: owns no value with a destructor.
-    unsafe {
-        let shared = shared_upvalue(state);
-        let count = ffi::lua_gettop(state);
-        lua_charge(state, WORK + count as usize);
-        ffi::luaL_checkstack(state, 2, std::ptr::null());
-        ffi::lua_pushvalue(state, ffi::lua_upvalueindex(2));
-        ffi::lua_insert(state, 1);
-        shared.call_library(state, count);
-        if shared.is_ending() {
-            raise_kill(state);
-        }
-        if ffi::lua_toboolean(state, 1) != 0 {
-            return ffi::lua_gettop(state) - 1;
-        }
-        if ffi::lua_type(state, 2) == ffi::LUA_TSTRING {
-            ffi::luaL_where(state, 1);
-            ffi::lua_insert(state, 2);
-            ffi::lua_concat(state, 2);
-        }
-        ffi::lua_error(state)
     }
 }
 

@@ -9,8 +9,8 @@ use std::ffi::{CStr, c_char, c_int};
 use mlua::ffi::{self, lua_State};
 use smallvec::SmallVec;
 
-use super::result::string_at;
 use super::shared::{COUNTED, Shared, raise_kill, shared_upvalue};
+use super::value::{Slot, Value, frame};
 use super::work::lua_charge;
 use crate::script::number;
 use crate::{CommandError, Reply};
@@ -38,11 +38,12 @@ pub(super) unsafe extern "C-unwind" fn redis_pcall(state: *mut lua_State) -> c_i
 /// Executes the command on the stack and pushes its reply. Returns whether that is an error.
 unsafe fn command(state: *mut lua_State) -> bool {
     // SAFETY: `perform` returns before anything raises. The reply lives in `shared` and stays there
-    // if a push raises.
+    // if a push raises. The values stay valid, because the caller cannot touch this interpreter (`Vm` is busy).
     unsafe {
         let shared = shared_upvalue(state);
-        lua_charge(state, work_of_call(state));
-        if !perform(state, shared) {
+        let values = frame(state);
+        lua_charge(state, work_of_call(values));
+        if !perform(state, shared, values) {
             raise_kill(state);
         }
         // Remove the arguments to make room for the reply, because they may fill the whole stack.
@@ -59,67 +60,58 @@ unsafe fn command(state: *mut lua_State) -> bool {
 }
 
 /// The cost of a call: a fixed part, and one that depends on the arguments.
-unsafe fn work_of_call(state: *mut lua_State) -> usize {
+fn work_of_call(values: &[Slot<'_>]) -> usize {
     const CALL: usize = 100;
     const BYTES_PER_INSTRUCTION: usize = 16;
-    // SAFETY: `lua_objlen` only reads the length of a string. It would convert a number, so those
-    // are excluded.
-    unsafe {
-        let count = ffi::lua_gettop(state);
-        let strings = (1..=count).filter(|index| ffi::lua_type(state, *index) == ffi::LUA_TSTRING);
-        let bytes: usize = strings.map(|index| ffi::lua_objlen(state, index)).sum();
-        CALL + 4 * count as usize + bytes / BYTES_PER_INSTRUCTION
-    }
+    let len = |slot: &Slot<'_>| match slot.value() {
+        Value::String(text) => text.as_bytes().len(),
+        _ => 0,
+    };
+    CALL + 4 * values.len() + values.iter().map(len).sum::<usize>() / BYTES_PER_INSTRUCTION
 }
 
 /// Collects the arguments and passes them to the caller. Stores the reply in `shared.reply`.
 /// Returns false if the script must be killed.
 #[inline(never)]
-unsafe fn perform(state: *mut lua_State, shared: &Shared) -> bool {
-    // SAFETY: `lua_gettop`, `lua_type`, `lua_tonumber` and `lua_tolstring` of a string neither
-    // allocate nor raise. The strings stay on the stack, so they are alive and do not move while
-    // the slices are used: the caller cannot touch this interpreter (`Vm` is busy).
-    unsafe {
-        let count = ffi::lua_gettop(state);
-        if count == 0 {
-            shared.reply.replace(Reply::error(CommandError::known(
-                "ERR Please specify at least one argument for this redis.call() call",
-            )));
-            return true;
-        }
-        let mut numbers: SmallVec<number::Text, 2> = SmallVec::new();
-        for index in 1..=count {
-            match ffi::lua_type(state, index) {
-                ffi::LUA_TSTRING => {}
-                ffi::LUA_TNUMBER => {
-                    numbers.push(number::Text::new(ffi::lua_tonumber(state, index)));
-                }
-                _ => {
-                    shared.reply.replace(Reply::error(CommandError::known(
-                        "ERR Lua redis lib command arguments must be strings or integers",
-                    )));
-                    return true;
-                }
+unsafe fn perform(state: *mut lua_State, shared: &Shared, values: &[Slot<'_>]) -> bool {
+    if values.is_empty() {
+        shared.reply.replace(Reply::error(CommandError::known(
+            "ERR Please specify at least one argument for this redis.call() call",
+        )));
+        return true;
+    }
+    let mut numbers: SmallVec<number::Text, 4> = SmallVec::new();
+    for slot in values {
+        match slot.value() {
+            Value::String(_) => {}
+            Value::Number(n) => numbers.push(number::Text::new(n)),
+            _ => {
+                shared.reply.replace(Reply::error(CommandError::known(
+                    "ERR Lua redis lib command arguments must be strings or integers",
+                )));
+                return true;
             }
         }
-        let mut next_number = numbers.iter();
-        let args: SmallVec<&[u8], 8> = (1..=count)
-            .map(|index| match ffi::lua_type(state, index) {
-                ffi::LUA_TSTRING => string_at(state, index),
-                _ => next_number.next().map_or(&b""[..], number::Text::as_bytes),
-            })
-            .collect();
-        match shared.ask(|caller| (caller.call(&args), caller.must_end_whole())) {
-            Some((reply, must_end_whole)) => {
-                if must_end_whole {
-                    shared.heap_limit.lift();
-                }
-                shared.reply.replace(reply);
-                true
+    }
+    let mut next_number = numbers.iter();
+    let mut args: SmallVec<&[u8], 16> = SmallVec::new();
+    for slot in values {
+        args.push(match slot.value() {
+            Value::String(text) => text.as_bytes(),
+            _ => next_number.next().map_or(&b""[..], number::Text::as_bytes),
+        });
+    }
+    match shared.ask(|caller| (caller.call(&args), caller.must_end_whole())) {
+        Some((reply, must_end_whole)) => {
+            if must_end_whole {
+                // SAFETY: `state` is the running thread.
+                unsafe { shared.heap_limit.lift(state) };
             }
-            // The caller panicked. It cannot be missing, because scripts run only inside `enter`.
-            None => false,
+            shared.reply.replace(reply);
+            true
         }
+        // The caller panicked. It cannot be missing, because scripts run only inside `enter`.
+        None => false,
     }
 }
 
@@ -129,7 +121,10 @@ unsafe fn push_reply(state: *mut lua_State, reply: &Reply, resp3: bool) {
     // SAFETY: the caller is in protected mode, `reply` is borrowed from `Shared`, and nothing
     // here has a destructor (iterators of slices have none).
     unsafe {
-        ffi::luaL_checkstack(state, 6, c"reply nests too deep".as_ptr());
+        // Whoever pushes the enclosing value has made room for these.
+        if !matches!(reply, Reply::Bulk(_) | Reply::Integer(_) | Reply::Nil | Reply::Ok) {
+            ffi::luaL_checkstack(state, 6, c"reply nests too deep".as_ptr());
+        }
         match reply {
             Reply::Bulk(bytes) => push_bytes(state, bytes),
             Reply::Integer(n) => ffi::lua_pushnumber(state, *n as f64),
@@ -345,9 +340,10 @@ unsafe fn open_array(state: *mut lua_State, len: usize) {
     }
 }
 
+#[inline]
 pub(super) unsafe fn push_bytes(state: *mut lua_State, bytes: &[u8]) {
     // SAFETY: as `push_reply`; the bytes are copied.
     unsafe {
-        ffi::lua_pushlstring(state, bytes.as_ptr().cast::<c_char>(), bytes.len());
+        ffi::lua_pushlstring_(state, bytes.as_ptr().cast::<c_char>(), bytes.len());
     }
 }

@@ -1,63 +1,73 @@
 //! The limit on the interpreter's heap, which is higher for a script that has written.
 
-use std::cell::{Cell, OnceCell};
+#![allow(unsafe_code)]
 
-use mlua::{Lua, WeakLua};
+use std::cell::Cell;
 
-/// A memory limit that is never reached. With no limit at all, mlua would not protect its calls.
+use mlua::ffi::{self, lua_State};
+
+/// A memory limit that is never reached.
 pub(crate) const UNLIMITED: usize = usize::MAX >> 1;
 
 /// How far a script that has written may exceed the limit. Stopping it is expensive, or leaves it half done.
 const RESERVE_BYTES: usize = 256 << 20;
 
-/// Lifts the allocator's limit for the rest of a run. No method touches the interpreter's stack.
+// Holdfast's addition to Lua's interface: server/lua/lua-5.1.5/lua.h. It only sets a field.
+unsafe extern "C" {
+    fn lua_setheaplimit(state: *mut lua_State, bytes: usize);
+}
+
+/// Lifts the limit for the rest of a run. `state` is always a thread of the interpreter that it limits.
 #[derive(Default)]
-pub(crate) struct HeapLimit {
-    /// It is weak, because the interpreter's functions own this value.
-    lua: OnceCell<WeakLua>,
+pub(super) struct HeapLimit {
     /// The limit while it is not lifted.
     bytes: Cell<usize>,
     is_lifted: Cell<bool>,
 }
 
 impl HeapLimit {
-    pub(super) fn attach(&self, lua: &Lua) {
-        self.lua.get_or_init(|| lua.weak());
-    }
-
-    fn lua(&self) -> Lua {
-        self.lua.get().expect("Invariant: the bridge attaches it before any run").upgrade()
-    }
-
     /// Sets the limit at which each run begins.
-    pub(crate) fn set(&self, bytes: usize) {
+    pub(super) unsafe fn set(&self, state: *mut lua_State, bytes: usize) {
         self.bytes.set(bytes);
-        self.apply();
+        // SAFETY: the caller passes a live interpreter.
+        unsafe { lua_setheaplimit(state, self.bytes()) }
     }
 
     /// The limit that is in force.
+    #[inline]
     pub(super) fn bytes(&self) -> usize {
         self.bytes.get() + if self.is_lifted() { RESERVE_BYTES } else { 0 }
     }
 
+    #[inline]
     pub(super) fn is_lifted(&self) -> bool {
         self.is_lifted.get()
     }
 
-    pub(super) fn lift(&self) {
+    #[inline]
+    pub(super) unsafe fn lift(&self, state: *mut lua_State) {
         if !self.is_lifted.replace(true) {
-            self.apply();
+            // SAFETY: as `set`.
+            unsafe { lua_setheaplimit(state, self.bytes()) }
         }
     }
 
-    pub(super) fn restore(&self) {
+    #[inline]
+    pub(super) unsafe fn restore(&self, state: *mut lua_State) {
         if self.is_lifted.replace(false) {
-            self.apply();
+            // SAFETY: as `set`.
+            unsafe { lua_setheaplimit(state, self.bytes()) }
         }
     }
 
-    fn apply(&self) {
-        // Cannot fail, because mlua created this interpreter.
-        let _ = self.lua().set_memory_limit(self.bytes());
+    /// Collects all garbage of an idle interpreter.
+    pub(super) unsafe fn collect(&self, state: *mut lua_State) {
+        // SAFETY: the collector allocates when it shrinks a table of its own. Without a limit that cannot
+        // raise, and no script can set a finalizer.
+        unsafe {
+            lua_setheaplimit(state, UNLIMITED);
+            ffi::lua_gc(state, ffi::LUA_GCCOLLECT, 0);
+            lua_setheaplimit(state, self.bytes());
+        }
     }
 }

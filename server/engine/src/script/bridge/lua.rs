@@ -3,8 +3,7 @@
 //! Invariant: a function that calls a raising Lua function has no value with a destructor on its
 //! Rust stack at that moment, because Lua raises errors with `longjmp`, which runs no destructor.
 //! Owned data (replies, errors, panics) lives in [`Shared`], which does not move. Functions that
-//! own data call only Lua functions that do not raise (`lua_type`, `lua_tolstring` of a string, raw
-//! reads, pushes of plain values).
+//! own data call only Lua functions that do not raise, such as those of `value.rs` and `maker.rs`.
 //!
 //! `script::sandbox` builds what scripts see of this.
 
@@ -16,16 +15,25 @@ use std::rc::Rc;
 use mlua::Lua;
 use mlua::ffi::{self, lua_CFunction, lua_Debug, lua_State};
 
-use super::base;
+use super::builtin::{self, Make};
 use super::command::{push_bytes, redis_call, redis_pcall};
-use super::result::{Reader, error_text, is_counted, raw_field, string_at};
-use super::shared::{COUNTED, FIELDS, Refs, Shared, is_kill, shared_upvalue};
-use super::work::{bounded, identify_all, lua_allocated, lua_slack};
+use super::result::{Fields, Reader, error_text};
+use super::shared::{COUNTED, Refs, Shared, is_kill, shared_upvalue};
+use super::value::{Text, Value, top};
+use super::work::{bounded, identify_all, lua_allocated, lua_heapbytes, lua_slack};
+use super::{base, replay};
 use crate::{CommandError, Reply};
 
 /// The names of chunks in error messages.
 const SCRIPT_SOURCE: &CStr = c"@user_script";
 const FUNCTION_SOURCE: &CStr = c"@user_function";
+
+// Holdfast's additions to Lua: server/lua/lua-5.1.5/lhost.c.
+unsafe extern "C-unwind" {
+    fn lua_setregistered(state: *mut lua_State, table: c_int, name: c_int);
+    fn lua_reusetable(state: *mut lua_State, place: c_int, len: c_int);
+    fn lua_storestring(state: *mut lua_State, place: c_int, bytes: *const u8, len: usize);
+}
 
 /// Why a run ended without a value.
 #[derive(Debug)]
@@ -64,6 +72,8 @@ pub(crate) enum Entry<'a> {
     },
     /// As a library, to learn which functions it registers.
     Load,
+    /// As for a call of one of its functions, but only to the end of its code.
+    Rehearsal,
     /// As a library, to call one of its functions.
     Function {
         /// The name of the function as it was registered.
@@ -79,6 +89,14 @@ pub(crate) enum Entry<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ChunkRef(c_int);
 
+/// What runs in place of a library's code.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Replay {
+    pub(crate) chunk: ChunkRef,
+    /// The work that the code had reported to the caller when it ended.
+    pub(crate) work: u64,
+}
+
 /// Access to one interpreter through Lua's C interface.
 pub(crate) struct Bridge {
     /// Keeps the interpreter, and with it `state`, alive.
@@ -86,6 +104,8 @@ pub(crate) struct Bridge {
     state: *mut lua_State,
     shared: Rc<Shared>,
     refs: Refs,
+    /// The registry keeps them alive as long as the interpreter.
+    fields: Fields<'static>,
 }
 
 struct Setup {
@@ -103,10 +123,10 @@ impl Bridge {
         raw: &mlua::Table,
         globals: &mlua::Table,
     ) -> mlua::Result<Self> {
-        shared.heap_limit.attach(lua);
         let shared_pointer = Rc::as_ptr(&shared);
         let mut refs = Refs::default();
         let out = &raw mut refs;
+        let mut fields = None;
         // SAFETY: `exec_raw` runs the closure in protected mode with the two tables on the
         // stack at 1 and 2. The closure owns nothing with a destructor. The light userdata
         // points into `shared`, which the `Bridge` keeps alive as long as the interpreter.
@@ -116,11 +136,25 @@ impl Bridge {
                 let mut setup = Setup { raw: top - 1, globals: top, refs: Refs::default() };
                 install(state, shared_pointer, &mut setup);
                 *out = setup.refs;
+                fields = Some(make_fields(state));
                 ffi::lua_settop(state, 0);
             })?;
         }
         let state = lua.exec_raw_lua(|raw| raw.state());
-        Ok(Self { lua: lua.clone(), state, shared, refs })
+        let fields = fields.expect("Invariant: exec_raw has run the closure");
+        Ok(Self { lua: lua.clone(), state, shared, refs, fields })
+    }
+
+    /// Makes a part of the sandbox.
+    pub(crate) fn make(&self, make: Make) -> mlua::Result<mlua::Value> {
+        // SAFETY: no script runs while the sandbox is built.
+        unsafe { self.lua.exec_raw((), |state| builtin::push_made(state, make)) }
+    }
+
+    /// Sets the size of the heap beyond which Lua refuses memory. Call it when the sandbox is complete.
+    pub(crate) fn limit_heap(&self, bytes: usize) {
+        // SAFETY: `self` keeps the interpreter alive.
+        unsafe { self.shared.heap_limit.set(self.state, bytes) }
     }
 
     /// Stores the functions that the prelude created to run libraries, and the libraries'
@@ -140,7 +174,12 @@ impl Bridge {
                 (*out).call_function = ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
                 (*out).load_library = ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
                 ffi::lua_settop(state, 0);
+                replay::find_variables(state, &mut *out);
                 identify_all(state);
+                ffi::lua_createtable(state, 0, 0);
+                (*out).keys_table = ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
+                ffi::lua_createtable(state, 0, 0);
+                (*out).argv_table = ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
             })
         }
     }
@@ -170,7 +209,7 @@ impl Bridge {
                 return Err(b"user_script:1: source too long or too complex".to_vec());
             }
             if status != 0 {
-                let text = error_text(state, -1).unwrap_or_else(|| b"not enough memory".to_vec());
+                let text = error_text(top(state)).unwrap_or_else(|| b"not enough memory".to_vec());
                 ffi::lua_pop(state, 1);
                 return Err(text);
             }
@@ -198,9 +237,11 @@ impl Bridge {
         let shared = &*self.shared;
         shared.resp3.set(false);
         shared.random.set(None);
-        shared.run.set(shared.run.get() + 1);
+        if !shared.json_settings.borrow().is_empty() {
+            shared.json_settings.take();
+        }
         shared.error_line.set(0);
-        shared.kill.replace(None);
+        shared.is_ending.set(false);
         let frame = Frame { chunk, entry, refs: &self.refs, shared, instructions_per_interrupt };
         // SAFETY: `state` is the interpreter's main thread, idle between runs (`Vm` refuses to
         // run while running), with Lua's minimum of 20 free slots. `frame` outlives the call.
@@ -208,25 +249,70 @@ impl Bridge {
         let result = unsafe {
             let state = self.state;
             let base = ffi::lua_gettop(state);
-            ffi::lua_rawgeti(state, ffi::LUA_REGISTRYINDEX, self.refs.handler.into());
-            ffi::lua_rawgeti(state, ffi::LUA_REGISTRYINDEX, self.refs.enter.into());
+            ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, self.refs.handler);
+            ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, self.refs.enter);
             ffi::lua_pushlightuserdata(state, (&raw const frame).cast_mut().cast::<c_void>());
             let status = ffi::lua_pcall(state, 1, 1, base + 1);
             Shared::stop_counting(state);
+            let value = top(state);
+            let reader = Reader { fields: &self.fields, shared, len: 0.into() };
             let reply = (status == 0 && !shared.is_ending())
-                .then(|| self.result(base + 2))
+                .then(|| reader.reply(value, 0))
                 // Reading a large result is work too, and may have exceeded the limit.
                 .filter(|_| !shared.is_ending());
-            let result = reply.ok_or_else(|| self.failure(base + 2));
+            let result = reply.ok_or_else(|| self.failure(value));
             ffi::lua_settop(state, base);
+            replay::lua_undochanges(state);
+            shared.heap_limit.restore(state);
             result
         };
-        shared.heap_limit.restore();
         shared.reply.replace(Reply::Nil);
         if let Some(panic) = shared.panic.take() {
             std::panic::resume_unwind(panic);
         }
         result
+    }
+
+    /// Makes the chunk that [`Self::record`] completes after a rehearsal; `None` if memory has run out.
+    pub(crate) fn blank_replay(&self) -> Option<ChunkRef> {
+        unsafe extern "C-unwind" fn make(state: *mut lua_State) -> c_int {
+            // SAFETY: argument 1 is `job` below. This runs in protected mode and owns nothing.
+            unsafe {
+                let (bridge, chunk) =
+                    &mut *ffi::lua_touserdata(state, 1).cast::<(&Bridge, Option<ChunkRef>)>();
+                replay::push_blank(state, &bridge.shared, bridge.refs.call_function);
+                *chunk = Some(ChunkRef(ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX)));
+            }
+            0
+        }
+        let mut job: (&Self, Option<ChunkRef>) = (self, None);
+        // SAFETY: the interpreter is idle, and `job` outlives the call. An error leaves one value.
+        unsafe {
+            if ffi::lua_cpcall(self.state, make, (&raw mut job).cast()) != 0 {
+                ffi::lua_pop(self.state, 1);
+            }
+        }
+        job.1
+    }
+
+    /// Keeps what the rehearsal after [`Self::blank_replay`] has left; `None` if the library's code has failed.
+    pub(crate) fn record(&self, blank: ChunkRef) -> Option<Replay> {
+        // SAFETY: the interpreter is idle.
+        let work = unsafe { replay::record(self.state, &self.shared, &self.refs, blank.0) }?;
+        Some(Replay { chunk: blank, work })
+    }
+
+    /// Collects all garbage.
+    pub(crate) fn collect(&self) {
+        // SAFETY: `Vm` does this only between runs.
+        unsafe { self.shared.heap_limit.collect(self.state) }
+    }
+
+    /// The size of all values, garbage too.
+    #[inline]
+    pub(crate) fn heap_bytes(&self) -> usize {
+        // SAFETY: as `allocated`.
+        unsafe { lua_heapbytes(self.state) }
     }
 
     /// Bytes that the last run has allocated, if they are counted.
@@ -235,54 +321,29 @@ impl Bridge {
         unsafe { lua_allocated(self.state) }
     }
 
-    /// Bytes by which the allocator has rounded the blocks of the heap up.
+    /// Bytes that the heap takes beyond its size: for rounding, and for blocks that await reuse.
+    #[inline]
     pub(crate) fn slack(&self) -> usize {
         // SAFETY: as `allocated`.
         unsafe { lua_slack(self.state) }
     }
 
-    /// Converts a script's return value at `index` into a reply.
-    unsafe fn result(&self, index: c_int) -> Reply {
-        // SAFETY: see `Reader`. Growing the stack for nested tables may need memory. The memory
-        // limit is lifted meanwhile, so growing cannot fail and nothing can raise.
-        unsafe {
-            let reader =
-                Reader { state: self.state, refs: &self.refs, shared: &self.shared, len: 0.into() };
-            if ffi::lua_type(self.state, index) != ffi::LUA_TTABLE {
-                return reader.reply(index, 0);
-            }
-            // Cannot fail, because mlua created this interpreter.
-            let memory_max = self.lua.set_memory_limit(0).unwrap_or(0);
-            let reply = reader.reply(index, 0);
-            let _ = self.lua.set_memory_limit(memory_max);
-            reply
+    #[cold]
+    fn failure(&self, error: Value<'_>) -> Failure {
+        let line = self.shared.error_line.get();
+        if let Some(error) = self.shared.kill.take() {
+            return Failure::Killed(error, line);
         }
-    }
-
-    unsafe fn failure(&self, index: c_int) -> Failure {
-        let shared = &*self.shared;
-        if let Some(error) = shared.kill.borrow().clone() {
-            return Failure::Killed(error, shared.error_line.get());
+        if let Value::Table(error) = error {
+            let text = match error.field(self.fields.err) {
+                Value::String(text) => text.as_bytes().to_vec(),
+                _ => b"ERR unknown error".to_vec(),
+            };
+            return Failure::Raised { text, line, counted: self.fields.is_counted(error) };
         }
-        let line = shared.error_line.get();
-        // SAFETY: raw reads of existing values; they neither allocate nor raise.
-        unsafe {
-            let state = self.state;
-            if ffi::lua_type(state, index) == ffi::LUA_TTABLE {
-                raw_field(state, index, self.refs.fields[0]);
-                let text = if ffi::lua_type(state, -1) == ffi::LUA_TSTRING {
-                    string_at(state, -1).to_vec()
-                } else {
-                    b"ERR unknown error".to_vec()
-                };
-                ffi::lua_pop(state, 1);
-                let counted = is_counted(state, index, &self.refs);
-                return Failure::Raised { text, line, counted };
-            }
-            let mut text = b"ERR ".to_vec();
-            text.extend(error_text(state, index).unwrap_or_else(|| b"unknown error".to_vec()));
-            Failure::Raised { text, line, counted: false }
-        }
+        let mut text = b"ERR ".to_vec();
+        text.extend(error_text(error).unwrap_or_else(|| b"unknown error".to_vec()));
+        Failure::Raised { text, line, counted: false }
     }
 }
 
@@ -326,7 +387,7 @@ unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
     unsafe {
         let frame = &*ffi::lua_touserdata(state, 1).cast::<Frame<'_>>();
         let place = |place: c_int| {
-            ffi::lua_rawgeti(state, ffi::LUA_REGISTRYINDEX, place.into());
+            ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, place);
         };
         // Counting starts only now, because the work before depends on what the last run left in
         // the globals.
@@ -334,12 +395,12 @@ unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
         let refs = frame.refs;
         match *frame.entry {
             Entry::Script { keys, argv } => {
-                place(refs.globals);
-                for (name, values) in [(refs.keys, keys), (refs.argv, argv)] {
-                    place(name);
-                    push_strings(state, values);
-                    ffi::lua_rawset(state, -3);
-                }
+                // It is not used, but the depth of the stack is counted.
+                ffi::lua_pushnil(state);
+                push_strings(state, refs.keys_table, keys);
+                lua_setregistered(state, refs.globals, refs.keys);
+                push_strings(state, refs.argv_table, argv);
+                lua_setregistered(state, refs.globals, refs.argv);
                 place(frame.chunk.0);
                 start();
                 ffi::lua_call(state, 0, 1);
@@ -347,15 +408,23 @@ unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
             Entry::Load => {
                 place(refs.load_library);
                 place(frame.chunk.0);
+                replay::choose_runner(state, refs, refs.load_library_runner);
                 start();
                 ffi::lua_call(state, 1, 1);
             }
+            Entry::Rehearsal => {
+                push_call_function(state, refs, frame.chunk);
+                // The depth of the stack is counted, so it needs as many arguments as a call.
+                (0..3).for_each(|_| ffi::lua_pushnil(state));
+                start();
+                replay::stop_after_library(state);
+                ffi::lua_call(state, 4, 1);
+            }
             Entry::Function { name, keys, argv } => {
-                place(refs.call_function);
-                place(frame.chunk.0);
+                push_call_function(state, refs, frame.chunk);
                 push_bytes(state, name);
-                push_strings(state, keys);
-                push_strings(state, argv);
+                push_strings(state, refs.keys_table, keys);
+                push_strings(state, refs.argv_table, argv);
                 start();
                 ffi::lua_call(state, 4, 1);
             }
@@ -364,13 +433,30 @@ unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
     }
 }
 
-unsafe fn push_strings(state: *mut lua_State, values: &[&[u8]]) {
+/// Pushes the prelude's `call_function` and its first argument.
+unsafe fn push_call_function(state: *mut lua_State, refs: &Refs, chunk: ChunkRef) {
     // SAFETY: the caller is in protected mode and owns nothing.
     unsafe {
-        ffi::lua_createtable(state, c_int::try_from(values.len()).unwrap_or(0), 0);
-        for (i, value) in values.iter().enumerate() {
-            push_bytes(state, value);
-            ffi::lua_rawseti(state, -2, (i + 1) as ffi::lua_Integer);
+        // It removes KEYS and ARGV. If one were missing, Lua would add it first, and the call would be charged
+        // for enlarging the globals or not, depending on earlier runs.
+        for name in [refs.keys, refs.argv] {
+            ffi::lua_pushboolean(state, 0);
+            lua_setregistered(state, refs.globals, name);
+        }
+        ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, refs.call_function);
+        ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, chunk.0);
+        replay::choose_runner(state, refs, refs.call_function_runner);
+    }
+}
+
+/// Fills and pushes the table at this place of the registry. Nothing that the last run has left can reach it.
+unsafe fn push_strings(state: *mut lua_State, table: c_int, values: &[&[u8]]) {
+    let len = c_int::try_from(values.len()).unwrap_or(c_int::MAX);
+    // SAFETY: the caller is in protected mode and owns nothing. The table has room for `len` strings.
+    unsafe {
+        lua_reusetable(state, table, len);
+        for (place, value) in (0..len).zip(values) {
+            lua_storestring(state, place, value.as_ptr(), value.len());
         }
     }
 }
@@ -414,7 +500,7 @@ unsafe fn install(state: *mut lua_State, shared: *const Shared, setup: &mut Setu
             (c"no_global", base::no_global),
             (c"make_guarded", base::make_guarded),
             (c"make_pairs", base::make_pairs),
-            (c"make_raising", base::make_raising),
+            (c"make_raising", builtin::make_raising),
         ];
         for (name, function) in functions {
             ffi::lua_pushlightuserdata(state, pointer);
@@ -435,10 +521,30 @@ unsafe fn install(state: *mut lua_State, shared: *const Shared, setup: &mut Setu
         refs.globals = ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
         refs.keys = string_ref(state, c"KEYS");
         refs.argv = string_ref(state, c"ARGV");
-        for (place, name) in refs.fields.iter_mut().zip(FIELDS) {
-            *place = string_ref(state, name);
+    }
+}
+
+/// Must run in protected mode.
+unsafe fn make_fields(state: *mut lua_State) -> Fields<'static> {
+    let name = |name: &CStr| -> Text<'static> {
+        // SAFETY: as `install`. The registry never lets go of these strings.
+        unsafe {
+            push_bytes(state, name.to_bytes());
+            let Value::String(text) = top(state) else { unreachable!("a string was pushed") };
+            ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
+            text
         }
-        refs.counted = string_ref(state, COUNTED);
+    };
+    Fields {
+        err: name(c"err"),
+        ok: name(c"ok"),
+        big_number: name(c"big_number"),
+        double: name(c"double"),
+        map: name(c"map"),
+        set: name(c"set"),
+        verbatim_string: name(c"verbatim_string"),
+        string: name(c"string"),
+        counted: name(COUNTED),
     }
 }
 
@@ -447,5 +553,14 @@ unsafe fn string_ref(state: *mut lua_State, text: &'static CStr) -> c_int {
     unsafe {
         push_bytes(state, text.to_bytes());
         ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX)
+    }
+}
+
+#[cfg(test)]
+impl Bridge {
+    /// Leaves garbage with a finalizer.
+    pub(crate) fn leave_finalizer(&self) {
+        self.collect();
+        drop(self.lua.create_any_userdata(String::new()).expect("memory"));
     }
 }

@@ -26,6 +26,7 @@ pub(crate) struct CallerSlot {
 impl CallerSlot {
     /// Lends `caller` to every [`CallerSlot::with`] made while `body` runs. A nested `enter`
     /// hides the outer caller until it ends. Panics in `body` pass through with the slot restored.
+    #[inline]
     pub(crate) fn enter<R>(&self, caller: &mut dyn Caller, body: impl FnOnce() -> R) -> R {
         let pointer: NonNull<dyn Caller + '_> = NonNull::from(caller);
         // SAFETY: only the lifetime changes. The guard below takes the pointer out of the slot
@@ -39,6 +40,7 @@ impl CallerSlot {
 
     /// Runs `body` with the current caller. Returns `None` if no script runs, or if the caller is
     /// already in use further up the stack (it called back into its own script).
+    #[inline]
     pub(crate) fn with<R>(&self, body: impl FnOnce(&mut dyn Caller) -> R) -> Option<R> {
         let mut pointer = self.current.take()?;
         // Restored even if `body` panics, so that the rest of the run still has its caller.
@@ -56,6 +58,7 @@ struct Restore<'a> {
 }
 
 impl Drop for Restore<'_> {
+    #[inline]
     fn drop(&mut self) {
         self.cell.set(self.previous);
     }

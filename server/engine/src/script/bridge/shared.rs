@@ -11,7 +11,9 @@ use mlua::ffi::{self, lua_State};
 
 use super::heap::HeapLimit;
 use super::scoped::CallerSlot;
+use crate::collections::FixedMap;
 use crate::script::Caller;
+use crate::script::cjson::Settings as JsonSettings;
 use crate::{CommandError, Reply};
 
 /// Its address is the error value that means "this script is being killed".
@@ -25,12 +27,14 @@ pub(crate) struct Shared {
     pub(crate) resp3: Cell<bool>,
     /// The state of `math.random`; `None` until a run first draws.
     pub(crate) random: Cell<Option<u64>>,
-    /// Number of runs so far. Settings that must not outlive a run store the number of their run.
-    pub(crate) run: Cell<u64>,
+    /// The settings that this run has changed, for each instance of `cjson` by the address of its own table.
+    pub(crate) json_settings: RefCell<FixedMap<usize, JsonSettings>>,
     /// Most bytes that a run may allocate; 0 if they are not counted.
     pub(crate) allowance: Cell<usize>,
     /// Why the script is being killed; set once per run.
-    pub(super) kill: RefCell<Option<CommandError>>,
+    pub(super) kill: Cell<Option<CommandError>>,
+    /// Whether `kill` was set in this run.
+    pub(super) is_ending: Cell<bool>,
     /// A panic of the caller, to be resumed when Lua's frames are gone.
     pub(super) panic: RefCell<Option<Box<dyn Any + Send>>>,
     /// The reply being turned into Lua values. It lives here, not on the stack, because the
@@ -39,7 +43,7 @@ pub(crate) struct Shared {
     /// The line of the script where the last unprotected error arose, 0 if unknown.
     pub(super) error_line: Cell<c_int>,
     pub(super) work: Work,
-    pub(crate) heap_limit: HeapLimit,
+    pub(super) heap_limit: HeapLimit,
 }
 
 impl Default for Shared {
@@ -48,9 +52,10 @@ impl Default for Shared {
             caller: CallerSlot::default(),
             resp3: Cell::new(false),
             random: Cell::new(None),
-            run: Cell::new(0),
+            json_settings: RefCell::default(),
             allowance: Cell::new(0),
-            kill: RefCell::new(None),
+            kill: Cell::new(None),
+            is_ending: Cell::new(false),
             panic: RefCell::new(None),
             reply: RefCell::new(Reply::Nil),
             error_line: Cell::new(0),
@@ -63,9 +68,16 @@ impl Default for Shared {
 impl Shared {
     /// Lends the caller to a library function; `None` if there is no caller or it panicked. A panic
     /// is resumed after the run, because Lua's `pcall` must not catch it.
+    #[inline]
     pub(crate) fn ask<R>(&self, question: impl FnOnce(&mut dyn Caller) -> R) -> Option<R> {
-        match catch_unwind(AssertUnwindSafe(|| self.caller.with(question))) {
-            Ok(answer) => answer,
+        self.catching(|| self.caller.with(question)).flatten()
+    }
+
+    /// Runs code that Lua has called; `None` if it panicked.
+    #[inline]
+    pub(super) fn catching<R>(&self, work: impl FnOnce() -> R) -> Option<R> {
+        match catch_unwind(AssertUnwindSafe(work)) {
+            Ok(answer) => Some(answer),
             Err(panic) => {
                 // It must not unwind through Lua's frames, so it is resumed when they are gone.
                 self.panic.replace(Some(panic));
@@ -77,11 +89,13 @@ impl Shared {
 
     /// Ends the script with this error, which the script cannot catch.
     pub(super) fn end(&self, error: CommandError) {
-        self.kill.replace(Some(error));
+        self.kill.set(Some(error));
+        self.is_ending.set(true);
     }
 
+    #[inline]
     pub(super) fn is_ending(&self) -> bool {
-        self.kill.borrow().is_some()
+        self.is_ending.get()
     }
 }
 
@@ -97,22 +111,16 @@ pub(super) struct Refs {
     pub(super) load_library: c_int,
     pub(super) call_function: c_int,
     pub(super) library_env: c_int,
-    pub(super) fields: [c_int; FIELDS.len()],
-    pub(super) counted: c_int,
+    /// The prelude's `run_library`.
+    pub(super) run_library: c_int,
+    /// These three are numbers of upvalues: that function's in the two others, and `registered` in `call_function`.
+    pub(super) load_library_runner: c_int,
+    pub(super) call_function_runner: c_int,
+    pub(super) registered: c_int,
+    /// The tables that hold the keys and the arguments of each run in turn.
+    pub(super) keys_table: c_int,
+    pub(super) argv_table: c_int,
 }
-
-/// The table fields that give a returned table its type, in the order Redis tries them.
-pub(super) const FIELDS: [&CStr; 9] = [
-    c"err",
-    c"ok",
-    c"double",
-    c"map",
-    c"set",
-    c"big_number",
-    c"verbatim_string",
-    c"string",
-    c"format",
-];
 
 /// The field that marks an error as one that statistics have counted.
 pub(super) const COUNTED: &CStr = c"ignore_error_stats_update";
@@ -133,6 +141,7 @@ pub(super) unsafe fn is_kill(state: *mut lua_State, index: c_int) -> bool {
     }
 }
 
+#[inline]
 pub(super) unsafe fn shared_upvalue<'a>(state: *mut lua_State) -> &'a Shared {
     // SAFETY: `install` gives every function that uses this a first upvalue that points to the
     // `Shared` which the `Bridge` keeps alive longer than any run.
@@ -147,6 +156,6 @@ pub(super) struct Work {
     /// The work that Rust functions have charged since then.
     pub(super) uncounted: Cell<u64>,
     pub(super) per_interrupt: Cell<u64>,
-    /// Whether frames of mlua are on the stack, which no error of the interpreter may unwind.
+    /// Whether a library function in Rust is running, which no error of the interpreter may unwind.
     pub(super) in_library: Cell<bool>,
 }

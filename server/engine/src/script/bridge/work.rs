@@ -14,7 +14,7 @@ use std::ptr;
 
 // Links the interpreter.
 use holdfast_lua as _;
-use mlua::ffi::{self, lua_State};
+use mlua::ffi::lua_State;
 
 use super::shared::{KILL_MARK, Shared};
 use crate::CommandError;
@@ -38,7 +38,7 @@ unsafe extern "C-unwind" {
     fn lua_setallowance(state: *mut lua_State, bytes: usize);
     pub(super) fn lua_allocated(state: *mut lua_State) -> usize;
     pub(super) fn lua_slack(state: *mut lua_State) -> usize;
-    fn lua_swapcount(state: *mut lua_State, count: c_int) -> c_int;
+    pub(super) fn lua_heapbytes(state: *mut lua_State) -> usize;
     fn lua_identifyall(state: *mut lua_State);
 }
 
@@ -47,6 +47,7 @@ impl Shared {
     ///
     /// # Errors
     /// If the script must end. The function must then return at once.
+    #[inline]
     pub(crate) fn charge(&self, work: usize) -> Result<(), LibError> {
         let counts = &self.work;
         let sum = counts.uncounted.get() + work as u64;
@@ -62,6 +63,7 @@ impl Shared {
     ///
     /// # Errors
     /// As [`Shared::charge`].
+    #[inline]
     pub(crate) fn check_buffer(&self, len: usize) -> Result<(), LibError> {
         if len <= self.heap_limit.bytes() {
             return Ok(());
@@ -79,10 +81,10 @@ impl Shared {
     }
 
     /// Starts to count the work of a run in `state`.
+    #[inline]
     pub(super) unsafe fn start_counting(&self, state: *mut lua_State, per_interrupt: u32) {
         self.work.total.set(0);
         self.work.uncounted.set(0);
-        self.work.in_library.set(false);
         self.work.per_interrupt.set(u64::from(per_interrupt));
         let every = c_int::try_from(per_interrupt).unwrap_or(c_int::MAX);
         // SAFETY: `state` is idle; the pointer is used until `stop_counting`, while the `Bridge`
@@ -95,27 +97,14 @@ impl Shared {
     }
 
     /// Stops counting in the interpreter. [`Shared::charge`] still counts.
+    #[inline]
     pub(super) unsafe fn stop_counting(state: *mut lua_State) {
         // SAFETY: as `start_counting`.
         unsafe { lua_setinterrupt(state, None, ptr::null_mut(), 0) }
     }
 
-    /// Calls the function on the stack, which mlua wraps, with `count` arguments. Only what the
-    /// function charges is counted. What mlua does in the interpreter is not, because it depends on
-    /// the memory that is left, and so on earlier scripts.
-    pub(super) unsafe fn call_library(&self, state: *mut lua_State, count: c_int) {
-        // SAFETY: owns no value with a destructor. An error that passes through leaves `in_library`
-        // set, and the function that catches the error resets it.
-        unsafe {
-            let left = lua_swapcount(state, 0);
-            self.work.in_library.set(true);
-            ffi::lua_call(state, count, ffi::LUA_MULTRET);
-            self.work.in_library.set(false);
-            lua_swapcount(state, left);
-        }
-    }
-
     /// Asks the caller whether the script must end. It must also end if the caller panics.
+    #[cold]
     fn must_end(&self, work: u64) -> bool {
         if self.is_ending() {
             return true;

@@ -1,49 +1,57 @@
 //! JSON text to Lua values.
 
-use mlua::{Table, Value};
+use smallvec::SmallVec;
 
 use super::settings::Settings;
-use crate::script::args::{Args, LibError};
+use crate::script::LibError;
+use crate::script::args::Args;
+use crate::script::bridge::value::{Table, Value};
 
 /// Cost of a value in instructions, besides its bytes.
 const VALUE_WORK: usize = 30;
 
 /// Decodes a whole JSON text.
-pub(super) fn decode(
-    args: &Args<'_>,
+pub(super) fn decode<'a>(
+    args: &Args<'a>,
     text: &[u8],
     settings: &Settings,
-    array_mt: &Table,
-) -> Result<Value, LibError> {
+) -> Result<Value<'a>, LibError> {
     if text.len() >= 2 && (text[0] == 0 || text[1] == 0) {
         return Err(LibError::text("JSON parser does not support UTF-16 or UTF-32"));
     }
     args.charge(text.len() / 4)?;
-    let mut decoder = Decoder { args, text, at: 0, settings, array_mt, scratch: Vec::new() };
-    let token = decoder.token();
-    let value = decoder.value(token, 0)?;
+    let mut decoder = Decoder { args, text, at: 0, settings, plain: None, unescaped: Vec::new() };
+    let value = decoder.value()?;
     match decoder.token() {
         (_, Token::End) => Ok(value),
         other => Err(unexpected("the end", &other)),
     }
 }
 
-struct Decoder<'a> {
-    args: &'a Args<'a>,
-    text: &'a [u8],
+struct Decoder<'a, 'r> {
+    args: &'r Args<'a>,
+    text: &'r [u8],
     at: usize,
-    settings: &'a Settings,
-    array_mt: &'a Table,
-    /// The text of the last string token.
-    scratch: Vec<u8>,
+    settings: &'r Settings,
+    /// The text of the last string token, if it has no escape.
+    plain: Option<&'r [u8]>,
+    /// Its text otherwise.
+    unescaped: Vec<u8>,
 }
 
+/// An array or object whose end is still to come, and the key of its next value.
+struct Open<'a> {
+    table: Table<'a>,
+    key: Value<'a>,
+}
+
+#[derive(Clone, Copy)]
 enum Token {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
-    /// Its text is in `scratch`.
+    /// Its text is in the decoder.
     String,
     Number(f64),
     Boolean(bool),
@@ -77,27 +85,65 @@ impl Token {
 /// A token, and the offset that an error about it reports.
 type Placed = (usize, Token);
 
+#[cold]
 fn unexpected(wanted: &str, (at, found): &Placed) -> LibError {
     let (found, character) = (found.name(), at + 1);
     LibError::text(format!("Expected {wanted} but found {found} at character {character}"))
 }
 
-impl Decoder<'_> {
-    fn value(&mut self, token: Placed, depth: i64) -> Result<Value, LibError> {
-        self.args.charge(VALUE_WORK)?;
-        Ok(match token.1 {
-            Token::String => Value::String(self.args.lua.create_string(&self.scratch)?),
-            Token::Number(n) => Value::Number(n),
-            Token::Boolean(yes) => Value::Boolean(yes),
-            Token::Null => Value::NULL,
-            Token::ObjectBegin => Value::Table(self.object(depth + 1)?),
-            Token::ArrayBegin => Value::Table(self.array(depth + 1)?),
-            _ => return Err(unexpected("value", &token)),
-        })
+impl<'a> Decoder<'a, '_> {
+    /// Reads a value with all that it contains. It does not recurse, because scripts choose the limit on depth.
+    fn value(&mut self) -> Result<Value<'a>, LibError> {
+        let maker = self.args.maker;
+        let mut open: SmallVec<Open<'a>, 8> = SmallVec::new();
+        let mut token = self.token();
+        loop {
+            self.args.charge(VALUE_WORK)?;
+            let mut value = match token.1 {
+                Token::String => self.last_string()?,
+                Token::Number(n) => Value::Number(n),
+                Token::Boolean(yes) => Value::Boolean(yes),
+                Token::Null => Value::Null,
+                Token::ObjectBegin => {
+                    self.check_depth(open.len() + 1)?;
+                    let table = maker.table(None)?;
+                    token = self.token();
+                    if !matches!(token.1, Token::ObjectEnd) {
+                        open.push(Open { table, key: self.key(token)? });
+                        token = self.token();
+                        continue;
+                    }
+                    Value::Table(table)
+                }
+                Token::ArrayBegin => {
+                    self.check_depth(open.len() + 1)?;
+                    let is_marked = self.settings.decode_array_with_array_mt;
+                    let table = maker.table(is_marked.then_some(self.args.own))?;
+                    token = self.token();
+                    if !matches!(token.1, Token::ArrayEnd) {
+                        open.push(Open { table, key: Value::Number(1.0) });
+                        continue;
+                    }
+                    Value::Table(table)
+                }
+                _ => return Err(unexpected("value", &token)),
+            };
+            loop {
+                let Some(outer) = open.last_mut() else { return Ok(value) };
+                maker.set(outer.table, outer.key, value)?;
+                if let Some(key) = self.key_after(outer.key)? {
+                    outer.key = key;
+                    break;
+                }
+                value = Value::Table(outer.table);
+                open.pop();
+            }
+            token = self.token();
+        }
     }
 
-    fn check_depth(&self, depth: i64) -> Result<(), LibError> {
-        if depth > self.settings.decode_max_depth {
+    fn check_depth(&self, depth: usize) -> Result<(), LibError> {
+        if depth as i64 > self.settings.decode_max_depth {
             return Err(LibError::text(format!(
                 "Found too many nested data structures ({depth}) at character {}",
                 self.at
@@ -106,57 +152,40 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    fn object(&mut self, depth: i64) -> Result<Table, LibError> {
-        self.check_depth(depth)?;
-        let table = self.args.lua.create_table()?;
-        let mut token = self.token();
-        if let Token::ObjectEnd = token.1 {
-            return Ok(table);
-        }
-        loop {
-            let Token::String = token.1 else {
-                return Err(unexpected("object key string", &token));
-            };
-            let key = self.args.lua.create_string(&self.scratch)?;
-            match self.token() {
-                (_, Token::Colon) => {}
-                other => return Err(unexpected("colon", &other)),
-            }
-            let token_of_value = self.token();
-            let value = self.value(token_of_value, depth)?;
-            table.raw_set(key, value)?;
-            match self.token() {
-                (_, Token::ObjectEnd) => return Ok(table),
-                (_, Token::Comma) => {}
-                other => return Err(unexpected("comma or object end", &other)),
-            }
-            token = self.token();
+    #[inline]
+    fn last_string(&self) -> Result<Value<'a>, LibError> {
+        self.args.maker.string(self.plain.unwrap_or(&self.unescaped))
+    }
+
+    /// The key in an object that begins with `token`. Its colon is read too.
+    #[inline]
+    fn key(&mut self, token: Placed) -> Result<Value<'a>, LibError> {
+        let Token::String = token.1 else { return Err(unexpected("object key string", &token)) };
+        let key = self.last_string()?;
+        match self.token() {
+            (_, Token::Colon) => Ok(key),
+            other => Err(unexpected("colon", &other)),
         }
     }
 
-    fn array(&mut self, depth: i64) -> Result<Table, LibError> {
-        self.check_depth(depth)?;
-        let table = self.args.lua.create_table()?;
-        if self.settings.decode_array_with_array_mt {
-            table.set_metatable(Some(self.array_mt.clone()))?;
-        }
-        let mut token = self.token();
-        if let Token::ArrayEnd = token.1 {
-            return Ok(table);
-        }
-        for i in 1_i64.. {
-            let value = self.value(token, depth)?;
-            table.raw_set(i, value)?;
-            match self.token() {
-                (_, Token::ArrayEnd) => break,
-                (_, Token::Comma) => {}
-                other => return Err(unexpected("comma or array end", &other)),
+    /// Reads up to the next value of an array or object, and returns its key; `None` at the end.
+    #[inline]
+    fn key_after(&mut self, last: Value<'a>) -> Result<Option<Value<'a>>, LibError> {
+        let token = self.token();
+        match (last, token.1) {
+            (Value::Number(index), Token::Comma) => Ok(Some(Value::Number(index + 1.0))),
+            (Value::Number(_), Token::ArrayEnd) => Ok(None),
+            (Value::Number(_), _) => Err(unexpected("comma or array end", &token)),
+            (_, Token::Comma) => {
+                let token = self.token();
+                self.key(token).map(Some)
             }
-            token = self.token();
+            (_, Token::ObjectEnd) => Ok(None),
+            _ => Err(unexpected("comma or object end", &token)),
         }
-        Ok(table)
     }
 
+    #[inline]
     fn token(&mut self) -> Placed {
         while matches!(self.text.get(self.at), Some(b' ' | b'\t' | b'\n' | b'\r')) {
             self.at += 1;
@@ -227,7 +256,9 @@ impl Decoder<'_> {
         let sign_len = usize::from(matches!(rest.first(), Some(b'-' | b'+')));
         let negative = rest.first() == Some(&b'-');
         let body = &rest[sign_len..];
-        let (len, magnitude) = if has_prefix(body, b"infinity") {
+        let (len, magnitude) = if let Some(short) = short_integer(body) {
+            short
+        } else if has_prefix(body, b"infinity") {
             (8, f64::INFINITY)
         } else if has_prefix(body, b"inf") {
             (3, f64::INFINITY)
@@ -250,23 +281,28 @@ impl Decoder<'_> {
         Token::Number(if negative { -magnitude } else { magnitude })
     }
 
-    /// Reads a string into `scratch`. An error has its own offset.
+    /// Reads a string for [`Self::last_string`]. An error has its own offset.
     fn string(&mut self) -> Result<(), (usize, &'static str)> {
-        self.scratch.clear();
+        self.unescaped.clear();
         self.at += 1;
         loop {
             let rest = &self.text[self.at..];
-            let plain = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0));
-            let plain = plain.unwrap_or(rest.len());
-            self.scratch.extend_from_slice(&rest[..plain]);
-            self.at += plain;
+            let plain = &rest[..plain_len(rest)];
+            self.at += plain.len();
             match self.text.get(self.at) {
                 None | Some(0) => return Err((self.at, "unexpected end of string")),
                 Some(b'"') => {
+                    self.plain = self.unescaped.is_empty().then_some(plain);
+                    if self.plain.is_none() {
+                        self.unescaped.extend_from_slice(plain);
+                    }
                     self.at += 1;
                     return Ok(());
                 }
-                Some(_) => self.escape()?,
+                Some(_) => {
+                    self.unescaped.extend_from_slice(plain);
+                    self.escape()?;
+                }
             }
         }
     }
@@ -285,16 +321,37 @@ impl Decoder<'_> {
             Some(b'u') => {
                 let (symbol, len) =
                     unicode(&self.text[at..]).ok_or((at, "invalid unicode escape code"))?;
-                self.scratch.extend_from_slice(symbol.encode_utf8(&mut [0; 4]).as_bytes());
+                self.unescaped.extend_from_slice(symbol.encode_utf8(&mut [0; 4]).as_bytes());
                 self.at += len;
                 return Ok(());
             }
             _ => return Err((at, "invalid escape code")),
         };
-        self.scratch.push(byte);
+        self.unescaped.push(byte);
         self.at += 2;
         Ok(())
     }
+}
+
+/// The number of bytes before the first that ends a string, or begins an escape.
+#[inline]
+fn plain_len(text: &[u8]) -> usize {
+    /// Most strings end sooner than a vector search would pay off.
+    const SHORT: usize = 16;
+    let (head, tail) = text.split_at(text.len().min(SHORT));
+    head.iter()
+        .position(|byte| matches!(byte, b'"' | b'\\' | 0))
+        .unwrap_or_else(|| head.len() + memchr::memchr3(b'"', b'\\', 0, tail).unwrap_or(tail.len()))
+}
+
+/// The length and value of the number at the start of `text`, if it is an integer of at most 15 digits.
+#[inline]
+fn short_integer(text: &[u8]) -> Option<(usize, f64)> {
+    let len = text.iter().take(15).take_while(|byte| byte.is_ascii_digit()).count();
+    if len == 0 || matches!(text.get(len), Some(b'0'..=b'9' | b'.' | b'e' | b'E' | b'x' | b'X')) {
+        return None;
+    }
+    Some((len, text[..len].iter().fold(0, |n, digit| n * 10 + i64::from(digit - b'0')) as f64))
 }
 
 /// The character of `\uXXXX` or of a surrogate pair, and the length of the escape in bytes.

@@ -1,29 +1,42 @@
 //! Lua values to JSON text.
 
-use mlua::{Table, Value};
+use smallvec::SmallVec;
 
 use super::settings::{InvalidNumbers, Settings};
-use crate::script::args::{Args, LibError, type_name};
-use crate::script::number::format_g;
+use crate::script::LibError;
+use crate::script::args::Args;
+use crate::script::bridge::value::{Pairs, Table, Value};
+use crate::script::number::{exact_integer, index_of, push_g};
 
 /// Cost of a value in instructions, besides its bytes.
 const VALUE_WORK: usize = 20;
+/// No setting allows deeper nesting, because a table that contains itself would fill the memory.
+const DEPTH_MAX: i64 = 10_000;
+/// Enough for the options of a job.
+const TEXT_LEN_USUAL: usize = 256;
 
-/// Encodes the first argument as JSON.
-pub(super) fn encode(
-    args: &Args<'_>,
-    settings: &Settings,
-    array_mt: &Table,
-) -> Result<Vec<u8>, LibError> {
-    let mut encoder = Encoder { args, settings, array_mt, out: Vec::with_capacity(128) };
-    encoder.value(args.get(1), 0)?;
-    Ok(encoder.out)
+/// Encodes the first argument as JSON. It does not recurse, because scripts choose the limit on depth.
+pub(super) fn encode(args: &Args<'_>, settings: &Settings) -> Result<Vec<u8>, LibError> {
+    let mut encoder = Encoder { args, settings, out: Vec::with_capacity(TEXT_LEN_USUAL) };
+    let mut open: SmallVec<Open<'_>, 8> = SmallVec::new();
+    let mut next = Some(args.get(1));
+    loop {
+        if let Some(value) = next
+            && let Some(table) = encoder.value(value)?
+        {
+            open.push(encoder.begin(table, open.len() as i64 + 1)?);
+        }
+        let Some(innermost) = open.last_mut() else { return Ok(encoder.out) };
+        next = encoder.advance(innermost)?;
+        if next.is_none() {
+            open.pop();
+        }
+    }
 }
 
-struct Encoder<'a> {
-    args: &'a Args<'a>,
-    settings: &'a Settings,
-    array_mt: &'a Table,
+struct Encoder<'a, 'r> {
+    args: &'r Args<'a>,
+    settings: &'r Settings,
     out: Vec<u8>,
 }
 
@@ -34,24 +47,28 @@ enum Shape {
     Object,
 }
 
-impl Encoder<'_> {
-    fn value(&mut self, value: &Value, depth: i64) -> Result<(), LibError> {
+/// A table that is partly written.
+enum Open<'a> {
+    Array { table: Table<'a>, written: i64, len: i64 },
+    Object { pairs: Pairs<'a>, is_empty: bool },
+}
+
+impl<'a> Encoder<'a, '_> {
+    /// Writes a value, unless it is a table, which it returns.
+    #[inline]
+    fn value(&mut self, value: Value<'a>) -> Result<Option<Table<'a>>, LibError> {
         self.args.charge(VALUE_WORK)?;
         self.args.check_buffer(self.out.len())?;
         match value {
-            Value::Nil => self.out.extend_from_slice(b"null"),
+            Value::Nil | Value::Null => self.out.extend_from_slice(b"null"),
             Value::Boolean(true) => self.out.extend_from_slice(b"true"),
             Value::Boolean(false) => self.out.extend_from_slice(b"false"),
-            Value::Integer(n) => self.number(*n as f64)?,
-            Value::Number(n) => self.number(*n)?,
-            Value::String(text) => self.string(&text.as_bytes())?,
-            Value::LightUserData(pointer) if pointer.0.is_null() => {
-                self.out.extend_from_slice(b"null");
-            }
-            Value::Table(table) => self.table(table, depth + 1)?,
-            other => return Err(unsupported(type_name(other), "type not supported")),
+            Value::Number(n) => self.number(n)?,
+            Value::String(text) => self.string(text.as_bytes())?,
+            Value::Table(table) => return Ok(Some(table)),
+            other => return Err(unsupported(other.type_name(), "type not supported")),
         }
-        Ok(())
+        Ok(None)
     }
 
     fn number(&mut self, n: f64) -> Result<(), LibError> {
@@ -72,16 +89,14 @@ impl Encoder<'_> {
             }
         }
         // Most numbers are short integers. `itoa` writes the same text faster.
-        if n.trunc() == n && n.abs() < 1e9 && n.to_bits() != (-0.0_f64).to_bits() {
-            let digits = self.settings.number_precision;
-            if digits >= 9 {
-                self.out.extend_from_slice(itoa::Buffer::new().format(n as i64).as_bytes());
-                return Ok(());
-            }
+        if let Some(whole @ -999_999_999..=999_999_999) = exact_integer(n)
+            && self.settings.number_precision >= 9
+        {
+            self.out.extend_from_slice(itoa::Buffer::new().format(whole as i32).as_bytes());
+            return Ok(());
         }
         self.args.charge(VALUE_WORK)?;
-        let precision = self.settings.number_precision as usize;
-        self.out.extend_from_slice(format_g(n, precision).as_bytes());
+        push_g(&mut self.out, n, self.settings.number_precision as usize);
         Ok(())
     }
 
@@ -96,55 +111,51 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn escape(&mut self, text: &[u8]) {
+    #[inline]
+    fn escape(&mut self, mut text: &[u8]) {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
-        for &byte in text {
-            let escaped: &[u8] = match byte {
-                b'"' => b"\\\"",
-                b'\\' => b"\\\\",
-                b'/' => b"\\/",
-                0x08 => b"\\b",
-                0x0c => b"\\f",
-                b'\n' => b"\\n",
-                b'\r' => b"\\r",
-                b'\t' => b"\\t",
-                0..=0x1f | 0x7f => {
+        loop {
+            let (plain, rest) = text.split_at(plain_len(text));
+            self.out.extend_from_slice(plain);
+            let Some((&byte, rest)) = rest.split_first() else { return };
+            match ESCAPES[usize::from(byte)] {
+                b'u' => {
                     self.out.extend_from_slice(b"\\u00");
                     self.out.push(DIGITS[usize::from(byte >> 4)]);
                     self.out.push(DIGITS[usize::from(byte & 15)]);
-                    continue;
                 }
-                _ => {
-                    self.out.push(byte);
-                    continue;
-                }
-            };
-            self.out.extend_from_slice(escaped);
+                letter => self.out.extend_from_slice(&[b'\\', letter]),
+            }
+            text = rest;
         }
     }
 
-    fn table(&mut self, table: &Table, depth: i64) -> Result<(), LibError> {
-        if depth > self.settings.encode_max_depth {
+    fn begin(&mut self, table: Table<'a>, depth: i64) -> Result<Open<'a>, LibError> {
+        if depth > self.settings.encode_max_depth.min(DEPTH_MAX) {
             return Err(LibError::text(format!("Cannot serialise, excessive nesting ({depth})")));
         }
-        match self.shape(table)? {
-            Shape::Array(len) => self.array(table, len, depth),
-            Shape::Object => self.object(table, depth),
-        }
+        Ok(match self.shape(table)? {
+            Shape::Array(len) => {
+                self.out.push(b'[');
+                Open::Array { table, written: 0, len }
+            }
+            Shape::Object => {
+                self.out.push(b'{');
+                Open::Object { pairs: table.pairs(), is_empty: true }
+            }
+        })
     }
 
     /// A table is an array if all its keys are positive integers and it has not too many gaps.
-    fn shape(&self, table: &Table) -> Result<Shape, LibError> {
-        if table.metatable().is_some_and(|meta| meta == *self.array_mt) {
-            return Ok(Shape::Array(table.raw_len() as i64));
+    fn shape(&self, table: Table<'a>) -> Result<Shape, LibError> {
+        if table.metatable() == Some(self.args.own) {
+            return Ok(Shape::Array(self.args.maker.border(table)));
         }
         let (mut highest, mut count) = (0, 0);
-        for pair in table.pairs::<Value, Value>() {
+        for (key, _) in table.pairs() {
             self.args.charge(VALUE_WORK)?;
-            match pair?.0 {
-                Value::Integer(key) if key >= 1 => highest = highest.max(key),
-                _ => return Ok(Shape::Object),
-            }
+            let Some(index) = index_of(key) else { return Ok(Shape::Object) };
+            highest = highest.max(index);
             count += 1;
         }
         let settings = self.settings;
@@ -160,47 +171,80 @@ impl Encoder<'_> {
         Ok(if highest > 0 { Shape::Array(highest) } else { Shape::Object })
     }
 
-    fn array(&mut self, table: &Table, len: i64, depth: i64) -> Result<(), LibError> {
-        self.out.push(b'[');
-        for i in 1..=len {
-            if i > 1 {
-                self.out.push(b',');
+    /// Writes what comes before the next value of a table, and returns that. Writes its end if there is none.
+    #[inline]
+    fn advance(&mut self, open: &mut Open<'a>) -> Result<Option<Value<'a>>, LibError> {
+        match open {
+            Open::Array { table, written, len } => {
+                if written == len {
+                    self.out.push(b']');
+                    return Ok(None);
+                }
+                if *written > 0 {
+                    self.out.push(b',');
+                }
+                *written += 1;
+                Ok(Some(table.element(*written)))
             }
-            self.value(&table.raw_get(i)?, depth)?;
+            Open::Object { pairs, is_empty } => {
+                let Some((key, value)) = pairs.next() else {
+                    self.out.push(b'}');
+                    return Ok(None);
+                };
+                if !std::mem::take(is_empty) {
+                    self.out.push(b',');
+                }
+                self.key(key)?;
+                Ok(Some(value))
+            }
         }
-        self.out.push(b']');
-        Ok(())
     }
 
-    fn object(&mut self, table: &Table, depth: i64) -> Result<(), LibError> {
-        self.out.push(b'{');
-        let mut first = true;
-        for pair in table.pairs::<Value, Value>() {
-            let (key, value) = pair?;
-            if !first {
-                self.out.push(b',');
+    #[inline]
+    fn key(&mut self, key: Value<'a>) -> Result<(), LibError> {
+        match key {
+            Value::String(text) => self.string(text.as_bytes())?,
+            Value::Number(_) => {
+                self.out.push(b'"');
+                self.value(key)?;
+                self.out.push(b'"');
             }
-            first = false;
-            match key {
-                Value::String(text) => self.string(&text.as_bytes())?,
-                Value::Integer(_) | Value::Number(_) => {
-                    self.out.push(b'"');
-                    self.value(&key, depth)?;
-                    self.out.push(b'"');
-                }
-                other => {
-                    let why = "table key must be a number or string";
-                    return Err(unsupported(type_name(&other), why));
-                }
+            other => {
+                return Err(unsupported(other.type_name(), "table key must be a number or string"));
             }
-            self.out.push(b':');
-            self.value(&value, depth)?;
         }
-        self.out.push(b'}');
+        self.out.push(b':');
         Ok(())
     }
 }
 
+/// For each byte, the letter after the backslash of its escape; 0 if it has none.
+const ESCAPES: [u8; 256] = {
+    let mut letters = [0; 256];
+    let mut control = 0;
+    while control < 0x20 {
+        letters[control] = b'u';
+        control += 1;
+    }
+    letters[0x7f] = b'u';
+    letters[0x08] = b'b';
+    letters[0x0c] = b'f';
+    letters[b'\n' as usize] = b'n';
+    letters[b'\r' as usize] = b'r';
+    letters[b'\t' as usize] = b't';
+    letters[b'"' as usize] = b'"';
+    letters[b'\\' as usize] = b'\\';
+    letters[b'/' as usize] = b'/';
+    letters
+};
+
+/// The number of bytes before the first that needs an escape.
+#[inline]
+fn plain_len(text: &[u8]) -> usize {
+    text.iter().position(|byte| ESCAPES[usize::from(*byte)] != 0).unwrap_or(text.len())
+}
+
+#[cold]
 fn unsupported(kind: &str, why: &str) -> LibError {
     LibError::text(format!("Cannot serialise {kind}: {why}"))
 }

@@ -8,97 +8,88 @@ mod decode;
 mod encode;
 mod settings;
 
-use std::cell::Cell;
-use std::rc::Rc;
+pub(crate) use settings::Settings;
+use settings::{DEFAULT, InvalidNumbers};
 
-use mlua::{Lua, MultiValue, Table, Value};
+use super::LibError;
+use super::args::{Args, Builtin, LibResult, Results, one, one_string};
+use crate::script::bridge::builtin::set_functions;
+use crate::script::bridge::maker::Maker;
+use crate::script::bridge::value::{Table, Value};
 
-use settings::{DEFAULT, InvalidNumbers, Settings};
+/// `cjson.new`
+pub(crate) static NEW: Builtin = Builtin::new("new", |args| {
+    let own = array_metatable(args.maker)?;
+    // An instance that is garbage may have had the same address.
+    args.shared.json_settings.borrow_mut().remove(&own.address());
+    one(instance(args.maker, own)?)
+});
 
-use super::args::{Args, LibError, LibResult, one, one_string, register, with_room};
-use crate::script::bridge::shared::Shared;
+const FUNCTIONS: &[Builtin] = &[
+    Builtin::new("encode", encode),
+    Builtin::new("decode", decode),
+    Builtin::new("encode_sparse_array", encode_sparse_array),
+    Builtin::new("encode_max_depth", |args| depth(args, |settings| &mut settings.encode_max_depth)),
+    Builtin::new("decode_max_depth", |args| depth(args, |settings| &mut settings.decode_max_depth)),
+    Builtin::new("encode_number_precision", |args| {
+        too_many(args, 1)?;
+        one(integer(args, 1, 1, 14, |settings| &mut settings.number_precision)?)
+    }),
+    Builtin::new("encode_keep_buffer", |args| switch(args, |settings| &mut settings.keep_buffer)),
+    Builtin::new("decode_invalid_numbers", |args| {
+        switch(args, |settings| &mut settings.decode_invalid_numbers)
+    }),
+    Builtin::new("decode_array_with_array_mt", |args| {
+        switch(args, |settings| &mut settings.decode_array_with_array_mt)
+    }),
+    Builtin::new("encode_invalid_numbers", encode_invalid_numbers),
+];
 
-/// Most bytes that decoding one character allocates. The worst case is `[`: a table of 64 bytes and
-/// a slot.
-const BYTES_PER_CHARACTER: usize = 128;
-
-/// Most bytes by which the interpreter's stacks grow while encoding or decoding.
-const STACK_BYTES: usize = 1 << 20;
-
-/// The settings of one library table. They are valid only in the run that changed them.
-struct Store {
-    shared: Rc<Shared>,
-    current: Cell<(u64, Settings)>,
-    array_mt: Table,
+/// The library that scripts find.
+pub(crate) fn table<'a>(maker: &Maker<'a>) -> Result<Value<'a>, LibError> {
+    instance(maker, array_metatable(maker)?)
 }
 
-impl Store {
-    fn get(&self) -> Settings {
-        let (run, settings) = self.current.get();
-        if run == self.shared.run.get() { settings } else { DEFAULT }
-    }
-
-    fn change(&self, change: impl FnOnce(&mut Settings)) {
-        let mut settings = self.get();
-        change(&mut settings);
-        self.current.set((self.shared.run.get(), settings));
-    }
-}
-
-/// Creates a library table with its own settings.
-pub(crate) fn table(lua: &Lua, shared: &Rc<Shared>) -> mlua::Result<Table> {
-    let array_mt = lua.create_table()?;
+/// The metatable that marks arrays. Each instance has one, which is its functions' [`Args::own`].
+fn array_metatable<'a>(maker: &Maker<'a>) -> Result<Table<'a>, LibError> {
+    let table = maker.table(None)?;
     // Hidden from scripts, because their changes to it would outlive the run.
-    array_mt.raw_set("__metatable", false)?;
-    let store =
-        Rc::new(Store { shared: Rc::clone(shared), current: Cell::new((0, DEFAULT)), array_mt });
-    let table = lua.create_table()?;
-    table.raw_set("_NAME", "cjson")?;
-    table.raw_set("_VERSION", "2.1.0")?;
-    table.raw_set("null", Value::NULL)?;
-    let add = |name, function: fn(&Store, &Args<'_>) -> LibResult| {
-        let store = Rc::clone(&store);
-        register(lua, shared, &table, name, move |args| function(&store, &args))
-    };
-    add("encode", encode)?;
-    add("decode", decode)?;
-    add("encode_sparse_array", encode_sparse_array)?;
-    add("encode_max_depth", |s, a| depth(s, a, |settings| &mut settings.encode_max_depth))?;
-    add("decode_max_depth", |s, a| depth(s, a, |settings| &mut settings.decode_max_depth))?;
-    add("encode_number_precision", |s, a| {
-        too_many(a, 1)?;
-        integer(s, a, 1, 1, 14, |settings| &mut settings.number_precision)
-            .and_then(|n| one(Value::Integer(n)))
-    })?;
-    add("encode_keep_buffer", |s, a| switch(s, a, |settings| &mut settings.keep_buffer))?;
-    add("decode_invalid_numbers", |s, a| {
-        switch(s, a, |settings| &mut settings.decode_invalid_numbers)
-    })?;
-    add("decode_array_with_array_mt", |s, a| {
-        switch(s, a, |settings| &mut settings.decode_array_with_array_mt)
-    })?;
-    add("encode_invalid_numbers", encode_invalid_numbers)?;
+    maker.set_field(table, "__metatable", Value::Boolean(false))?;
     Ok(table)
 }
 
-fn encode(store: &Store, args: &Args<'_>) -> LibResult {
-    if args.len() != 1 {
-        return Err(args.bad(1, "expected 1 argument"));
-    }
-    // Encoding only reads, but the stack may grow with the depth.
-    let text =
-        with_room(args.lua, STACK_BYTES, || encode::encode(args, &store.get(), &store.array_mt))?;
-    one_string(args.lua, &text)
+/// A library table with its own settings.
+fn instance<'a>(maker: &Maker<'a>, own: Table<'a>) -> Result<Value<'a>, LibError> {
+    let table = maker.table(None)?;
+    maker.set_field(table, "_NAME", maker.string(b"cjson")?)?;
+    maker.set_field(table, "_VERSION", maker.string(b"2.1.0")?)?;
+    maker.set_field(table, "null", Value::Null)?;
+    set_functions(maker, table, FUNCTIONS, Some(own))?;
+    Ok(Value::Table(table))
 }
 
-fn decode(store: &Store, args: &Args<'_>) -> LibResult {
+/// The settings of the instance whose function was called.
+fn current(args: &Args<'_>) -> Settings {
+    args.shared.json_settings.borrow().get(&args.own.address()).copied().unwrap_or(DEFAULT)
+}
+
+fn change(args: &Args<'_>, change: impl FnOnce(&mut Settings)) {
+    change(args.shared.json_settings.borrow_mut().entry(args.own.address()).or_insert(DEFAULT));
+}
+
+fn encode<'a>(args: &Args<'a>) -> LibResult<'a> {
     if args.len() != 1 {
         return Err(args.bad(1, "expected 1 argument"));
     }
-    let text = args.string(1)?;
-    let text = text.as_bytes();
-    let room = STACK_BYTES + text.len().saturating_mul(BYTES_PER_CHARACTER);
-    one(with_room(args.lua, room, || decode::decode(args, &text, &store.get(), &store.array_mt))?)
+    one_string(args, &encode::encode(args, &current(args))?)
+}
+
+fn decode<'a>(args: &Args<'a>) -> LibResult<'a> {
+    if args.len() != 1 {
+        return Err(args.bad(1, "expected 1 argument"));
+    }
+    args.maker.need_no_frame();
+    one(decode::decode(args, args.string(1)?, &current(args))?)
 }
 
 fn too_many(args: &Args<'_>, most: usize) -> Result<(), LibError> {
@@ -110,43 +101,41 @@ fn too_many(args: &Args<'_>, most: usize) -> Result<(), LibError> {
 
 type Field<T> = fn(&mut Settings) -> &mut T;
 
-fn depth(store: &Store, args: &Args<'_>, field: Field<i64>) -> LibResult {
+fn depth<'a>(args: &Args<'a>, field: Field<i64>) -> LibResult<'a> {
     too_many(args, 1)?;
-    one(Value::Integer(integer(store, args, 1, 1, i64::from(i32::MAX), field)?))
+    one(integer(args, 1, 1, i64::from(i32::MAX), field)?)
 }
 
 /// Sets an integer setting if the argument is present. Returns the setting's value.
-fn integer(
-    store: &Store,
-    args: &Args<'_>,
+fn integer<'a>(
+    args: &Args<'a>,
     position: usize,
     low: i64,
     high: i64,
     field: Field<i64>,
-) -> Result<i64, LibError> {
+) -> Result<Value<'a>, LibError> {
     if !matches!(args.get(position), Value::Nil) {
         let n = args.integer(position)?;
         if !(low..=high).contains(&n) {
             let what = format!("expected integer between {low} and {high}");
             return Err(args.bad(1, &what));
         }
-        store.change(|settings| *field(settings) = n);
+        change(args, |settings| *field(settings) = n);
     }
-    Ok(*field(&mut store.get()))
+    Ok(Value::Number(*field(&mut current(args)) as f64))
 }
 
 /// The index of the option that the argument names. `false` means the first, `true` the second.
 fn option(args: &Args<'_>, options: &[&str]) -> Result<Option<usize>, LibError> {
     match args.get(1) {
         Value::Nil => Ok(None),
-        Value::Boolean(yes) => Ok(Some(usize::from(*yes))),
+        Value::Boolean(yes) => Ok(Some(usize::from(yes))),
         _ => {
             let text = args.string(1)?;
-            let text = text.as_bytes();
-            match options.iter().position(|option| option.as_bytes() == &*text) {
+            match options.iter().position(|option| option.as_bytes() == text) {
                 Some(index) => Ok(Some(index)),
                 None => {
-                    let text = String::from_utf8_lossy(&text);
+                    let text = String::from_utf8_lossy(text);
                     Err(args.bad(1, &format!("invalid option '{text}'")))
                 }
             }
@@ -154,38 +143,38 @@ fn option(args: &Args<'_>, options: &[&str]) -> Result<Option<usize>, LibError> 
     }
 }
 
-fn switch(store: &Store, args: &Args<'_>, field: Field<bool>) -> LibResult {
+fn switch<'a>(args: &Args<'a>, field: Field<bool>) -> LibResult<'a> {
     too_many(args, 1)?;
     if let Some(index) = option(args, &["off", "on"])? {
-        store.change(|settings| *field(settings) = index == 1);
+        change(args, |settings| *field(settings) = index == 1);
     }
-    one(Value::Boolean(*field(&mut store.get())))
+    one(Value::Boolean(*field(&mut current(args))))
 }
 
-fn encode_invalid_numbers(store: &Store, args: &Args<'_>) -> LibResult {
+fn encode_invalid_numbers<'a>(args: &Args<'a>) -> LibResult<'a> {
     too_many(args, 1)?;
     if let Some(index) = option(args, &["off", "on", "null"])? {
-        store.change(|settings| {
+        change(args, |settings| {
             settings.encode_invalid_numbers =
                 [InvalidNumbers::Refuse, InvalidNumbers::Write, InvalidNumbers::Null][index];
         });
     }
-    match store.get().encode_invalid_numbers {
+    match current(args).encode_invalid_numbers {
         InvalidNumbers::Refuse => one(Value::Boolean(false)),
         InvalidNumbers::Write => one(Value::Boolean(true)),
-        InvalidNumbers::Null => one_string(args.lua, b"null"),
+        InvalidNumbers::Null => one_string(args, b"null"),
     }
 }
 
 /// `encode_sparse_array([convert[, ratio[, safe]]])`
-fn encode_sparse_array(store: &Store, args: &Args<'_>) -> LibResult {
+fn encode_sparse_array<'a>(args: &Args<'a>) -> LibResult<'a> {
     too_many(args, 3)?;
     if let Some(index) = option(args, &["off", "on"])? {
-        store.change(|settings| settings.sparse_convert = index == 1);
+        change(args, |settings| settings.sparse_convert = index == 1);
     }
     let most = i64::from(i32::MAX);
-    let ratio = integer(store, args, 2, 0, most, |settings| &mut settings.sparse_ratio)?;
-    let safe = integer(store, args, 3, 0, most, |settings| &mut settings.sparse_safe)?;
-    let convert = Value::Boolean(store.get().sparse_convert);
-    Ok(MultiValue::from_iter([convert, Value::Integer(ratio), Value::Integer(safe)]))
+    let ratio = integer(args, 2, 0, most, |settings| &mut settings.sparse_ratio)?;
+    let safe = integer(args, 3, 0, most, |settings| &mut settings.sparse_safe)?;
+    let convert = Value::Boolean(current(args).sparse_convert);
+    Ok(Results::Any([convert, ratio, safe].into_iter().collect()))
 }

@@ -2,7 +2,7 @@
 
 /// The settings that a script can change.
 #[derive(Clone, Copy)]
-pub(super) struct Settings {
+pub(crate) struct Settings {
     pub(super) sparse_convert: bool,
     pub(super) sparse_ratio: i64,
     pub(super) sparse_safe: i64,
