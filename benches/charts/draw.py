@@ -1,4 +1,4 @@
-"""Draws a chart of scripts/bench: `draw.py FILE`, with the arguments of `bars` as JSON on standard input."""
+"""Draws a chart of scripts/bench: `draw.py CHART FILE`, with the arguments of that function as JSON on standard input."""
 
 import json
 import sys
@@ -27,5 +27,29 @@ def bars(title: str, panels: dict[str, dict[str, float]], sides: list[str]) -> F
     return figure
 
 
+def dots(title: str, kinds: dict[str, dict[str, float]]) -> Figure:
+    """A line for each kind, with a dot for each of its ratios on a logarithmic scale. Those beyond the scale are at its ends."""
+    ticks = [0.125, 0.25, 0.5, 1, 2, 4]
+    figure = Figure(figsize=(10, 1.2 + 0.45 * len(kinds)), layout="constrained")
+    figure.suptitle(title, x=0.01, horizontalalignment="left", fontweight="bold")
+    axes = figure.add_subplot()
+    for line, ratios in enumerate(kinds.values()):
+        # Dots with the same ratio must not hide each other.
+        heights = [line + (nth % 11 - 5) / 18 for nth in range(len(ratios))]
+        axes.scatter([min(max(ratio, ticks[0]), ticks[-1]) for ratio in ratios.values()], heights, s=14, alpha=0.6, linewidths=0,
+                     color=[COLOURS[0] if ratio > 1 else COLOURS[-1] for ratio in ratios.values()])
+    axes.set_xscale("log")
+    axes.set_xticks(ticks, [f"{ticks[0]:g} or less", *(f"{tick:g}" for tick in ticks[1:-1]), f"{ticks[-1]:g} or more"])
+    axes.set_yticks(range(len(kinds)), list(kinds))
+    axes.minorticks_off()
+    axes.invert_yaxis()
+    axes.axvline(1, color=COLOURS[0], linewidth=1)
+    axes.grid(axis="x", color=COLOURS[1], linewidth=0.5)
+    axes.tick_params(left=False)
+    axes.spines[["top", "right", "left"]].set_visible(False)
+    return figure
+
+
 if __name__ == "__main__":
-    bars(**json.load(sys.stdin)).savefig(sys.argv[1], dpi=110)
+    draw = bars if sys.argv[1] == "bars" else dots
+    draw(**json.load(sys.stdin)).savefig(sys.argv[2], dpi=110)

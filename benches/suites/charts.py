@@ -14,5 +14,5 @@ def install() -> Path:
     return libraries.environment("charts", *(PLACE / "requirements.txt").read_text().split())
 
 
-def draw(path: Path, **data: object) -> None:
-    output([str(install() / "python"), "-B", str(PLACE / "draw.py"), str(path)], json.dumps(data))
+def draw(path: Path, chart: str = "bars", **data: object) -> None:
+    output([str(install() / "python"), "-B", str(PLACE / "draw.py"), chart, str(path)], json.dumps(data))

@@ -60,10 +60,11 @@ def measure_in_zones(clients: int, bench: Bench) -> None:
         bench.compare((first, name), bench.row.title, *([sample.rate for sample in found[side]] for side in (first, name)))
 
 
-def measure_jobs(client: Client, bench: Bench) -> None:
+def measure_jobs(place: str, client: Client, bench: Bench) -> None:
     load = Program(bench.site.stack, bench.site.network.clients, client())
-    clusters = {name: Cluster(bench.site, command) for name, command in builds(bench).items()}
-    found = bench.alternate({name: partial(turn, load, cluster, cluster.leader) for name, cluster in clusters.items()})
+    start = bench.server if place == "single" else partial(Cluster, bench.site)
+    sides = {name: start(command) for name, command in builds(bench).items()}
+    found = bench.alternate({name: partial(turn, load, side, side.leader) for name, side in sides.items()})
     first, *others = found
     for name in others:
         (their_rates, their_times, _), (rates, times, _) = (zip(*found[side], strict=True) for side in (first, name))
@@ -110,8 +111,8 @@ SUITE = Suite("builds", "the profiles quick and dist beside release; `builds OLD
       for place, depths in PLACES.items() for depth in depths for name, command in COMMANDS.items()),
     Row("single EVAL P16", "single: a script, pipeline 16",
         partial(measure_speed, "single", Case(f'EVAL "{COMPARE_AND_DELETE}" 1 {KEY} owner', 16))),
-    *(Row(f"leader {name}", f"leader: {name}", partial(measure_jobs, client), [client], stretch=JOB_STRETCH)
-      for name, client in QUEUES.items()),
+    *(Row(f"{place} {name}", f"{place}: {name}", partial(measure_jobs, place, client), [client], stretch=JOB_STRETCH)
+      for place in ("single", "leader") for name, client in QUEUES.items()),
     Row("restart", "ms for a restart with 500,000 keys", measure_restart, stretch=JOB_STRETCH),
     Row("zones SET alone", "SETs per second in three zones, one client", partial(measure_in_zones, 1)),
     Row("zones SET", "SETs per second in three zones, 50 clients", partial(measure_in_zones, 50)),

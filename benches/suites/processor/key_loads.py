@@ -2,7 +2,6 @@
 
 import json
 import random
-from itertools import chain
 
 from .load import Data, family
 
@@ -348,5 +347,6 @@ LOCKS = [
         FEED.LIST"""),
 ]
 
-KEY_LOADS = [load for sizes, lines in chain(STRINGS, HASHES, LISTS, SETS, SORTED_SETS, HYPERLOGLOGS, STREAMS, LOCKS)
-             for load in family(sizes, lines)]
+KINDS = {"strings and keys": STRINGS, "hashes": HASHES, "lists": LISTS, "sets": SETS, "sorted sets and places": SORTED_SETS,
+         "HyperLogLog": HYPERLOGLOGS, "streams": STREAMS, "locks and feeds": LOCKS}
+KEY_LOADS = {kind: [load for sizes, lines in parts for load in family(sizes, lines)] for kind, parts in KINDS.items()}

@@ -3,26 +3,27 @@
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from itertools import batched, cycle, islice
-from statistics import geometric_mean, median
+from itertools import batched, chain, cycle, islice
+from statistics import median
 
 from harness.client import Refusal
 from harness.deployments import Node
 from harness.processes import Failure
 
-from .. import peers
+from .. import charts, peers
 from ..build import find_build
-from ..suite import Bench, Results, Row, Suite
-from ..table import middle, number, ratio, ratios
+from ..suite import Bench, Row, Suite
+from ..table import middle, ratio, ratios
 from .connection import exchange, pipeline, scalars
 from .key_loads import KEY_LOADS
 from .load import Command, Load, parse
 from .lua_loads import LUA_LOADS
 from .server_loads import SERVER_LOADS
+from .summary import EACH_ROW, TO_BASELINE, TO_PEER, conclude, illustrate
 
-LOADS = [*KEY_LOADS, *LUA_LOADS, *SERVER_LOADS]
+KINDS = {**KEY_LOADS, "scripts": LUA_LOADS, "databases, clients, monitoring": SERVER_LOADS}
+LOADS = list(chain.from_iterable(KINDS.values()))
 OURS, BASELINE = "Holdfast", "baseline"
-TO_PEER, TO_BASELINE = "÷ the cheapest peer", "÷ the baseline"
 PIPELINE_COMMANDS_MAX = 64
 # Requests and replies together. A longer pipeline would measure how buffers grow.
 PIPELINE_BYTES_MAX = 256 << 10
@@ -118,7 +119,7 @@ def start(bench: Bench, load: Load, commands: Mapping[str, Sequence[str]]) -> di
     return sides
 
 
-def measure(load: Load, bench: Bench) -> None:
+def measure(kind: str, load: Load, bench: Bench) -> None:
     commands, seconds = programs(bench), bench.options.seconds
     sides = start(bench, load, commands)
     cycles = max(1, min(PIPELINE_COMMANDS_MAX // len(sides[OURS].commands),
@@ -134,20 +135,14 @@ def measure(load: Load, bench: Bench) -> None:
     for column, other in (TO_PEER, cheapest), (TO_BASELINE, BASELINE):
         quotients.append(ratio(found[OURS], found[other]) if other in found else "")
         if other in found:
-            bench.results.remembered.setdefault(column, {})[load.name] = median(ratios(found[OURS], found[other]))
-    bench.report(("µs for a command", *commands, TO_PEER, TO_BASELINE), load.name,
-                 *(middle(found[name]) if name in found else "" for name in commands), *quotients)
-
-
-def conclude(results: Results) -> None:
-    for column in TO_PEER, TO_BASELINE:
-        if by_row := results.remembered.get(column):
-            worst = max(by_row, key=by_row.get)
-            results.tables.setdefault(("", "rows", "geometric mean", "rows above 1", "worst"), []).append([
-                f"{OURS} {column}", str(len(by_row)), number(geometric_mean(by_row.values())),
-                str(sum(each > 1 for each in by_row.values())), f"{worst}: {number(by_row[worst])}"])
+            by_kind = bench.results.remembered.setdefault(column, {})
+            by_kind.setdefault(kind, {})[load.name] = median(ratios(found[OURS], found[other]))
+    cells = [load.name, *(middle(found[name]) if name in found else "" for name in commands), *quotients]
+    bench.detail((EACH_ROW, *commands, TO_PEER, TO_BASELINE), *cells)
+    print(f"  {' | '.join(cells)}", flush=True)
 
 
 SUITE = Suite("commands", "the processor time of every command, beside Redis and Valkey, or another build",
-              [Row(load.name, load.cycle[:100], partial(measure, load), aliases=list(load.command_names())) for load in LOADS],
-              rounds=9, seconds=0.02, has_peers=True, conclude=conclude)
+              [Row(load.name, load.cycle[:100], partial(measure, kind, load), aliases=list(load.command_names()))
+               for kind, loads in KINDS.items() for load in loads],
+              rounds=15, seconds=0.004, has_peers=True, conclude=conclude, illustrate=illustrate, illustration_needs=[charts.install])
