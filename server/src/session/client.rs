@@ -100,6 +100,15 @@ pub struct Names {
     pub lib_ver: Vec<u8>,
 }
 
+/// As whom a client has logged in, how, and when.
+#[derive(Debug, Clone, Default)]
+struct LoggedIn {
+    /// `None` for `default`.
+    name: Option<Arc<[u8]>>,
+    login: Login,
+    at: Option<Instant>,
+}
+
 /// A connected client, shared with other tasks.
 #[derive(Debug)]
 pub struct Client {
@@ -118,8 +127,7 @@ pub struct Client {
     /// What CLIENT LIST shows of its session.
     pub shown: Shown,
     names: Mutex<Names>,
-    /// The name of its user, none for `default`, and how it has logged in.
-    user: Mutex<(Option<Arc<[u8]>>, Login, Option<Instant>)>,
+    user: Mutex<LoggedIn>,
     /// The messages that wait to be sent to it.
     pub outbox: Outbox,
     /// Whether its messages must wait for the reply of the command that is being run for it.
@@ -246,25 +254,25 @@ impl Client {
     /// The name of its user.
     #[must_use]
     pub fn user(&self) -> Arc<[u8]> {
-        self.user.lock().0.clone().unwrap_or_else(|| Arc::from(&b"default"[..]))
+        self.user.lock().name.clone().unwrap_or_else(|| Arc::from(&b"default"[..]))
     }
 
     /// Sets the name of its user, and how it has logged in.
     pub fn set_user(&self, name: &Arc<[u8]>, login: Login) {
-        *self.user.lock() =
-            ((**name != *b"default").then(|| Arc::clone(name)), login, Some(Instant::now()));
+        let name = (**name != *b"default").then(|| Arc::clone(name));
+        *self.user.lock() = LoggedIn { name, login, at: Some(Instant::now()) };
     }
 
     /// Whether it has got its user at this time or later.
     #[must_use]
     pub fn has_logged_in_since(&self, since: Instant) -> bool {
-        self.user.lock().2 >= Some(since)
+        self.user.lock().at >= Some(since)
     }
 
     /// Whether its login would succeed with these users.
     #[must_use]
     pub fn has_valid_login(&self, users: &Users) -> bool {
-        let (name, login, _) = self.user.lock().clone();
+        let LoggedIn { name, login, .. } = self.user.lock().clone();
         users
             .get(name.as_deref().unwrap_or(b"default"))
             .is_some_and(|user| login.is_valid_for(&user))
