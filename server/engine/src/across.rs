@@ -159,8 +159,9 @@ impl Engine {
         let plan = match self.plan_of_transaction(part.steps, part.watches) {
             plan if part.loans.is_empty() => plan,
             Plan::Nothing => Plan::Some(lent.collect()),
+            Plan::One(place) => Plan::Some(lent.chain([place]).collect()),
             Plan::Some(places) => Plan::Some(lent.chain(places).collect()),
-            Plan::One(_) | Plan::Db(_) | Plan::All => Plan::All,
+            Plan::Db(_) | Plan::All => Plan::All,
         };
         let mut view = View::lock(self.keyspace(), &plan, mode, part.context, part.host)?;
         view.hold_feeds(|feeds, places| {

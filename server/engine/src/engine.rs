@@ -191,17 +191,24 @@ impl Engine {
         then: impl FnOnce(&mut Reply, Lookups, &mut Effects) -> T,
     ) -> T {
         let mut view = View::empty(&self.keyspace, lock_mode(row), context, host);
-        let held = match row.single_key().and_then(|index| args.get(index)) {
-            Some(key) => view.hold_key(key),
-            None => view.hold(&self.plan_by_scope(row, args, context.db)),
-        };
-        let mut result = match held {
-            Ok(()) if view.hooks() != 0 || view.may_sweep_members() => {
-                self.run_hooked(row, args, &mut view, effects)
+        let key = row.single_key(args);
+        let mut result = if key.is_none()
+            && let Some(reply) = row.unlocked.and_then(|reply| reply(&view))
+        {
+            Ok(reply)
+        } else {
+            let held = match key {
+                Some(key) => view.hold_key(key),
+                None => view.hold(&self.plan_by_scope(row, args, context.db)),
+            };
+            match held {
+                Ok(()) if view.hooks() != 0 || view.may_sweep_members() => {
+                    self.run_hooked(row, args, &mut view, effects)
+                }
+                Ok(()) if args.len() >= LONG_STEPS => self.call_long(row, args, &mut view, effects),
+                Ok(()) => self.handle(row, args, &mut view, effects),
+                Err(error) => Err(error),
             }
-            Ok(()) if args.len() >= LONG_STEPS => self.call_long(row, args, &mut view, effects),
-            Ok(()) => self.handle(row, args, &mut view, effects),
-            Err(error) => Err(error),
         };
         if result.is_err() && view.needs_long_run() {
             result = self.call_long(row, args, &mut view, effects);
@@ -211,7 +218,11 @@ impl Engine {
         if result.is_err() && view.wants_everything() {
             (result, lookups) = self.run_with_everything(row, args, &view, effects);
         }
-        view.end();
+        if view.owns_nothing() {
+            std::mem::forget(view);
+        } else {
+            drop(view);
+        }
         let mut failure = None;
         let reply = match &mut result {
             Ok(reply) => reply,

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::sync::OnceLock;
 
 use crate::error::CommandError;
+use crate::value::copy;
 
 /// Maximum length of a [`Blob`] that needs no allocation.
 pub const BLOB_INLINE_MAX: usize = 22;
@@ -72,7 +73,8 @@ pub enum Reply {
 /// A reply that is the same for as long as the process runs, and so is encoded only once.
 #[derive(Debug)]
 pub struct Constant {
-    build: fn() -> Reply,
+    build: fn(u16) -> Reply,
+    argument: u16,
     /// It takes several times the memory of its encoding, so it is built only for who needs its parts.
     reply: OnceLock<Reply>,
     /// In RESP2 and in RESP3.
@@ -80,22 +82,27 @@ pub struct Constant {
 }
 
 impl Constant {
-    /// The reply that `build` returns.
+    /// The reply that `build` returns for `argument`.
     #[must_use]
-    pub const fn new(build: fn() -> Reply) -> Self {
-        Self { build, reply: OnceLock::new(), encodings: [OnceLock::new(), OnceLock::new()] }
+    pub const fn new(build: fn(u16) -> Reply, argument: u16) -> Self {
+        Self {
+            build,
+            argument,
+            reply: OnceLock::new(),
+            encodings: [OnceLock::new(), OnceLock::new()],
+        }
     }
 
     /// The reply with its parts.
     #[must_use]
     pub fn reply(&self) -> &Reply {
-        self.reply.get_or_init(self.build)
+        self.reply.get_or_init(|| (self.build)(self.argument))
     }
 
     /// Its bytes in a version of RESP, 2 or 3. Only the first call for a version runs `encode`.
     pub fn encoded(&self, version: usize, encode: impl FnOnce(&Reply) -> Vec<u8>) -> &bytes::Bytes {
         self.encodings[version - 2]
-            .get_or_init(|| encode(&(self.build)()).into_boxed_slice().into())
+            .get_or_init(|| encode(&(self.build)(self.argument)).into_boxed_slice().into())
     }
 }
 
@@ -212,7 +219,7 @@ impl Blob {
         let len = bytes.len();
         if len <= BLOB_INLINE_MAX {
             let mut room = [0; BLOB_INLINE_MAX];
-            room[..len].copy_from_slice(bytes);
+            copy(&mut room[..len], bytes);
             Self::Inline(len as u8, room)
         } else {
             Self::Heap(bytes::Bytes::copy_from_slice(bytes))
@@ -304,9 +311,22 @@ impl BulkList {
     #[inline]
     pub fn push(&mut self, bytes: &[u8]) {
         debug_assert!(bytes.len() < NIL_LEN as usize);
-        self.packed.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-        self.packed.extend_from_slice(bytes);
+        /// An element of up to this many bytes is copied without a call.
+        const SHORT_LEN_MAX: usize = 28;
+        let (start, head) = (self.packed.len(), (bytes.len() as u32).to_le_bytes());
         self.count += 1;
+        if bytes.len() <= SHORT_LEN_MAX
+            && self.packed.capacity() - start >= head.len() + SHORT_LEN_MAX
+        {
+            self.packed.extend_from_slice(&[0; size_of::<u32>() + SHORT_LEN_MAX]);
+            let (place, rest) = self.packed[start..].split_at_mut(head.len());
+            place.copy_from_slice(&head);
+            copy(&mut rest[..bytes.len()], bytes);
+            self.packed.truncate(start + head.len() + bytes.len());
+        } else {
+            self.packed.extend_from_slice(&head);
+            self.packed.extend_from_slice(bytes);
+        }
     }
 
     /// Appends the decimal text of `n`.
@@ -341,6 +361,7 @@ impl BulkList {
     }
 
     /// The elements in order; `None` is nil.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = Option<&[u8]>> {
         let mut rest = self.packed.as_slice();
         std::iter::from_fn(move || {

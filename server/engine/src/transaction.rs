@@ -57,7 +57,9 @@ pub struct Replies {
 
 impl FromIterator<CommandOutcome> for Replies {
     fn from_iter<I: IntoIterator<Item = CommandOutcome>>(outcomes: I) -> Self {
-        let mut all = Self::default();
+        let outcomes = outcomes.into_iter();
+        let mut all =
+            Self { replies: Vec::with_capacity(outcomes.size_hint().0), ..Self::default() };
         for outcome in outcomes {
             all.hits += outcome.lookups.hits;
             all.misses += outcome.lookups.misses;
@@ -230,7 +232,7 @@ impl Engine {
                 Plan::Db(_) | Plan::All => return Plan::All,
             }
         }
-        if places.is_empty() { Plan::Nothing } else { Plan::Some(places) }
+        Plan::of(places)
     }
 
     /// The versions of keys. All shards are locked together, so the versions are consistent. That of an

@@ -62,7 +62,7 @@ impl WatchedKeys {
         host: &dyn Host,
     ) -> Result<(Self, Lookups), CommandError> {
         let keyspace = engine.keyspace();
-        let plan = Plan::Some(watches.iter().map(|of| engine.place(of.db, &of.key)).collect());
+        let plan = Plan::of(watches.iter().map(|of| engine.place(of.db, &of.key)).collect());
         let mut view = View::lock(keyspace, &plan, LockMode::Read, context, host)?;
         let mut marks = Vec::with_capacity(watches.len());
         for watch in &mut watches {
@@ -101,8 +101,12 @@ impl WatchedKeys {
 
     /// Adds the keys of a later WATCH.
     pub fn extend(&mut self, more: Self) {
-        self.watches.extend(more.watches);
-        self.marks.extend(more.marks);
+        if self.watches.is_empty() {
+            *self = more;
+        } else {
+            self.watches.extend(more.watches);
+            self.marks.extend(more.marks);
+        }
     }
 
     /// Whether this node knows more about some key than its version tells another node.

@@ -5,6 +5,7 @@
 //! The nesting depth is bounded by the handler or the script bridge that built the reply.
 
 use bytes::Bytes;
+use holdfast_engine::value::copy;
 use holdfast_engine::value::number::DoubleText;
 use holdfast_engine::{Blob, BulkList, CommandError, Reply};
 
@@ -150,7 +151,7 @@ fn write_other<S: Sink>(reply: &Reply, protocol: Protocol, out: &mut S) {
             header(if resp3 { b'%' } else { b'*' }, fields.len(), out.tail());
             for (name, value) in fields {
                 if resp3 {
-                    bulk(&Blob::copy_from(name.as_bytes()), out);
+                    copied_bulk(name.as_bytes(), out.tail());
                 }
                 write(value, protocol, out);
             }
@@ -211,14 +212,10 @@ fn bulks(items: &BulkList, protocol: Protocol, out: &mut Vec<u8>) {
     // double the buffer for the last elements. The mean of the digits is at most one above the digits of the mean.
     let mean_len = items.packed_len() / items.len().max(1);
     let mean_digits_max = mean_len.max(1).ilog10() as usize + 2;
-    out.reserve(items.packed_len() + (1 + mean_digits_max) * items.len());
+    out.reserve(items.packed_len() + (1 + mean_digits_max) * items.len() + SHORT_LEN_MAX);
     for item in items.iter() {
         match item {
-            Some(bytes) => {
-                header(b'$', bytes.len(), out);
-                out.extend_from_slice(bytes);
-                out.extend_from_slice(b"\r\n");
-            }
+            Some(bytes) => copied_bulk(bytes, out),
             None => nil(protocol, out),
         }
     }
@@ -227,7 +224,7 @@ fn bulks(items: &BulkList, protocol: Protocol, out: &mut Vec<u8>) {
 #[inline]
 fn bulk<S: Sink>(blob: &Blob, out: &mut S) {
     match blob {
-        Blob::Inline(len, room) => short_bulk(usize::from(*len), room, out.tail()),
+        Blob::Inline(..) => copied_bulk(blob, out.tail()),
         Blob::Heap(_) => {
             header(b'$', blob.len(), out.tail());
             body(blob, out);
@@ -249,24 +246,26 @@ fn append_short(out: &mut Vec<u8>, fill: impl FnOnce(&mut [u8]) -> usize) {
     out.truncate(start + len);
 }
 
-#[inline]
-fn short_bulk<const N: usize>(len: usize, room: &[u8; N], out: &mut Vec<u8>) {
-    // `$`, two digits, two line ends.
-    const { assert!(N < 100 && N + 7 <= SHORT_LEN_MAX) };
-    debug_assert!(len <= N);
+/// Appends a bulk string with a copy of `text`.
+#[inline(always)]
+fn copied_bulk(text: &[u8], out: &mut Vec<u8>) {
+    let len = text.len();
+    if len > SHORT_LEN_MAX - "$00\r\n\r\n".len() {
+        header(b'$', len, out);
+        out.extend_from_slice(text);
+        out.extend_from_slice(b"\r\n");
+        return;
+    }
     append_short(out, |bytes| {
-        bytes[0] = b'$';
+        let [tens, ones] = DIGIT_PAIRS[len];
         let start = if len < 10 {
-            bytes[1] = b'0' + len as u8;
-            bytes[2..4].copy_from_slice(b"\r\n");
+            bytes[..4].copy_from_slice(&[b'$', ones, b'\r', b'\n']);
             4
         } else {
-            bytes[1] = b'0' + (len / 10) as u8;
-            bytes[2] = b'0' + (len % 10) as u8;
-            bytes[3..5].copy_from_slice(b"\r\n");
+            bytes[..5].copy_from_slice(&[b'$', tens, ones, b'\r', b'\n']);
             5
         };
-        bytes[start..][..N].copy_from_slice(room);
+        copy(&mut bytes[start..][..len], text);
         bytes[start + len..][..2].copy_from_slice(b"\r\n");
         start + len + 2
     });
@@ -307,6 +306,11 @@ fn number_line(head: &[u8; 2], negative: bool, mut n: u64, out: &mut Vec<u8>) {
         out.extend_from_slice(&[head[0], b'0' + n as u8, b'\r', b'\n']);
         return;
     }
+    if n < 100 && !negative {
+        let [tens, ones] = DIGIT_PAIRS[n as usize];
+        out.extend_from_slice(&[head[0], tens, ones, b'\r', b'\n']);
+        return;
+    }
     // This has room for the marker, the sign, twenty digits and the line end.
     append_short(out, |bytes| {
         bytes[..2].copy_from_slice(head);
@@ -343,11 +347,7 @@ fn double(value: f64, protocol: Protocol, out: &mut Vec<u8>) {
     let text = text.as_bytes();
     match protocol {
         Protocol::Resp3 => line(b',', text, out),
-        Protocol::Resp2 => {
-            header(b'$', text.len(), out);
-            out.extend_from_slice(text);
-            out.extend_from_slice(b"\r\n");
-        }
+        Protocol::Resp2 => copied_bulk(text, out),
     }
 }
 
@@ -362,11 +362,9 @@ fn line(marker: u8, text: &[u8], out: &mut Vec<u8>) {
     out.push(marker);
     let start = out.len();
     out.extend_from_slice(text);
-    if memchr::memchr2(b'\r', b'\n', text).is_some() {
-        for byte in &mut out[start..] {
-            if matches!(byte, b'\r' | b'\n') {
-                *byte = b' ';
-            }
+    for byte in &mut out[start..] {
+        if matches!(byte, b'\r' | b'\n') {
+            *byte = b' ';
         }
     }
     out.extend_from_slice(b"\r\n");

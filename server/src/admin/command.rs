@@ -1,5 +1,7 @@
 //! COMMAND: describes the command table to clients.
 
+use std::sync::LazyLock;
+
 use holdfast_engine::command::{
     Access, Args, Argument, ArgumentKind, Begin, Find, Flags, Group, KeySpec, KeysError,
     parse_syntax,
@@ -88,7 +90,7 @@ fn key_spec(spec: &KeySpec) -> Reply {
 /// `COMMAND`: the details of all commands.
 fn command(_call: &mut Call<'_>) -> Answer {
     static ALL: Constant =
-        Constant::new(|| Reply::Array(table().entries().iter().map(info_of).collect()));
+        Constant::new(|_| Reply::Array(table().entries().iter().map(info_of).collect()), 0);
     Reply::Constant(&ALL).into()
 }
 
@@ -107,19 +109,34 @@ fn named(name: &[u8]) -> Option<&'static CommandEntry> {
     }
 }
 
+/// The entry with this id, which a client has named.
+fn numbered(id: u16) -> &'static CommandEntry {
+    let mut all = table().entries().iter().flat_map(|entry| entry.children.iter().chain([entry]));
+    all.find(|entry| entry.id == id)
+        .expect("Invariant: `named` finds only entries and their children")
+}
+
+/// A reply for each id of the table.
+fn constants(build: fn(u16) -> Reply) -> Vec<Constant> {
+    (0..table().names().len()).map(|id| Constant::new(build, id as u16)).collect()
+}
+
 /// `COMMAND INFO [command-name [command-name ...]]`
 fn info(call: &mut Call<'_>) -> Answer {
     let names = &call.args[2..];
     if names.is_empty() {
         return command(call);
     }
-    let info = |name: &&[u8]| named(name).map_or(Reply::Nil, info_of);
+    static EACH: LazyLock<Vec<Constant>> = LazyLock::new(|| constants(|id| info_of(numbered(id))));
+    let info = |name: &&[u8]| {
+        named(name).map_or(Reply::Nil, |entry| Reply::Constant(&EACH[usize::from(entry.id)]))
+    };
     Reply::Array(names.iter().map(info).collect()).into()
 }
 
 /// `COMMAND DOCS [command-name [command-name ...]]`
 fn docs(call: &mut Call<'_>) -> Answer {
-    static ALL: Constant = Constant::new(|| docs_by_name(table().entries().iter()));
+    static ALL: Constant = Constant::new(|_| docs_by_name(table().entries().iter()), 0);
     match &call.args[2..] {
         [] => Reply::Constant(&ALL).into(),
         names => docs_by_name(names.iter().filter_map(|name| named(name))).into(),

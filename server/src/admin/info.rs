@@ -1,7 +1,10 @@
 //! INFO: the state of the server. Every number is counted or read, none is made up.
 
 use std::cell::LazyCell;
+use std::ffi::CStr;
 use std::fmt::Write;
+use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_config::redis_version;
@@ -17,7 +20,7 @@ use super::sentinel::is_on_own_port;
 use super::sizes;
 use crate::acl::User;
 use crate::node::{Node, lost_locks};
-use crate::observe::{CommandId, Counter, supervise};
+use crate::observe::{Counter, supervise};
 use crate::route::cluster::groups;
 use crate::route::{Answer, At, Call, ServerCommand, table};
 
@@ -29,7 +32,7 @@ struct Section {
     write: Writer,
 }
 
-/// The sizes of this node's databases. Measuring them looks at every shard, so the sections share that.
+/// The sizes of this node's databases. The sections share one measurement.
 type Sizes = [(DbIndex, DbSize)];
 
 enum Writer {
@@ -185,10 +188,14 @@ fn server(node: &Node, out: &mut String) {
 }
 
 fn server_in_mode(node: &Node, mode: &str, out: &mut String) {
-    let uname = rustix::system::uname();
+    static OS: LazyLock<String> = LazyLock::new(|| {
+        let uname = rustix::system::uname();
+        [uname.sysname(), uname.release(), uname.machine()].map(CStr::to_string_lossy).join(" ")
+    });
+    static EXECUTABLE: LazyLock<PathBuf> =
+        LazyLock::new(|| std::env::current_exe().unwrap_or_default());
     let uptime_s = node.clock.monotonic_us() / 1_000_000;
     let offset_ms = node.clock.wall_offset_ms();
-    let executable = std::env::current_exe().unwrap_or_default();
     let config_file = node.config.path().map(|path| path.display().to_string());
     let now_us = node.date().0.saturating_mul(1000);
     let wall = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
@@ -199,7 +206,7 @@ fn server_in_mode(node: &Node, mode: &str, out: &mut String) {
         "redis_git_dirty": 0,
         "redis_build_id": "0",
         "redis_mode": mode,
-        "os": format_args!("{} {} {}", uname.sysname().to_string_lossy(), uname.release().to_string_lossy(), uname.machine().to_string_lossy()),
+        "os": *OS,
         "arch_bits": usize::BITS,
         "monotonic_clock": "CLOCK_BOOTTIME, slewed",
         "multiplexing_api": "epoll",
@@ -216,7 +223,7 @@ fn server_in_mode(node: &Node, mode: &str, out: &mut String) {
         "hz": node.settings.hz(),
         "configured_hz": node.settings.hz(),
         "lru_clock": (node.now().0 / 1000) & 0x00ff_ffff,
-        "executable": executable.display(),
+        "executable": EXECUTABLE.display(),
         "config_file": config_file.unwrap_or_default(),
         "availability_zone": node.settings.zone(),
         "io_threads_active": u8::from(io_threads(node)),
@@ -394,9 +401,9 @@ fn cpu(_: &Node, out: &mut String) {
 }
 
 fn commandstats(node: &Node, out: &mut String) {
-    for (id, name) in table().names().iter().enumerate() {
-        let stats = node.observe.commands.of(CommandId(id as u16));
-        if let Some(line) = stats.info_line(name) {
+    for id in node.observe.commands.used() {
+        let name = &table().names()[usize::from(id.0)];
+        if let Some(line) = node.observe.commands.of(id).info_line(name) {
             let _ = write!(out, "{line}\r\n");
         }
     }
@@ -410,9 +417,9 @@ fn errorstats(node: &Node, out: &mut String) {
 
 fn latencystats(node: &Node, out: &mut String) {
     let percentiles = node.settings.latency_percentiles();
-    for (id, name) in table().names().iter().enumerate() {
-        let line = node.observe.commands.percentiles_line(CommandId(id as u16), name, &percentiles);
-        if let Some(line) = line {
+    for id in node.observe.commands.used() {
+        let name = &table().names()[usize::from(id.0)];
+        if let Some(line) = node.observe.commands.percentiles_line(id, name, &percentiles) {
             let _ = write!(out, "{line}\r\n");
         }
     }

@@ -4,8 +4,8 @@ use holdfast_engine::CommandError;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 
+use crate::observe::latency;
 use crate::observe::slowlog::SlowLog;
-use crate::observe::{CommandId, latency};
 use crate::route::{Answer, At, Call, ServerCommand, table};
 
 /// `SLOWLOG GET [count]`
@@ -71,8 +71,9 @@ fn latency_doctor(call: &mut Call<'_>) -> Answer {
 /// `LATENCY HISTOGRAM [command [command ...]]`
 fn latency_histogram(call: &mut Call<'_>) -> Answer {
     let wanted = &call.args[2..];
-    let names = table().names();
-    let ids = names.iter().enumerate().filter(|(_, name)| {
+    let commands = &call.node.observe.commands;
+    let used = commands.used().map(|id| (id, table().names()[usize::from(id.0)].as_str()));
+    let ids = used.filter(|(_, name)| {
         wanted.is_empty()
             || wanted.iter().any(|wanted| {
                 // A container's name stands for its subcommands.
@@ -84,8 +85,7 @@ fn latency_histogram(call: &mut Call<'_>) -> Answer {
                         .is_some_and(|parent| parent.eq_ignore_ascii_case(wanted))
             })
     });
-    let ids = ids.map(|(id, name)| (CommandId(id as u16), name.as_str()));
-    call.node.observe.commands.histogram_reply(ids).into()
+    commands.histogram_reply(ids).into()
 }
 
 fn latency_help(_call: &mut Call<'_>) -> Answer {

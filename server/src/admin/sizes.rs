@@ -1,6 +1,6 @@
 //! The sizes of the databases, for INFO and MEMORY STATS.
 //!
-//! Measuring them looks at every shard, and so waits on its thread for a script that holds one. Many clients send INFO
+//! Measuring them looks at the shards that have changed, and so waits on its thread for a script that holds one. Many clients send INFO
 //! when they connect. So that they do not take a thread each, all but the first wait as tasks.
 
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! Calls, time and latencies of each command: INFO commandstats and latencystats, LATENCY
 //! HISTOGRAM.
 
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -81,6 +82,7 @@ pub struct CommandStats {
     /// The counts at the last reset, per command. A reset cannot write zeros into a stripe, because
     /// each stripe has a single writer.
     baseline: Mutex<Vec<(CallStats, Option<Histogram>)>>,
+    used: Mutex<BTreeSet<CommandId>>,
     len: usize,
 }
 
@@ -89,7 +91,7 @@ impl CommandStats {
     #[must_use]
     pub fn new(len: usize) -> Self {
         let stripes = Striped::new(move || (0..len).map(|_| Cell::default()).collect());
-        Self { stripes, baseline: Mutex::default(), len }
+        Self { stripes, baseline: Mutex::default(), used: Mutex::default(), len }
     }
 
     /// Counts a call that ran for `ns` nanoseconds.
@@ -99,6 +101,9 @@ impl CommandStats {
         let Some(cell) = cells.get(usize::from(id.0)) else {
             return;
         };
+        if cell.calls.load(Relaxed) == 0 {
+            self.note_used(id);
+        }
         access.add(&cell.calls, 1);
         access.add(&cell.ns, ns);
         if outcome == CallResult::Failed {
@@ -113,8 +118,16 @@ impl CommandStats {
     pub fn record_rejected(&self, id: CommandId) {
         let (cells, access) = self.stripes.mine();
         if let Some(cell) = cells.get(usize::from(id.0)) {
+            if cell.rejected.load(Relaxed) == 0 {
+                self.note_used(id);
+            }
             access.add(&cell.rejected, 1);
         }
+    }
+
+    #[cold]
+    fn note_used(&self, id: CommandId) {
+        self.used.lock().insert(id);
     }
 
     /// What was counted for a command since the last reset.
@@ -130,13 +143,15 @@ impl CommandStats {
         stats
     }
 
+    /// The commands that were ever counted, in ascending order. Most never are, so this saves a look at each.
+    pub fn used(&self) -> impl Iterator<Item = CommandId> + use<> {
+        self.used.lock().clone().into_iter()
+    }
+
     /// How long all commands took since the last reset, in µs.
     #[must_use]
     pub fn total_us(&self) -> u64 {
-        let cells = self.stripes.all().flat_map(|cells| cells.iter());
-        let total_ns: u64 = cells.map(|cell| cell.ns.load(Relaxed)).sum();
-        let before_ns: u64 = self.baseline.lock().iter().map(|(before, _)| before.ns).sum();
-        total_ns.saturating_sub(before_ns) / 1_000
+        self.used().map(|id| self.of(id).ns).sum::<u64>() / 1_000
     }
 
     /// How long these commands took since the start, in µs. A reset does not change it.

@@ -8,7 +8,7 @@
 
 use std::cell::Cell;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
@@ -18,6 +18,9 @@ pub const STRIPES_MAX: usize = 256;
 
 /// Indexes returned by ended threads, and the lowest index never used.
 static FREE: Mutex<(Vec<usize>, usize)> = Mutex::new((Vec::new(), 0));
+
+/// No thread has ever had this index or a higher one. It saves readers a look at every stripe.
+static USED: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns the thread's index when the thread ends.
 struct Lease(usize);
@@ -61,6 +64,7 @@ fn lease() -> usize {
             next
         })
     };
+    USED.fetch_max(index + 1, Relaxed);
     INDEX.set(index);
     // A thread that is already being destroyed cannot keep a lease, so it uses the shared stripe.
     if LEASE.try_with(|lease| lease.set(Some(Lease(index)))).is_err() {
@@ -122,7 +126,8 @@ impl<T> Striped<T> {
 
     /// All existing stripes, for merging.
     pub fn all(&self) -> impl Iterator<Item = &T> {
-        self.stripes.iter().filter_map(|stripe| stripe.get().map(Box::as_ref))
+        let own = &self.stripes[..USED.load(Relaxed).min(SHARED)];
+        own.iter().chain([&self.stripes[SHARED]]).filter_map(|stripe| stripe.get().map(Box::as_ref))
     }
 }
 

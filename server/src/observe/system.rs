@@ -31,5 +31,6 @@ pub(crate) fn resident_memory() -> u64 {
 /// The machine's memory in bytes.
 #[must_use]
 pub(crate) fn total_memory() -> u64 {
-    holdfast_os::total_memory().unwrap_or(0)
+    static LAST: Mutex<Option<(Instant, u64)>> = Mutex::new(None);
+    recent(&LAST, || holdfast_os::total_memory().unwrap_or(0))
 }

@@ -12,7 +12,7 @@ use super::table::{At, CommandEntry, RunBy, table};
 use super::{memory, stale};
 use crate::node::Node;
 use crate::observe::CommandId;
-use crate::session::{Origin, Queue, ReplyMode, Session};
+use crate::session::{Origin, PackedCommand, Queue, ReplyMode, Session};
 
 /// Returns the table entry of a command if it may run now. Records nothing.
 ///
@@ -202,8 +202,10 @@ pub(super) fn enqueue(
 ) -> Result<Reply, CommandError> {
     /// Limit on the bytes of arguments that one transaction may queue.
     const QUEUE_LEN_BYTES_MAX: usize = 1 << 30;
+    /// What each argument counts beside its bytes.
+    const ARGUMENT_BYTES: usize = 24;
     let queue = session.queue.get_or_insert_with(Queue::default);
-    let len: usize = args.iter().map(|arg| arg.len() + size_of::<Vec<u8>>()).sum();
+    let len: usize = args.iter().map(|arg| arg.len() + ARGUMENT_BYTES).sum();
     if queue.len_bytes + len > QUEUE_LEN_BYTES_MAX {
         queue.failed = true;
         return Err(CommandError::known("ERR transaction too large"));
@@ -216,7 +218,7 @@ pub(super) fn enqueue(
         return Err(error);
     }
     queue.len_bytes += len;
-    queue.commands.push(args.iter().map(|arg| arg.to_vec()).collect());
+    queue.commands.push_mut(PackedCommand::default()).fill(args);
     Ok(Reply::simple("QUEUED"))
 }
 
@@ -249,7 +251,7 @@ pub fn discarded(reason: &CommandError) -> CommandError {
 #[must_use]
 pub fn is_queue_paused(node: &Node, queue: &Queue) -> bool {
     queue.commands.iter().any(|command| {
-        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        let args = command.args();
         table()
             .resolve(&args)
             .is_ok_and(|entry| node.pause.holds(&node.replica.engine, entry.row, &args))

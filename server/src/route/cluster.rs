@@ -16,7 +16,7 @@ pub mod repropose;
 pub mod shared;
 
 use bytes::Bytes;
-use holdfast_cluster::entry::batch::{ArgList, Items, Seen, Sender, Tag};
+use holdfast_cluster::entry::batch::{Items, Seen, Sender, Tag};
 use holdfast_cluster::host::Memory;
 use holdfast_cluster::protocol::message::Publication;
 use holdfast_cluster::{LocalGroup, may_write};
@@ -35,7 +35,7 @@ use super::rights::{self, Heard};
 use super::table::{At, CommandEntry, RunBy, table};
 use crate::node::Node;
 use crate::session::tracking::Reads;
-use crate::session::{Queue, Session};
+use crate::session::{PackedCommand, Queue, Session};
 
 /// How a command runs in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,8 +146,8 @@ pub fn needs_only_session(session: &Session, entry: &CommandEntry) -> bool {
 
 /// Whether a queue has commands for the engine or for what the members share, and EXEC will try to run them.
 fn has_steps(node: &Node, queue: &Queue) -> bool {
-    let of_engine = |command: &Vec<Vec<u8>>| {
-        let args: ArgList<'_> = command.iter().map(Vec::as_slice).collect();
+    let of_engine = |command: &PackedCommand| {
+        let args = command.args();
         table().resolve(&args).is_ok_and(|entry| {
             entry.is_of_engine() || manages_cache(entry) || shared::proposes(node, entry, &args)
         })
@@ -355,7 +355,7 @@ pub fn track(
 /// Calls `look` with each command between MULTI and EXEC.
 fn each_queued(session: &Session, mut look: impl FnMut(&'static CommandEntry, Args<'_>)) {
     for command in session.queue.iter().flat_map(|queue| &queue.commands) {
-        let args: ArgList<'_> = command.iter().map(Vec::as_slice).collect();
+        let args = command.args();
         if let Ok(entry) = table().resolve(&args) {
             look(entry, &args);
         }

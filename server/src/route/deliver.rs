@@ -11,7 +11,7 @@ use holdfast_cluster::protocol::message::Publication;
 use holdfast_commands::lock::acquire::ACQUIRE;
 use holdfast_commands::lock::hold::{RELEASE, RENEW};
 use holdfast_engine::Reply;
-use holdfast_engine::command::{Args, Flags};
+use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::{Audience, Change, Effects, EventClass, Flush, KeyEvent, Notice};
 use holdfast_engine::handler::Command;
@@ -278,8 +278,20 @@ pub fn note_uncovered_pop(node: &Node, row: &Command, db: DbIndex, reply: &Reply
 
 /// Remembers which client got a lock, if `reply` says that the command has granted or fenced one.
 /// Counts a lock as lost if its holder finds that it has expired.
-#[inline]
+#[inline(always)]
 pub fn note_grant(
+    node: &Node,
+    client: &Arc<Client>,
+    (row, args): (&Command, Args<'_>),
+    db: DbIndex,
+    reply: &Reply,
+) {
+    if row.group == Group::Lock {
+        note_lock_reply(node, client, (row, args), db, reply);
+    }
+}
+
+fn note_lock_reply(
     node: &Node,
     client: &Arc<Client>,
     (row, args): (&Command, Args<'_>),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use holdfast_cluster::Refusal;
-use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::entry::batch::{ArgList, Items};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::context::Context;
 use holdfast_engine::handler::ScriptName;
@@ -34,13 +34,13 @@ use super::{deliver, measure, memory, rights};
 use crate::context;
 use crate::node::Node;
 use crate::session::tracking::{Reads, Tracked};
-use crate::session::{Sender, Session};
+use crate::session::{PackedCommand, Sender, Session};
 
 /// One command of the queue.
 #[derive(Debug)]
 struct Queued {
     entry: &'static CommandEntry,
-    args: Vec<Vec<u8>>,
+    command: PackedCommand,
     /// The database that is selected when it runs.
     db: DbIndex,
     /// The error if its user may no longer run it, or its library fails. The other commands still run.
@@ -53,13 +53,9 @@ struct Queued {
 }
 
 impl Queued {
-    fn args(&self) -> Vec<&[u8]> {
-        self.args.iter().map(Vec::as_slice).collect()
-    }
-
     /// The command that the engine runs for it.
-    fn step(&self) -> (&'static CommandEntry, Vec<&[u8]>) {
-        let mut args = self.args();
+    fn step(&self) -> (&'static CommandEntry, ArgList<'_>) {
+        let mut args = self.command.args();
         match (&self.script, self.entry.row.script) {
             (Some(Some(body)), ScriptName::Sha { with_text }) => {
                 (args[0], args[1]) = (with_text.as_bytes(), body);
@@ -78,7 +74,7 @@ impl Queued {
     /// What it does to the script cache.
     fn change(&self) -> Option<Change<'_>> {
         let may_change = self.refused.is_none() && self.entry.row.group == Group::Scripting;
-        may_change.then(|| Change::of(self.entry, &self.args())).flatten()
+        may_change.then(|| Change::of(self.entry, &self.command.args())).flatten()
     }
 
     /// Whether it runs in the engine.
@@ -106,9 +102,13 @@ impl Transaction {
             if let Some(change) = queued.change() {
                 cache.note(change);
             } else if let ScriptName::Sha { .. } = queued.entry.row.script {
-                found.push((nth, Some(cache.find_for_use(&queued.args[1]).map(Vec::from)), None));
+                found.push((
+                    nth,
+                    Some(cache.find_for_use(queued.command.args()[1]).map(Vec::from)),
+                    None,
+                ));
             } else if queued.entry.at == At::Barrier {
-                found.push((nth, None, Some(cache.answer(queued.entry, &queued.args()))));
+                found.push((nth, None, Some(cache.answer(queued.entry, &queued.command.args()))));
             }
         }
         for (nth, script, reply) in found {
@@ -128,11 +128,11 @@ impl Transaction {
     }
 
     /// The commands that the engine is to run.
-    pub fn steps(&self) -> impl Iterator<Item = (&'static CommandEntry, &Vec<Vec<u8>>)> {
+    pub fn steps(&self) -> impl Iterator<Item = (&'static CommandEntry, &PackedCommand)> {
         self.commands
             .iter()
             .filter(|queued| queued.is_step())
-            .map(|queued| (queued.entry, &queued.args))
+            .map(|queued| (queued.entry, &queued.command))
     }
 
     /// What its commands do to the script cache, in order.
@@ -203,12 +203,11 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
     }
     session.refresh_user(&node.acl);
     let mut commands = Vec::with_capacity(queue.commands.len());
-    for args in queue.commands {
-        let borrowed: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-        let entry = table().resolve(&borrowed).map_err(Reply::error)?;
+    for command in queue.commands {
+        let entry = table().resolve(&command.args()).map_err(Reply::error)?;
         commands.push(Queued {
             entry,
-            args,
+            command,
             db: session.db,
             refused: None,
             script: None,
@@ -216,22 +215,22 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
         });
     }
     if session.sender == Sender::Client {
-        may_run_now(node, &commands).map_err(Reply::error)?;
+        may_run_now(node, &commands, queue.len_bytes).map_err(Reply::error)?;
     }
     let mut db = session.db;
     for queued in &mut commands {
-        let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
+        let args = || queued.command.args();
         if !session.unrestricted {
             // The user's permissions may have changed since the command was queued.
-            queued.refused = rights::recheck(node, session, queued.entry, &args);
+            queued.refused = rights::recheck(node, session, queued.entry, &args());
         }
         if queued.refused.is_none() && node.replica.raft().is_some() {
-            queued.refused = libraries::try_out(node, queued.entry.row, &args).err();
+            queued.refused = libraries::try_out(node, queued.entry.row, &args()).err();
         }
         queued.db = db;
         if queued.refused.is_none()
             && queued.entry.at == At::Select
-            && let Some(selected) = node.database(args[1])
+            && let Some(selected) = node.database(args()[1])
         {
             db = selected;
         }
@@ -247,11 +246,13 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
 
 /// Refuses the whole transaction if one of its commands could not run now: because memory is full,
 /// data is being loaded, or the disk fails.
-fn may_run_now(node: &Arc<Node>, commands: &[Queued]) -> Result<(), CommandError> {
+fn may_run_now(
+    node: &Arc<Node>,
+    commands: &[Queued],
+    request_len: usize,
+) -> Result<(), CommandError> {
     let any = |wanted: fn(Flags) -> bool| commands.iter().any(|one| wanted(one.entry.row.flags));
-    let effort = || memory::Effort::KeepUp {
-        request_len: commands.iter().flat_map(|queued| &queued.args).map(Vec::len).sum(),
-    };
+    let effort = || memory::Effort::KeepUp { request_len };
     if any(|flags| flags.has(Flags::DENYOOM)) && !memory::has_room(node, effort) {
         return Err(CommandError::EXEC_OUT_OF_MEMORY);
     }
@@ -283,7 +284,7 @@ pub fn run(
         }
     }
     let steps = commands.iter().zip(&calls).filter(|(queued, _)| queued.is_step());
-    let steps: Vec<Step<'_>> =
+    let steps: SmallVec<Step<'_>, 8> =
         steps.map(|(queued, (entry, args))| Step { row: entry.row, args, db: queued.db }).collect();
     let now = session.at.unwrap_or_else(|| node.now());
     let context = context::new(session.db, now, session.touch);
@@ -337,7 +338,8 @@ pub fn propose(node: &Node, session: &Session, transaction: &Transaction, items:
     let args: SmallVec<_, 8> = steps.map(|queued| (queued.db, queued.step().1)).collect();
     let proposed: SmallVec<_, 8> = args.iter().map(|(db, args)| (*db, &args[..])).collect();
     if !session.unrestricted {
-        let bounds = |queued: &Queued| cluster::bounds(session, queued.entry, &queued.args());
+        let bounds =
+            |queued: &Queued| cluster::bounds(session, queued.entry, &queued.command.args());
         items.bind(commands.iter().find_map(bounds));
     }
     items.transaction(session.db, session.touch, &proposed, watched.watches());
@@ -359,12 +361,12 @@ pub async fn finish(
     let share_ns = took_ns / done.replies.len().max(1) as u64;
     let mut done = done.replies.into_iter();
     let mut replies = Vec::with_capacity(transaction.commands.len());
-    for Queued { entry, args, refused, reply, .. } in &transaction.commands {
+    for Queued { entry, command, refused, reply, .. } in &transaction.commands {
         if let Some(error) = refused {
             replies.push(Reply::error(error.clone()));
             continue;
         }
-        let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+        let args = command.args();
         let (took_ns, failed) = match entry.run {
             RunBy::Engine | RunBy::Script => {
                 let Some(reply) = done.next() else { break };

@@ -90,7 +90,7 @@ thread_local! {
 }
 
 /// Evicts keys if memory is full. Returns whether a command that may need memory can run.
-#[inline]
+#[inline(always)]
 #[must_use]
 pub fn has_room(node: &Arc<Node>, effort: impl FnOnce() -> Effort) -> bool {
     !node.is_full() || make_room(node, effort())

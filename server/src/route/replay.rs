@@ -102,8 +102,7 @@ impl Replay {
         let Some(queue) = self.session.queue.as_ref().filter(|_| entry.at == At::Exec) else {
             return engine.time_for(&[Step { row: entry.row, args, db }], self.time, context);
         };
-        let commands: Vec<Vec<&[u8]>> =
-            queue.commands.iter().map(|words| words.iter().map(Vec::as_slice).collect()).collect();
+        let commands: Vec<_> = queue.commands.iter().map(|command| command.args()).collect();
         let mut steps = Vec::with_capacity(commands.len());
         for args in &commands {
             let Ok(entry) = table().resolve(args) else { continue };

@@ -35,7 +35,7 @@ pub(super) fn check(
 ) -> Result<(), CommandError> {
     let queue = session.queue.as_ref().filter(|_| entry.at == At::Exec);
     let is_queue_refused = queue.iter().flat_map(|queue| &queue.commands).any(|command| {
-        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        let args = command.args();
         table().resolve(&args).is_ok_and(|entry| is_refused(node, entry, &args))
     });
     if is_queue_refused || is_refused(node, entry, args) { Err(MASTER_DOWN) } else { Ok(()) }

@@ -43,7 +43,6 @@ pub struct Tally {
 
 impl Tally {
     /// Begins a batch.
-    #[inline]
     pub fn start(&mut self, node: &Node) {
         self.last_ns = node.clock.monotonic_ns();
         self.now = node.now();
@@ -69,7 +68,7 @@ impl Tally {
     }
 
     /// Begins a command. Returns its start time, which is the end of the previous command.
-    #[inline]
+    #[inline(always)]
     pub fn begin(&mut self, node: &Node) -> u64 {
         if self.last_ns == 0 {
             self.start(node);

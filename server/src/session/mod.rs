@@ -7,6 +7,7 @@ pub mod client;
 pub mod counts;
 pub mod ids;
 pub mod outbox;
+mod packed;
 pub mod registry;
 pub mod relay;
 pub mod tracking;
@@ -20,6 +21,7 @@ use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Watch;
 use holdfast_engine::watched::{WatchedKeys, watches_of};
 use holdfast_resp::Protocol;
+pub use packed::PackedCommand;
 pub use registry::Registry;
 
 use crate::acl::{Login, User, Users};
@@ -93,9 +95,9 @@ pub type Caller = (Arc<User>, Arc<Client>);
 /// A queue of commands between MULTI and EXEC.
 #[derive(Debug, Default)]
 pub struct Queue {
-    /// The commands' arguments, in order.
-    pub commands: Vec<Vec<Vec<u8>>>,
-    /// Bytes the arguments take.
+    /// The commands, in order.
+    pub commands: Vec<PackedCommand>,
+    /// Bytes that they take.
     pub len_bytes: usize,
     /// A command was refused while queueing: EXEC will answer EXECABORT.
     pub failed: bool,

@@ -274,6 +274,35 @@ fn keys_lists_a_key_once_while_it_is_renamed() {
     });
 }
 
+#[test]
+fn counts_never_show_a_key_on_its_way_to_another_name() {
+    const FILL: &str = "MSET moving:0 1 other 1";
+    each_mode(&[], |connect| {
+        let (mut writer, mut reader) = (connect(), connect());
+        assert!(writer.line(FILL).is_ok());
+        std::thread::scope(|scope| {
+            let reads = scope.spawn(|| {
+                for _ in 0..30 {
+                    reader
+                        .send_raw("DBSIZE\r\nRANDOMKEY\r\nKEYS *\r\n".repeat(50).as_bytes())
+                        .unwrap();
+                    for _ in 0..50 {
+                        assert_eq!(reader.read().int(), 2);
+                        assert!(!reader.read().is_nil());
+                        assert_eq!(reader.read().elements().len(), 2);
+                    }
+                }
+            });
+            for batch in (0..).take_while(|_| !reads.is_finished()) {
+                let rename = |nth: u64| format!("RENAME moving:{nth} moving:{}\r\n", nth + 1);
+                let renames: String = (batch * 200..(batch + 1) * 200).map(rename).collect();
+                writer.send_raw(renames.as_bytes()).unwrap();
+                (0..200).for_each(|_| assert!(writer.read().is_ok()));
+            }
+        });
+    });
+}
+
 /// The usual limiter names each request by its time, so requests with equal times count as one.
 #[test]
 fn a_sliding_window_admits_exactly_its_limit() {

@@ -129,7 +129,7 @@ pub(crate) fn parts<'a>(
             }
             let dbs = call.row.databases_of(&call.args, call.db, databases);
             for (key, slot) in keys.into_iter().filter(|(_, slot)| place_of(*slot) != coordinator) {
-                parts[nth(place_of(slot))].lends.extend(dbs.iter().map(|db| (*db, key)));
+                parts[nth(place_of(slot))].lends.extend(dbs.clone().map(|db| (db, key)));
             }
         }
         let part = &mut parts[nth(place.unwrap_or(coordinator))];

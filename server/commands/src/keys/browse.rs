@@ -100,12 +100,13 @@ fn scan(view: &View<'_>, args: Args<'_>) -> CommandResult {
     Ok(Reply::Array(vec![next, Reply::Bulks(found)]))
 }
 
-/// `RANDOMKEY`: a random key of the database, or nil if it is empty. O(keys in a shard).
+/// `RANDOMKEY`: a random key of the database, or nil if it is empty. O(1), or O(shards) in a script or
+/// transaction.
 fn randomkey(view: &View<'_>, _args: Args<'_>) -> CommandResult {
     Ok(Reply::bulk_or_nil(view.random_key().map(|record| record.key())))
 }
 
-/// `DBSIZE`: the number of keys in the database. O(shards).
+/// `DBSIZE`: the number of keys in the database. O(1), or O(shards) in a script or transaction.
 ///
 /// Expired keys do not count, even while they are still in memory, so every replica replies the
 /// same.
@@ -141,6 +142,7 @@ pub const ROWS: &[Command] = &[
     Command::read("randomkey", 1, Group::Generic, randomkey)
         .spread(Spread::Everywhere(Merge::Any))
         .scope(Scope::Db)
+        .unlocked(|view| view.random_key_unlocked(|record| Reply::bulk_or_nil(record.map(|record| record.key()))))
         .flags(Flags::KEYSPACE.with(Flags::UNORDERED))
         .doc(
             "1.0.0",
@@ -151,6 +153,7 @@ pub const ROWS: &[Command] = &[
     Command::read("dbsize", 1, Group::Server, dbsize)
         .spread(Spread::Everywhere(Merge::Sum))
         .scope(Scope::Db)
+        .unlocked(|view| view.live_count_unlocked().map(Reply::count))
         .flags(Flags::KEYSPACE.with(Flags::FAST))
         .doc(
             "1.0.0",
@@ -165,6 +168,9 @@ pub const ROWS: &[Command] = &[
 mod tests {
     use std::collections::BTreeMap;
 
+    use holdfast_engine::host::Alone;
+    use holdfast_engine::keyspace::{LockMode, Plan, View};
+    use holdfast_engine::record::Record;
     use holdfast_engine::reply::Reply;
 
     use crate::testing::Bench;
@@ -277,5 +283,83 @@ mod tests {
         }
         assert_eq!(drawn.len(), 4);
         assert!(drawn.values().all(|times| *times > 20), "{drawn:?}");
+    }
+
+    /// Compares what needs no lock with a look at every key.
+    fn check_census(bench: &mut Bench, after: &str) {
+        let (context, now) = (bench.next_context(), bench.now);
+        let keyspace = bench.engine.keyspace();
+        let lock = |plan| View::lock(keyspace, &plan, LockMode::Read, context, &Alone).unwrap();
+        let all = lock(Plan::Db(context.db));
+        let expiring = all.records().filter(|record| record.expires_at().is_some()).count();
+        let (live, stored) = (all.records().count(), all.key_count());
+        let size = keyspace
+            .sizes(now)
+            .into_iter()
+            .find(|(db, _)| *db == context.db)
+            .map(|(_, size)| size)
+            .unwrap_or_default();
+        let expired = stored - live;
+        assert_eq!(
+            (size.keys, size.expired, size.expires),
+            (stored, expired, expiring + expired),
+            "after {after}"
+        );
+        let none = lock(Plan::Nothing);
+        assert_eq!(none.live_count_unlocked(), Some(live), "after {after}");
+        let is_right = |record: Option<&Record>| {
+            record.map_or(live == 0, |record| all.peek(record.key()).is_some())
+        };
+        assert!(none.random_key_unlocked(is_right).unwrap_or(expired > 0), "after {after}");
+    }
+
+    #[test]
+    fn counts_without_locks_follow_every_kind_of_change() {
+        const LINES: &[&str] = &[
+            "SET # v",
+            "SET # v PX 20",
+            "MSET # v #a v #b v",
+            "DEL # #a",
+            "PEXPIRE # 7",
+            "PERSIST #",
+            "RENAME # #b",
+            "MOVE # 1",
+            "COPY # #a DB 1",
+            "RPUSH #l a",
+            "LPOP #l",
+            "LOCK.ACQUIRE #k owner 15",
+            "EVAL return(redis.call('getdel','#b')) 0",
+        ];
+        const RARE: [&str; 3] = ["SWAPDB 0 1", "FLUSHDB", "FLUSHALL"];
+        let mut bench = Bench::new();
+        for step in 0..3000_usize {
+            let draw = bench.engine.keyspace().hash(&step.to_le_bytes()) as usize;
+            let line =
+                if step % 100 == 99 { RARE[draw % RARE.len()] } else { LINES[draw % LINES.len()] };
+            let line = line.replace('#', &(draw / 1000 % 12).to_string());
+            bench.line(&line);
+            check_census(&mut bench, &line);
+            bench.pass_ms(1);
+            if step % 40 == 0 {
+                bench.engine.keyspace().expire_due(bench.now, 1000, &mut bench.effects);
+            }
+            check_census(&mut bench, "a millisecond");
+        }
+    }
+
+    #[test]
+    fn a_command_that_is_half_done_is_not_counted() {
+        let mut bench = Bench::new();
+        bench.check(&[("SET a 1", "OK"), ("DBSIZE", "1")]);
+        let context = bench.next_context();
+        let lock = |plan| {
+            View::lock(bench.engine.keyspace(), &plan, LockMode::Write, context, &Alone).unwrap()
+        };
+        let (mut writer, reader) = (lock(Plan::Db(context.db)), lock(Plan::Nothing));
+        assert_eq!(reader.live_count_unlocked(), Some(1));
+        assert!(writer.remove(b"a", &mut bench.effects));
+        assert_eq!(reader.live_count_unlocked(), None);
+        drop(writer);
+        assert_eq!(reader.live_count_unlocked(), Some(0));
     }
 }

@@ -94,10 +94,10 @@ fn move_(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     Ok(Reply::Integer(1))
 }
 
-/// The database after the option DB.
+/// The database after the last option DB.
 fn named_by_copy(args: Args<'_>) -> NamedDatabases {
     let options = args.get(3..).unwrap_or_default();
-    let db = options.iter().position(|option| is(option, "DB")).and_then(|at| options.get(at + 1));
+    let db = options.iter().rposition(|option| is(option, "DB")).and_then(|at| options.get(at + 1));
     NamedDatabases::These([db.and_then(|db| integer_text(db)), None])
 }
 
@@ -108,7 +108,7 @@ pub const ROWS: &[Command] = &[
             KeySpec::one(1, Access::Read),
             KeySpec::one(2, Access::Overwrite),
         ])
-        .scope(Scope::KeysUnlessDb)
+        .scope(Scope::KeysInTwoDbs)
         .databases(named_by_copy)
         .flags(Flags::DENYOOM)
         .doc(
@@ -119,7 +119,7 @@ pub const ROWS: &[Command] = &[
         ),
     Command::write("move", 3, Group::Generic, move_).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Update)])
-        .scope(Scope::All)
+        .scope(Scope::KeysInTwoDbs)
         .databases(|args| NamedDatabases::These([integer_text(args[2]), None]))
         .flags(Flags::FAST)
         .doc(
@@ -135,6 +135,14 @@ mod tests {
     use holdfast_engine::time::DbIndex;
 
     use crate::testing::Bench;
+
+    #[test]
+    fn the_last_of_several_databases_gets_the_copy() {
+        let mut bench = Bench::new();
+        bench.check(&[("SET a 1", "OK"), ("COPY a b DB 1 DB 2", "1")]);
+        bench.db = DbIndex(2);
+        bench.check(&[("GET b", "\"1\"")]);
+    }
 
     #[test]
     fn copies_are_deep_and_keep_expiry_and_encoding() {

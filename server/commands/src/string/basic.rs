@@ -127,7 +127,7 @@ fn assign(view: &mut View<'_>, key: &[u8], value: &[u8], effects: &mut Effects) 
 
 /// `GET key`: the value, or nil. O(1).
 fn get(view: &View<'_>, args: Args<'_>) -> CommandResult {
-    view.get(args[1]).map_or(Ok(Reply::Nil), string_reply)
+    view.get(args[1]).map_or_else(|| Ok(Reply::Nil), string_reply)
 }
 
 /// `STRLEN key`: the length in bytes; 0 if the key does not exist. O(1).

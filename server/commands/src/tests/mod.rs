@@ -2,6 +2,7 @@
 
 mod dates;
 mod feeds;
+mod keys;
 mod protocol;
 mod records;
 mod replaced_data;

@@ -146,8 +146,8 @@ pub enum Scope {
     All,
     /// Every shard of the selected database.
     Db,
-    /// The shards of its keys, or every shard if an argument after the keys is `DB` (COPY).
-    KeysUnlessDb,
+    /// The shards of its keys, in the selected database and in the one that it names (COPY, MOVE).
+    KeysInTwoDbs,
     /// The shards of its keys, or every shard of the selected database if an argument after the
     /// first key is `BY`, `GET` or `STORE` (SORT). `BY` and `GET` derive names of keys from data.
     KeysUnlessPatterns,

@@ -149,11 +149,7 @@ impl Engine {
                 Plan::Db(_) | Plan::All => return Plan::All,
             }
         }
-        match places[..] {
-            [] => Plan::Nothing,
-            [only] => Plan::One(only),
-            _ => Plan::Some(places),
-        }
+        Plan::of(places)
     }
 }
 

@@ -18,7 +18,10 @@ pub(crate) fn add_shards(
     places: &mut SmallVec<ShardId, 16>,
 ) {
     if row.is_write() {
-        row.each_named_key(args, |key| feeds.add_shards(db, key, places));
+        // A database that does not exist has no feeds.
+        for db in row.databases_of(args, db, u16::MAX) {
+            row.each_named_key(args, |key| feeds.add_shards(db, key, places));
+        }
     }
 }
 

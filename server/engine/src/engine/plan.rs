@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::Engine;
-use crate::command::{Access, Args, Flags, Reach, Scope, ScriptFlags};
+use crate::command::{Args, Flags, Reach, Scope, ScriptFlags};
 use crate::handler::options::is;
 use crate::handler::{Command, Handler, ScriptName};
 use crate::keyspace::{Keyspace, Plan, ShardId};
@@ -16,12 +16,10 @@ impl Engine {
     #[inline]
     #[must_use]
     pub fn plan(&self, row: &Command, args: Args<'_>, db: DbIndex) -> Plan {
-        if let Some(index) = row.single_key()
-            && let Some(key) = args.get(index)
-        {
-            return Plan::One(self.place(db, key));
+        match row.single_key(args) {
+            Some(key) => Plan::One(self.place(db, key)),
+            None => self.plan_by_scope(row, args, db),
         }
-        self.plan_by_scope(row, args, db)
     }
 
     /// Whether a command would have to wait for its shards at this moment.
@@ -44,10 +42,12 @@ impl Engine {
             Scope::Free => Plan::Nothing,
             Scope::All => Plan::All,
             Scope::Db => Plan::Db(db),
-            Scope::KeysUnlessDb
-                if args.iter().skip(3).any(|arg| arg.eq_ignore_ascii_case(b"db")) =>
-            {
-                Plan::All
+            Scope::KeysInTwoDbs => {
+                let mut places = SmallVec::new();
+                for db in row.databases_of(args, db, self.keyspace.databases()) {
+                    row.each_named_key(args, |key| places.push(self.place(db, key)));
+                }
+                Plan::of(places)
             }
             Scope::KeysUnlessPatterns
                 if (args.iter().skip(2))
@@ -63,18 +63,13 @@ impl Engine {
                 Plan::Db(db)
             }
             Scope::Keys
-            | Scope::KeysUnlessDb
             | Scope::KeysUnlessPatterns
             | Scope::KeysUnlessDeadLetters
             | Scope::KeysUnlessClaims => {
                 let mut places = SmallVec::new();
                 // If a count is malformed, the handler returns an error and accesses no key.
-                let _ = row.each_key(args, |index, access| {
-                    if access != Access::NotKey {
-                        places.push(self.place(db, args[index]));
-                    }
-                });
-                if let [only] = places[..] { Plan::One(only) } else { Plan::Some(places) }
+                row.each_named_key(args, |key| places.push(self.place(db, key)));
+                Plan::of(places)
             }
         }
     }

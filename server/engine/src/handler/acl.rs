@@ -41,7 +41,7 @@ pub fn categories(command: &Command) -> Vec<&'static str> {
         }
     };
     // Only the subcommands of a container have the category of its group.
-    let group = Some(command.group).filter(|_| !matches!(command.handler, Handler::Container));
+    let group = (!matches!(command.handler, Handler::Container)).then_some(command.group);
     let scripting = group == Some(Group::Scripting);
     let is_for_admins = flags.has(Flags::ADMIN) || flags.has(Flags::FOR_ADMINS);
     let collections = flags.has(Flags::COLLECTIONS);

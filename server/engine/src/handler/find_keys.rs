@@ -8,19 +8,26 @@ use crate::command::{Access, Begin, Find, KeySpec, KeysError, Scope};
 use crate::time::DbIndex;
 
 impl Command {
-    /// The index of the key if the command has exactly one, at a fixed position. Nearly all
-    /// frequent commands do.
+    /// The key of a call that needs no other, if it has a fixed position. That is true of nearly all frequent calls.
     #[inline]
     #[must_use]
-    pub fn single_key(&self) -> Option<usize> {
-        match self.keys {
-            [KeySpec { begin: Begin::Index(index), find: Find::Range { last: 0, .. }, .. }]
-                if matches!(self.scope, Scope::Keys) =>
-            {
-                Some(*index)
-            }
-            _ => None,
-        }
+    pub fn single_key<'a>(&self, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+        let (
+            Scope::Keys,
+            [
+                KeySpec {
+                    begin: Begin::Index(first),
+                    find: Find::Range { last, step, limit: 0 },
+                    ..
+                },
+            ],
+        ) = (self.scope, self.keys)
+        else {
+            return None;
+        };
+        let is_alone =
+            *last == 0 || *last < 0 && first + step + last.unsigned_abs() as usize > args.len();
+        args.get(*first).copied().filter(|_| is_alone)
     }
 
     /// Calls `found` with the argument index of each key and its access.
@@ -126,14 +133,18 @@ impl Command {
     }
 
     /// Those of `count` databases in which it may access its keys, if `selected` is selected.
-    #[must_use]
-    pub fn databases_of(&self, args: Args<'_>, selected: DbIndex, count: u16) -> Vec<DbIndex> {
+    pub fn databases_of(
+        &self,
+        args: Args<'_>,
+        selected: DbIndex,
+        count: u16,
+    ) -> impl Iterator<Item = DbIndex> + Clone + use<> {
         let named = match (self.databases)(args) {
             NamedDatabases::These(named) => named,
             NamedDatabases::None | NamedDatabases::All => [None; 2],
         };
         let named = named.into_iter().filter_map(|db| u16::try_from(db?).ok());
-        named.filter(|db| *db < count).map(DbIndex).chain([selected]).collect()
+        named.filter(move |db| *db < count).map(DbIndex).chain([selected])
     }
 
     /// Whether it accesses data that its keys do not name, and that any Raft group may own.

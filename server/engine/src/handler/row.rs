@@ -126,6 +126,8 @@ pub struct Command {
     pub keys: &'static [KeySpec],
     /// Which shards it locks.
     pub scope: Scope,
+    /// Gives the reply without those shards, if it can. Not for calls of a script or transaction, which hold them.
+    pub unlocked: Option<fn(&View<'_>) -> Option<Reply>>,
     /// How it names the script that it runs.
     pub script: ScriptName,
     /// Which arguments are channels.
@@ -187,6 +189,7 @@ impl Command {
             flags: Flags::NONE,
             keys: &[],
             scope: Scope::Keys,
+            unlocked: None,
             script: ScriptName::Text,
             channels: Channels::None,
             passwords: |_, _| {},
@@ -292,6 +295,13 @@ impl Command {
     #[must_use]
     pub const fn scope(mut self, scope: Scope) -> Self {
         self.scope = scope;
+        self
+    }
+
+    /// Sets what is tried before the shards of its scope are locked.
+    #[must_use]
+    pub const fn unlocked(mut self, reply: fn(&View<'_>) -> Option<Reply>) -> Self {
+        self.unlocked = Some(reply);
         self
     }
 

@@ -13,6 +13,7 @@ use holdfast_alloc::buffers::{Buffer, Charge};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use super::capture::Orphan;
+use super::census::{Census, Counts, Shards, Summary, Tally, measure};
 use super::feeds::Feeds;
 use super::hooks;
 use super::libraries::Libraries;
@@ -21,7 +22,7 @@ use super::locks::Locks;
 use super::place::{SHARD_BITS, SHARDS, ShardId};
 use super::priority::PriorityFlag;
 use super::recent_pops::RecentPops;
-use super::side::{Earliest, MARKS_BYTES, Side};
+use super::side::{Earliest, MARKS_BYTES, Side, Uncounted};
 use super::stalls::{self, Stalls};
 use super::told::ReplicaSink;
 use super::turns::Turns;
@@ -80,18 +81,25 @@ pub(crate) struct Db {
     pub(super) map: DashMap<Record, (), FixedState>,
     pub(super) sides: Box<[Side]>,
     earliest: Arc<Earliest>,
+    uncounted: Arc<Uncounted>,
+    census: Census,
     _marks: Charge,
 }
 
 impl Db {
     fn new() -> Self {
         let earliest = Arc::default();
+        let uncounted = Arc::default();
         Self {
             // The map's hasher is not used, because only the raw shards are accessed, with hashes
             // from `Keyspace::hash`.
             map: DashMap::with_hasher_and_shard_amount(FixedState::default(), SHARDS),
-            sides: (0..SHARDS).map(|_| Side::new(&earliest)).collect(),
+            sides: (0..SHARDS as u16)
+                .map(|shard| Side::new(shard, &earliest, &uncounted))
+                .collect(),
             earliest,
+            uncounted,
+            census: Census::default(),
             _marks: Buffer::Marks.charge(SHARDS * MARKS_BYTES),
         }
     }
@@ -136,6 +144,32 @@ impl Db {
         measure(&self.read(shard))
     }
 
+    /// See [`Census::take`].
+    pub(super) fn take_census<T>(
+        &self,
+        now: UnixMillis,
+        read: impl FnOnce(Summary, &Tally) -> T,
+    ) -> Option<T> {
+        let shards = Shards { map: &self.map, sides: &self.sides, uncounted: &self.uncounted };
+        self.census.take(&shards, now, read)
+    }
+
+    /// For the reader of a census: whether the database has gained or lost no key since, and no expiry has changed.
+    pub(super) fn is_as_counted(&self) -> bool {
+        self.uncounted.shards().is_empty()
+    }
+
+    /// Counts one shard after the other, and waits for those that are locked.
+    fn count_each_shard(&self, now: UnixMillis) -> Summary {
+        let mut summary = Summary::default();
+        for (shard, side) in self.sides.iter().enumerate() {
+            let size = self.measure(shard);
+            summary.counts.replace(&Counts::default(), &Counts::new(size, &side.inner()));
+            summary.add_due(side, now);
+        }
+        summary
+    }
+
     /// Reads one shard after the other.
     pub(super) fn tables(&self) -> impl Iterator<Item = RwLockReadGuard<'_, Table>> {
         (0..SHARDS).map(|shard| self.read(shard))
@@ -152,10 +186,6 @@ impl Db {
             }
         }
     }
-}
-
-pub(super) fn measure(table: &Table) -> (usize, usize) {
-    (table.len(), table_bytes(table))
 }
 
 thread_local! {
@@ -294,6 +324,15 @@ impl Keyspace {
         self.dbs[db.index()].get()
     }
 
+    /// Whether a database has so many keys that most of them are in no cache of the processor. Only a hint.
+    #[must_use]
+    pub fn is_large(&self, db: DbIndex) -> bool {
+        /// Its shards fill evenly, so this is about 4,000 keys in all.
+        const SHARD_LEN_MIN: usize = 8;
+        let table = self.existing(db).and_then(|db| db.map.shards()[0].try_read());
+        table.is_none_or(|table| table.len() >= SHARD_LEN_MIN)
+    }
+
     /// Prefetches the memory that look-ups of up to 64 hashes will read: first the table slots of all,
     /// then the records of all, so that the cache misses overlap. Skips locked shards.
     #[inline]
@@ -352,23 +391,21 @@ impl Keyspace {
         let mut sizes = Vec::new();
         for (index, db) in self.dbs.iter().enumerate() {
             let Some(db) = db.get() else { continue };
-            let mut size = DbSize::default();
-            let mut remaining_ms = 0i128;
-            for (shard, side) in db.sides.iter().enumerate() {
-                let (keys, bytes) = db.measure(shard);
-                size.keys += keys;
-                let (expires, sum_ms) = side.expiry_totals();
-                size.expires += expires;
-                size.expiring_hashes += side.inner().fields.hashes();
-                size.expired += side.due_count(now);
-                size.table_bytes += bytes + size_of::<Side>();
-                size.expiry_bytes += expires * size_of::<(UnixMillis, u64)>();
-                remaining_ms += sum_ms - i128::from(now.0) * expires as i128;
-            }
-            if size.keys > 0 {
-                if size.expires > 0 {
-                    size.avg_ttl_ms = (remaining_ms / size.expires as i128).max(0) as i64;
-                }
+            let Summary { counts, expired, .. } = db
+                .take_census(now, |summary, _| summary)
+                .unwrap_or_else(|| db.count_each_shard(now));
+            let Counts { keys, table_bytes, expires, expiry_sum_ms, expiring_hashes } = counts;
+            if keys > 0 {
+                let remaining_ms = expiry_sum_ms - i128::from(now.0) * expires as i128;
+                let size = DbSize {
+                    keys,
+                    expires,
+                    expiring_hashes,
+                    avg_ttl_ms: (remaining_ms / expires.max(1) as i128).max(0) as i64,
+                    expired,
+                    table_bytes: table_bytes + SHARDS * size_of::<Side>(),
+                    expiry_bytes: expires * size_of::<(UnixMillis, u64)>(),
+                };
                 sizes.push((DbIndex(index as u16), size));
             }
         }
@@ -385,7 +422,7 @@ impl Keyspace {
         /// Tables up to this number of slots are never shrunk: it would save too little.
         const SMALL: usize = 64;
         for db in self.dbs.iter().filter_map(OnceLock::get) {
-            for shard in db.map.shards() {
+            for (shard, side) in db.map.shards().iter().zip(&db.sides) {
                 let oversized =
                     |table: &Table| table.buckets() > SMALL && table.len() < table.buckets() / 8;
                 if shard.try_read().is_some_and(|table| oversized(&table))
@@ -394,18 +431,10 @@ impl Keyspace {
                 {
                     let room = table.len() * 2;
                     table.shrink_to(room, |(record, _)| self.hash(record.key()));
+                    side.note_uncounted();
                 }
             }
         }
-    }
-}
-
-/// Bytes of a table: a slot and a tag byte for each bucket.
-fn table_bytes(table: &Table) -> usize {
-    match table.buckets() {
-        // An empty table has one bucket and no allocation.
-        1 => 0,
-        buckets => buckets * (size_of::<Record>() + 1),
     }
 }
 

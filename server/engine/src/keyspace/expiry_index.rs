@@ -71,7 +71,11 @@ impl ExpiryIndex {
         }
         let (nth, count) = (self.run_of(entry), self.runs.len());
         let run = &mut self.runs[nth];
-        let Err(at) = run.entries.binary_search(&entry) else { return false };
+        let found = match run.entries.last() {
+            Some(last) if *last < entry => Err(run.entries.len()),
+            _ => run.entries.binary_search(&entry),
+        };
+        let Err(at) = found else { return false };
         run.floor = run.floor.min(entry);
         run.entries.insert(at, entry);
         if run.entries.len() == RUN_LEN_MAX {
@@ -94,7 +98,7 @@ impl ExpiryIndex {
             if self.runs.len() < self.runs.capacity() / 8 {
                 self.runs.shrink_to(2 * self.runs.len());
             }
-        } else if entries.len() <= entries.capacity() / 4 {
+        } else if entries.len() < entries.capacity() / 4 {
             // A new block, because the allocator shrinks none in place.
             *entries = entries.clone();
         }

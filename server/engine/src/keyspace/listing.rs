@@ -15,7 +15,7 @@ use super::side::Side;
 use super::view::View;
 use crate::collections::FixedMap;
 use crate::error::CommandError;
-use crate::record::{Record, Table, iterate};
+use crate::record::{Record, Table, iterate, iterate_keys};
 use crate::time::UnixMillis;
 
 /// This many keys take about as long to list as all shards take to lock, so they are listed at once.
@@ -71,11 +71,11 @@ impl<'k> Listing<'k> {
     }
 
     /// Calls `found` with the keys that a shard had at the beginning. Returns whether they are still known.
-    fn visit(&self, table: &Table, side: &Side, found: &mut dyn FnMut(&[u8])) -> bool {
+    fn visit(&self, table: &Table, side: &Side, found: &mut impl FnMut(&[u8])) -> bool {
         let Some(Changed { hashes, keys, .. }) = self.take_changed(side) else { return false };
         let is_unchanged =
             |key| hashes.is_empty() || !hashes.contains_key(&self.keyspace.hash(key));
-        for record in iterate(table) {
+        for record in iterate_keys(table) {
             if is_listed(record, self.now) && is_unchanged(record.key()) {
                 found(record.key());
             }
@@ -114,6 +114,9 @@ impl View<'_> {
             shown.for_each(|record| add(&mut list, record.key()));
             return Ok(list);
         };
+        if let Some(list) = self.list_few(db, &mut add) {
+            return Ok(list);
+        }
         let lock_all = || keyspace.lock(&Plan::Db(self.db()), LockMode::Read, self.host());
         let mut held = lock_all()?;
         // What is due now may be removed before its shard is visited.
@@ -138,11 +141,28 @@ impl View<'_> {
         Ok(list)
     }
 
+    /// Visits only the shards that have keys. `None` if there are many keys, or if they change meanwhile.
+    fn list_few<T: Default>(&self, db: &Db, add: &mut impl FnMut(&mut T, &[u8])) -> Option<T> {
+        self.take_census(|_, stored, tally| {
+            if stored > LISTED_AT_ONCE {
+                return None;
+            }
+            let mut list = T::default();
+            for shard in tally.occupied().iter() {
+                let table = db.map.shards()[shard].try_read()?;
+                for record in iterate(&table).filter(|record| is_listed(record, self.now())) {
+                    add(&mut list, record.key());
+                }
+            }
+            db.is_as_counted().then_some(list)
+        })?
+    }
+
     /// Visits one shard after the other. Returns whether the listing is complete.
     fn walk(
         &self,
         listing: &Listing<'_>,
-        found: &mut dyn FnMut(&[u8]),
+        found: &mut impl FnMut(&[u8]),
     ) -> Result<bool, CommandError> {
         for shard in Self::all_shards() {
             if !self.with_shard(shard, |_, table, side| listing.visit(table, side, found))? {

@@ -116,8 +116,11 @@ impl Keyspace {
         let shards = self.dbs.iter().filter_map(|db| db.get()).flat_map(|db| db.map.shards());
         let room: usize = shards.map(|shard| shard.read().capacity()).sum();
         let keys = usize::try_from(keys).unwrap_or(usize::MAX).min(KEYS_MAX.saturating_sub(room));
-        for shard in self.db(db).map.shards() {
-            shard.write().reserve(keys / SHARDS, |(record, _)| self.hash(record.key()));
+        let db = self.db(db);
+        for (shard, side) in db.map.shards().iter().zip(&db.sides) {
+            let mut table = shard.write();
+            table.reserve(keys / SHARDS, |(record, _)| self.hash(record.key()));
+            side.note_uncounted();
         }
     }
 

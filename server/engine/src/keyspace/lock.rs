@@ -233,22 +233,25 @@ impl Keyspace {
         mode: LockMode,
         host: &dyn Host,
     ) -> Result<Held<'_>, CommandError> {
-        let mut several = Several { keyspace: self, mode, found: SmallVec::new(), busy: 0 };
+        let mut places = SmallVec::<ShardId, 16>::new();
         match plan {
-            Plan::Nothing => {}
-            Plan::One(place) => several.find([*place], host)?,
-            Plan::Some(places) => {
-                let mut places = places.clone();
+            Plan::Nothing | Plan::All => {}
+            Plan::One(place) => places.push(*place),
+            Plan::Some(some) => {
+                places.extend_from_slice_copy(some);
                 places.sort_unstable();
                 places.dedup();
-                several.find(places, host)?;
             }
-            Plan::Db(db) => several.find(all_places(*db), host)?,
-            Plan::All => {}
+            Plan::Db(db) => places.push(ShardId { db: *db, shard: 0 }),
         }
+        for place in places.iter().filter(|place| self.existing(place.db).is_none()) {
+            self.new_db(*place, host)?;
+        }
+        let mut several = Several { keyspace: self, mode, busy: None };
         let mut attempt = || match plan {
             Plan::All => several.try_everything(),
-            _ => several.try_all().map(|shards| Held { shards, everything: None }),
+            Plan::Db(db) => several.try_all(all_places(*db), SHARDS),
+            _ => several.try_all(places.iter().copied(), places.len()),
         };
         let may_try = || self.turns.is_idle() || Turn::new(&self.turns, Wanted::of(plan)).may_try();
         if may_try()
@@ -385,68 +388,48 @@ fn insist<T>(turn: &Turn<'_>, attempt: &mut impl FnMut() -> Option<T>) -> Option
 struct Several<'k> {
     keyspace: &'k Keyspace,
     mode: LockMode,
-    /// In ascending order.
-    found: SmallVec<(ShardId, &'k Db), 16>,
-    /// Index of the shard that was not free last time. It is tried first, because the others are
-    /// useless without it.
-    busy: usize,
+    /// The shard that was not free last time. It is tried first, because the others are useless without it.
+    busy: Option<ShardId>,
 }
 
 impl<'k> Several<'k> {
-    fn find(
+    #[inline(always)]
+    fn try_one(&self, place: ShardId) -> Option<HeldShard<'k>> {
+        try_shard(self.keyspace.existing(place.db)?, place, self.mode)
+    }
+
+    /// Locks these `count` shards if all are free. They must be in ascending order, and their databases must exist.
+    fn try_all(
         &mut self,
-        places: impl IntoIterator<Item = ShardId>,
-        host: &dyn Host,
-    ) -> Result<(), CommandError> {
-        for place in places {
-            let db = match self.keyspace.existing(place.db) {
-                Some(db) => db,
-                None => self.keyspace.new_db(place, host)?,
-            };
-            self.found.push((place, db));
-        }
-        Ok(())
-    }
-
-    fn try_one(&self, index: usize) -> Option<HeldShard<'k>> {
-        let (place, db) = self.found[index];
-        try_shard(db, place, self.mode)
-    }
-
-    /// Locks all shards if all are free.
-    fn try_all(&mut self) -> Option<Shards<'k>> {
-        let mut shards = Vec::with_capacity(self.found.len());
-        let first = self.busy;
-        let mut was_busy = if first > 0 { Some(self.try_one(first)?) } else { None };
-        for index in 0..self.found.len() {
-            let shard = match was_busy.take() {
-                Some(shard) if index == first => Some(shard),
-                other => {
-                    was_busy = other;
-                    self.try_one(index)
-                }
-            };
-            let Some(shard) = shard else {
-                self.busy = index;
+        mut places: impl Iterator<Item = ShardId>,
+        count: usize,
+    ) -> Option<Held<'k>> {
+        let mut was_busy = match self.busy {
+            Some(place) => Some(self.try_one(place)?),
+            None => None,
+        };
+        let mut shards = Vec::with_capacity(count);
+        places.try_for_each(|place| {
+            let Some(shard) =
+                was_busy.take_if(|held| held.place == place).or_else(|| self.try_one(place))
+            else {
+                self.busy = Some(place);
                 return None;
             };
             shards.push(shard);
-        }
-        Some(Shards::Several(shards))
+            Some(())
+        })?;
+        Some(Held { shards: Shards::Several(shards), everything: None })
     }
 
     /// Locks all shards of all databases if all are free, and prevents the creation of databases.
     fn try_everything(&mut self) -> Option<Held<'k>> {
         let keyspace = self.keyspace;
         let everything = keyspace.try_guard_creation()?;
-        let dbs = || keyspace.dbs.iter().enumerate().filter_map(|(n, db)| Some((n, db.get()?)));
-        if self.found.len() != dbs().count() * SHARDS {
-            self.busy = 0;
-            self.found = dbs()
-                .flat_map(|(n, db)| all_places(DbIndex(n as u16)).map(move |place| (place, db)))
-                .collect();
-        }
-        let shards = self.try_all()?;
+        let used =
+            (0..keyspace.databases()).map(DbIndex).filter(|db| keyspace.existing(*db).is_some());
+        let count = used.clone().count() * SHARDS;
+        let Held { shards, .. } = self.try_all(used.flat_map(all_places), count)?;
         Some(Held { shards, everything: Some(everything) })
     }
 }
@@ -456,6 +439,7 @@ pub(super) fn all_places(db: DbIndex) -> impl Iterator<Item = ShardId> {
 }
 
 /// Tries once to lock a further shard while others are held. Never waits.
+#[inline(always)]
 pub(super) fn try_shard<'k>(db: &'k Db, place: ShardId, mode: LockMode) -> Option<HeldShard<'k>> {
     let guard = Guard::try_lock(db, place.shard, mode)?;
     Some(HeldShard { place, db, guard })

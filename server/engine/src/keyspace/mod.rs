@@ -7,6 +7,7 @@
 //! the index of a SCAN.
 
 mod capture;
+mod census;
 mod copies;
 mod databases;
 mod deadlines;

@@ -6,21 +6,21 @@
 //!
 //! Invariant: without a note the elements go back, so forgetting one loses no data.
 
-use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use parking_lot::{Mutex, MutexGuard};
 
 use super::unconfirmed::EXPIRED;
+use crate::collections::FixedMap;
 use crate::time::{DbIndex, UnixMillis};
 
 /// With this many mutexes, the commands of different keys seldom meet at one.
 const PARTS: usize = 64;
-/// A part remembers at least this many keys, and at most twice as many. All parts then take under 0.5 MB.
+/// A part remembers at least this many keys, and at most twice as many. All parts then take under 0.6 MB.
 const PART_KEYS_MIN: usize = 64;
 
-/// The deadlines of keys, by their database and their hash.
-type Notes = BTreeMap<(u16, u64), Option<UnixMillis>>;
+/// The deadlines of keys, by their database and their hash, which clients cannot choose.
+type Notes = FixedMap<(u16, u64), Option<UnixMillis>>;
 
 #[derive(Debug, Default)]
 struct Part {
@@ -30,7 +30,7 @@ struct Part {
 
 impl Part {
     fn find(&mut self, db: DbIndex, hash: u64) -> Option<&mut Option<UnixMillis>> {
-        self.newer.get_mut(&(db.0, hash)).or(self.older.get_mut(&(db.0, hash)))
+        self.newer.get_mut(&(db.0, hash)).or_else(|| self.older.get_mut(&(db.0, hash)))
     }
 }
 
@@ -50,7 +50,9 @@ impl RecentPops {
         let mut part = parts[hash as usize % PARTS].lock();
         part.newer.insert((db.0, hash), deadline);
         if part.newer.len() == PART_KEYS_MIN {
-            part.older = std::mem::take(&mut part.newer);
+            let Part { newer, older } = &mut *part;
+            std::mem::swap(newer, older);
+            newer.clear();
         }
     }
 
@@ -73,8 +75,7 @@ impl RecentPops {
     pub(super) fn flush(&self, db: DbIndex) {
         for part in self.0.get().into_iter().flatten() {
             let Part { newer, older } = &mut *part.lock();
-            let keys = (db.0, 0)..=(db.0, u64::MAX);
-            let notes = newer.range_mut(keys.clone()).chain(older.range_mut(keys));
+            let notes = newer.iter_mut().chain(older).filter(|((of, _), _)| *of == db.0);
             notes.for_each(|(_, deadline)| *deadline = Some(EXPIRED));
         }
     }

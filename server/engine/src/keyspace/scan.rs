@@ -12,7 +12,7 @@ use super::scan_index::{SCAN_CURSOR_BITS, ScanCursor, ScanIndex};
 use super::side::Side;
 use super::view::View;
 use crate::error::CommandError;
-use crate::record::{Record, Table};
+use crate::record::{Record, Table, iterate_keys};
 use crate::time::UnixMillis;
 
 /// A shard with fewer keys has no index: its hashes are sorted again at every call.
@@ -67,19 +67,28 @@ impl View<'_> {
         let mut cursor = ScanCursor(cursor.0 & ((1 << SCAN_CURSOR_BITS) - 1));
         let mut left = count.max(1);
         let now = self.context().now;
+        let mut occupied = None;
         loop {
             let shard = cursor.shard();
-            let next = self.with_shard(shard as u16, |keyspace, table, side| {
-                step(keyspace, table, side, (cursor, left), now, &mut |record| {
+            let (next, is_empty) = self.with_shard(shard as u16, |keyspace, table, side| {
+                let next = step(keyspace, table, side, (cursor, left), now, &mut |record| {
                     left = left.saturating_sub(1);
                     if self.shows(record) {
                         found(record);
                     }
-                })
+                });
+                (next, table.is_empty())
             })?;
-            cursor = match next {
-                Some(position) => ScanCursor(position),
-                None => ScanCursor::at_shard(shard + 1),
+            if is_empty && self.holds_nothing() {
+                // A key that is missing at this moment does not exist during the whole scan, so it need not be visited.
+                occupied.get_or_insert_with(|| self.take_census(|_, _, tally| tally.occupied()));
+            }
+            cursor = match (next, &occupied) {
+                (Some(position), _) => ScanCursor(position),
+                (None, Some(Some(occupied))) => {
+                    occupied.first_from(shard + 1).map_or(ScanCursor(0), ScanCursor::at_shard)
+                }
+                (None, _) => ScanCursor::at_shard(shard + 1),
             };
             if left == 0 || cursor.0 == 0 {
                 return Ok(cursor);
@@ -112,6 +121,11 @@ fn scan_shard(
     found: &mut dyn FnMut(&Record),
 ) -> Option<u64> {
     if table.is_empty() {
+        return None;
+    }
+    if count >= table.len() && cursor == ScanCursor::at_shard(cursor.shard()) {
+        // No cursor will point into this shard, so its order does not matter.
+        iterate_keys(table).for_each(found);
         return None;
     }
     let mut visit = |hash: u64| {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::place::{SHARD_BITS, SHARDS};
-use crate::record::{Table, iterate};
+use crate::record::{Table, iterate_keys};
 use crate::time::UnixMillis;
 
 /// Bits of a cursor. Clients may store cursors as doubles, which are exact up to 2^53.
@@ -47,7 +47,8 @@ pub(super) struct ScanIndex {
 
 impl ScanIndex {
     pub(super) fn build(hash_of: impl Fn(&[u8]) -> u64, table: &Table, now: UnixMillis) -> Self {
-        let mut hashes: Vec<u64> = iterate(table).map(|record| hash_of(record.key())).collect();
+        let mut hashes: Vec<u64> =
+            iterate_keys(table).map(|record| hash_of(record.key())).collect();
         hashes.sort_unstable_by_key(|hash| position(*hash));
         // Keys with the same hash are found together.
         hashes.dedup();

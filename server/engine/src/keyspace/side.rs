@@ -9,6 +9,7 @@ use super::deletions::{Deletions, SHARED_MARKS};
 use super::evictable::Index;
 use super::expiry_index::ExpiryIndex;
 use super::fields::{Due, FieldExpiries};
+use super::place::{SHARDS, ShardSet};
 use super::recent::RecentChanges;
 use super::scan_index::LockIndex;
 use crate::record::{Record, Table, is_lock};
@@ -37,6 +38,8 @@ pub(super) struct Side {
     /// [`NO_INDEX`], [`INDEXED`], or the id of the rule for which the index is empty. With it, neither
     /// writers nor eviction lock the mutex in vain.
     evictable: AtomicU64,
+    /// Whether the shard is not marked in `uncounted`. With it, most writers read no shared memory.
+    is_counted: AtomicBool,
     /// Whether [`Inner::uncut`] is set.
     is_uncut: AtomicBool,
     pub(super) deletions: Deletions,
@@ -45,6 +48,28 @@ pub(super) struct Side {
     pub(super) recent: RecentChanges,
     inner: Mutex<Inner>,
     earliest: Arc<Earliest>,
+    uncounted: Arc<Uncounted>,
+    shard: u16,
+}
+
+/// A bit for each shard of a database that has changed since the census counted it. At first all are set.
+#[derive(Debug)]
+pub(super) struct Uncounted([AtomicU64; SHARDS / 64]);
+
+impl Default for Uncounted {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| AtomicU64::new(u64::MAX)))
+    }
+}
+
+impl Uncounted {
+    pub(super) fn shards(&self) -> ShardSet {
+        ShardSet(self.0.each_ref().map(|word| word.load(Ordering::SeqCst)))
+    }
+
+    fn word_and_bit(&self, shard: u16) -> (&AtomicU64, u64) {
+        (&self.0[usize::from(shard / 64)], 1 << (shard % 64))
+    }
 }
 
 /// A time before which nothing expires in any shard of a database. With it, finding that nothing is
@@ -148,6 +173,11 @@ impl Inner {
         }
     }
 
+    /// Number of expiries and their sum in ms.
+    pub(super) fn expiry_totals(&self) -> (usize, i128) {
+        (self.expiries.len(), self.sum_ms)
+    }
+
     /// The earliest expiry and the hash of its key.
     pub(super) fn first_expiry(&self) -> Option<(UnixMillis, u64)> {
         self.expiries.first()
@@ -186,8 +216,36 @@ impl Inner {
 }
 
 impl Side {
-    pub(super) fn new(earliest: &Arc<Earliest>) -> Self {
-        Self { earliest: Arc::clone(earliest), ..Self::default() }
+    pub(super) fn new(shard: u16, earliest: &Arc<Earliest>, uncounted: &Arc<Uncounted>) -> Self {
+        Self {
+            shard,
+            earliest: Arc::clone(earliest),
+            uncounted: Arc::clone(uncounted),
+            ..Self::default()
+        }
+    }
+
+    /// Invariant: whoever changes the number of keys, the size of the table or an expiry calls this before
+    /// releasing the shard. [`Side::move_expiry`] and [`Side::note_next`] do so.
+    #[inline]
+    pub(super) fn note_uncounted(&self) {
+        if self.is_counted.load(Ordering::Relaxed) {
+            self.mark_uncounted();
+        }
+    }
+
+    #[cold]
+    fn mark_uncounted(&self) {
+        self.is_counted.store(false, Ordering::Relaxed);
+        let (word, bit) = self.uncounted.word_and_bit(self.shard);
+        word.fetch_or(bit, Ordering::SeqCst);
+    }
+
+    /// Only for the census, while it holds the shard and [`Side::inner`].
+    pub(super) fn note_counted(&self) {
+        let (word, bit) = self.uncounted.word_and_bit(self.shard);
+        word.fetch_and(!bit, Ordering::SeqCst);
+        self.is_counted.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -198,6 +256,12 @@ impl Side {
     #[inline]
     pub(super) fn is_due(&self, now: UnixMillis) -> bool {
         self.next_expiry_ms.0.load(Ordering::Relaxed) <= now.0
+    }
+
+    /// Whether no key here expires before `at`.
+    #[inline]
+    fn is_first(&self, at: UnixMillis) -> bool {
+        at.0 <= self.next_expiry_ms.0.load(Ordering::Relaxed)
     }
 
     /// Whether fields of a hash here have expired at `now` and are still stored.
@@ -214,26 +278,25 @@ impl Side {
         self.inner().expiries.due_count(now)
     }
 
-    /// Number of expiries and their sum in ms.
-    pub(super) fn expiry_totals(&self) -> (usize, i128) {
-        let inner = self.inner();
-        (inner.expiries.len(), inner.sum_ms)
-    }
-
-    /// Updates the index after the expiry of the key with this hash has changed.
+    /// Updates the index after the key with this hash was stored or removed, or its expiry has changed.
     #[inline]
     pub(super) fn move_expiry(&self, hash: u64, from: Option<UnixMillis>, to: Option<UnixMillis>) {
+        self.note_uncounted();
         if from == to {
             return;
         }
         let mut inner = self.inner();
-        if let Some(at) = from {
-            inner.remove_expiry(at, hash);
-        }
+        // In this order, the index of a single key keeps its memory.
         if let Some(at) = to {
             inner.add_expiry(at, hash);
         }
-        self.note_next(&inner);
+        if let Some(at) = from {
+            inner.remove_expiry(at, hash);
+        }
+        // A look at the first entry would cost two cache misses.
+        if [from, to].into_iter().flatten().any(|at| self.is_first(at)) {
+            self.note_next(&inner);
+        }
     }
 
     /// Must be called for every record that is stored.
@@ -327,6 +390,7 @@ impl Side {
 
     /// Updates the earliest expiries after the index has changed.
     pub(super) fn note_next(&self, inner: &Inner) {
+        self.note_uncounted();
         let set = |next: &NextExpiry, at: Option<UnixMillis>| {
             let (ms, before_ms) = (at.map_or(i64::MAX, |at| at.0), next.0.load(Ordering::Relaxed));
             next.0.store(ms, Ordering::Relaxed);

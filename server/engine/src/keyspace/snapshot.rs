@@ -193,7 +193,7 @@ impl Keyspace {
             if keys == 0 {
                 continue;
             }
-            let (expires, _) = side.expiry_totals();
+            let (expires, _) = side.inner().expiry_totals();
             match sizes.last_mut() {
                 Some(size) if size.db == db => {
                     size.keys += keys;

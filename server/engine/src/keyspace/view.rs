@@ -19,6 +19,7 @@ mod seen;
 mod shelf;
 mod trimming;
 mod undo;
+mod unlocked;
 mod versions;
 mod whole;
 mod write_set;
@@ -114,6 +115,8 @@ pub struct Lookups {
 }
 
 /// The locked part of the keyspace with the context of the command that runs on it.
+///
+/// Invariant: [`View::owns_nothing`] checks every field that can own memory or a lock.
 pub struct View<'k> {
     keyspace: &'k Keyspace,
     held: Held<'k>,
@@ -266,15 +269,20 @@ impl<'k> View<'k> {
         self.held.everything = None;
     }
 
-    /// Drops the view. Most own nothing once they are released; this saves the calls that would find
-    /// that out.
+    /// Whether dropping it would free nothing, as is true of most views once they are released. Finding that out
+    /// field by field costs a fast command a tenth of its time.
     #[inline(always)]
-    pub(crate) fn end(self) {
-        let Self { held: Held { shards, everything }, changes, told, shelf, .. } = self;
-        let is_released = matches!(shards, Shards::None) && everything.is_none();
-        if is_released && changes.owns_nothing() && told.is_none() && shelf.get().is_none() {
-            std::mem::forget((shards, everything, changes, told, shelf));
-        }
+    pub(crate) fn owns_nothing(&self) -> bool {
+        matches!(self.held, Held { shards: Shards::None, everything: None })
+            & self.written.owns_nothing()
+            & self.changes.owns_nothing()
+            & (self.dropped_jobs.capacity() == 0)
+            & self.choice.is_none()
+            & self.replaced.is_none()
+            & self.told.is_none()
+            & self.pending.is_none()
+            & self.undo.is_none()
+            & self.shelf.get().is_none()
     }
 
     /// The hash of a key.

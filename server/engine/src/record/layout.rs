@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 use crate::time::UnixMillis;
-use crate::value::Object;
 use crate::value::mortal::Perishable;
+use crate::value::{Object, copy};
 
 /// Longest string that is stored in the record. A longer one is shared, so that GET can reply with
 /// it without copying it under the lock.
@@ -491,7 +491,7 @@ impl Record {
     fn overwrite_integer(&mut self, number: i64) -> bool {
         let fits = self.kind() == KIND_INTEGER;
         if fits {
-            self.value_bytes_mut().copy_from_slice(&number.to_ne_bytes());
+            copy(self.value_bytes_mut(), &number.to_ne_bytes());
         }
         fits
     }
@@ -501,7 +501,7 @@ impl Record {
             && usize::from(self.header().value_len) == bytes.len()
             && self.flags() & RAW_STRING == flags;
         if fits {
-            self.value_bytes_mut().copy_from_slice(bytes);
+            copy(self.value_bytes_mut(), bytes);
         }
         fits
     }

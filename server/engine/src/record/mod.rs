@@ -15,5 +15,5 @@ pub(crate) use garbage::FlushedTable;
 pub use garbage::{Garbage, GarbageTable};
 pub use garbage::{feed_of, is_lock, is_pinned, is_stream};
 pub use layout::{INLINE_VALUE_LEN_MAX, Record, StringValue, Value};
-pub use prefetch::{Lines, extract, grow_if_full};
-pub use table::{Table, iterate, iterate_from, memory_len, record_at};
+pub use prefetch::{Lines, extract, grow_if_full, iterate_keys};
+pub use table::{Table, iterate, iterate_from, memory_len, record_at, record_in};

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::AtomicBool;
 
-use super::{Record, Table, Value};
+use super::{Record, Table, Value, iterate};
 use crate::value::Object;
 use crate::value::search::{SearchStep, first_read};
 use crate::value::set::Set;
@@ -11,6 +11,8 @@ use crate::value::sorted_set::{Boxed, SortedSet};
 
 /// How many records ahead a walk through a table loads.
 const AHEAD: usize = 24;
+/// Where most keys have ended in a record.
+const KEY_END: isize = 47;
 
 /// Memory that will soon be read. The addresses are collected first and then loaded in one short
 /// loop, because the processor can then translate more of them at the same time.
@@ -138,6 +140,16 @@ fn load(address: *const u8) {
     let _ = address;
 }
 
+/// [`iterate`] for a caller that reads every key. The records are prefetched.
+pub fn iterate_keys(table: &Table) -> impl Iterator<Item = &Record> {
+    let mut ahead = iterate(table).map(|record| {
+        load(record.address());
+        load(record.address().wrapping_offset(KEY_END));
+    });
+    ahead.by_ref().take(AHEAD).for_each(drop);
+    iterate(table).inspect(move |_| _ = ahead.next())
+}
+
 /// Removes the records that `leaves` selects, and gives each to `take`. Records are prefetched, so this
 /// is several times faster than a look-up for each.
 pub fn extract(table: &mut Table, leaves: impl Fn(&Record) -> bool, mut take: impl FnMut(Record)) {
@@ -170,8 +182,6 @@ pub fn grow_if_full(table: &mut Table, hash: impl Fn(&Record) -> u64) {
 #[cold]
 fn grow(table: &mut Table, hash: impl Fn(&Record) -> u64) {
     const AT_ONCE: usize = 48;
-    /// Where most keys have ended in a record.
-    const KEY_END: isize = 47;
     let full = std::mem::replace(table, Table::with_capacity(table.len() + 1));
     let (mut rest, mut lines) = (Vec::from_iter(full).into_iter(), Lines::default());
     while rest.len() > 0 {

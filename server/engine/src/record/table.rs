@@ -43,7 +43,17 @@ pub fn iterate_from(table: &Table, start: usize) -> impl Iterator<Item = &Record
     })
 }
 
-/// The record in a slot of `table`, if there is one. Its key must not be changed.
+/// The record in a slot of `table`, if there is one.
+#[must_use]
+pub fn record_in(table: &Table, slot: usize) -> Option<&Record> {
+    // SAFETY: as in `iterate_from`, with the bound checked here.
+    unsafe {
+        (slot < table.buckets() && table.is_bucket_full(slot))
+            .then(|| &table.bucket(slot).as_ref().0)
+    }
+}
+
+/// [`record_in`] for a change. Its key must not be changed.
 pub fn record_at(table: &mut Table, slot: usize) -> Option<&mut Record> {
     // SAFETY: as in `iterate_from`, with the bound checked here. The borrow of `table` is exclusive.
     unsafe {

@@ -22,7 +22,7 @@ fn ends_equal<const N: usize>(one: &[u8], other: &[u8]) -> bool {
 
 /// The same as `to.copy_from_slice(from)`, but without a call for short strings.
 #[inline(always)]
-pub(crate) fn copy(to: &mut [u8], from: &[u8]) {
+pub fn copy(to: &mut [u8], from: &[u8]) {
     assert!(to.len() == from.len(), "Invariant: the room has the length of the string");
     match from.len() {
         33.. => to.copy_from_slice(from),

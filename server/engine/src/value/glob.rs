@@ -6,6 +6,8 @@
 
 use std::ops::ControlFlow;
 
+use super::equal;
+
 /// Whether upper and lower case differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Case {
@@ -73,8 +75,11 @@ impl Glob {
     pub fn matches(&self, text: &[u8]) -> bool {
         match self.shape {
             Shape::Any => !text.is_empty(),
-            Shape::Exact => *text == *self.pattern,
-            Shape::Prefix => text.starts_with(&self.pattern[..self.pattern.len() - 1]),
+            Shape::Exact => equal(text, &self.pattern),
+            Shape::Prefix => {
+                let prefix = &self.pattern[..self.pattern.len() - 1];
+                text.get(..prefix.len()).is_some_and(|head| equal(head, prefix))
+            }
             Shape::General => glob_matches(&self.pattern, text, Case::Sensitive),
         }
     }

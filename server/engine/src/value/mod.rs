@@ -23,8 +23,7 @@ pub mod sorted_set;
 pub mod stream;
 pub mod vector;
 
-pub(crate) use equal::copy;
-pub use equal::equal;
+pub use equal::{copy, equal};
 pub use members::seed_members;
 pub use number::integer_text;
 pub use object::Object;

@@ -13,7 +13,6 @@ mod facts;
 mod in_flight;
 mod last_ids;
 mod old_messages;
-mod packed;
 mod plan;
 mod queue;
 mod room;

@@ -20,10 +20,8 @@ pub(super) fn must_wait(node: &Node, session: &Session, args: Args<'_>) -> bool 
         return false;
     }
     let Some(queue) = &session.queue else { return may_write(args) };
-    let writes =
-        |command: &Vec<Vec<u8>>| may_write(&command.iter().map(Vec::as_slice).collect::<Vec<_>>());
     table().resolve(args).is_ok_and(|entry| entry.at == At::Exec)
-        && queue.commands.iter().any(writes)
+        && queue.commands.iter().any(|command| may_write(&command.args()))
 }
 
 /// Whether a command may make a record or a message.

@@ -23,7 +23,7 @@ use crate::net::gather;
 use crate::node::Node;
 use crate::route::table::At;
 use crate::route::{self, Flow, Scratch, Waiting};
-use crate::session::Session;
+use crate::session::{PackedCommand, Session};
 
 /// The parts of a connection that a command may use.
 pub(super) struct Parts<'a> {
@@ -204,7 +204,8 @@ impl Lane for LocalExecutor {
         }
         let (node, db) = (Arc::clone(&connection.node), connection.session.db);
         let queue = connection.session.queue.as_ref();
-        let commands = queue.map_or_else(|| vec![command.clone()], |queue| queue.commands.clone());
+        let alone = || command.iter().map(Vec::as_slice).collect::<Vec<_>>().as_slice().into();
+        let commands = queue.map_or_else(|| vec![alone()], |queue| queue.commands.clone());
         connection.aside.push_front(command);
         let stalls = node.replica.engine.keyspace().stalls();
         connection
@@ -237,8 +238,6 @@ fn would_wait(node: &Node, args: &[&[u8]], db: DbIndex) -> bool {
 }
 
 #[cold]
-fn any_would_wait(node: &Node, commands: &[OwnedCommand], db: DbIndex) -> bool {
-    commands
-        .iter()
-        .any(|command| would_wait(node, &command.iter().map(Vec::as_slice).collect::<Vec<_>>(), db))
+fn any_would_wait(node: &Node, commands: &[PackedCommand], db: DbIndex) -> bool {
+    commands.iter().any(|command| would_wait(node, &command.args(), db))
 }

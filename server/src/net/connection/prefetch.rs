@@ -1,8 +1,9 @@
-//! Prefetches what the commands of a pipeline will read, so that the cache misses overlap instead of
+//! Prefetches what a pipeline, or a command with many keys, will read, so that the cache misses overlap instead of
 //! adding up: the records of their keys or, if they share a key, the elements of its collection.
 
 use holdfast_engine::command::Group;
 use holdfast_engine::handler::{Command, Handler};
+use holdfast_engine::keyspace::Keyspace;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::equal;
 use holdfast_resp::Commands;
@@ -18,15 +19,20 @@ const GROUP: usize = 64;
 const FIRST_FIELD: usize = 2;
 /// After the script and the number of keys.
 const FIRST_KEY_OF_SCRIPT: usize = 3;
+/// Keys of one read, beyond which no further keys of its commands are prefetched. The first would have left the cache again.
+const KEYS_MAX: usize = 2048;
 
-/// The index of the argument that is worth prefetching.
-fn key_index(node: &Node, row: &Command) -> Option<usize> {
+/// Whether the command may run on another node. The leader prefetches for it then.
+fn is_forwarded(node: &Node, row: &Command) -> bool {
+    !matches!(row.handler, Handler::Read(_)) && node.groups.get().is_some()
+}
+
+/// The key of a command that has one, or the first key of a script.
+#[inline]
+fn main_key<'a>(row: &Command, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     match row.handler {
-        Handler::Read(_) => row.single_key(),
-        // It may run on another node. The leader prefetches for it.
-        _ if node.groups.get().is_some() => None,
-        Handler::Script(_) => Some(FIRST_KEY_OF_SCRIPT),
-        _ => row.single_key(),
+        Handler::Script(_) => args.get(FIRST_KEY_OF_SCRIPT).copied(),
+        _ => row.single_key(args),
     }
 }
 
@@ -35,8 +41,9 @@ fn key_index(node: &Node, row: &Command) -> Option<usize> {
 fn only_key<'a>(node: &Node, commands: &Commands<'a>) -> Option<(&'a [u8], Group)> {
     let key_at = |nth: usize| {
         let args = commands.get(nth)?;
-        let row = table().find(args[0])?.row;
-        Some((*args.get(key_index(node, row)?)?, row.group))
+        let row =
+            table().find(args[0]).map(|entry| entry.row).filter(|row| !is_forwarded(node, row))?;
+        Some((main_key(row, args)?, row.group))
     };
     let first = key_at(0)?;
     let is_same = |nth| key_at(nth).is_some_and(|(key, _)| equal(key, first.0));
@@ -44,7 +51,16 @@ fn only_key<'a>(node: &Node, commands: &Commands<'a>) -> Option<(&'a [u8], Group
 }
 
 /// Prefetches what the commands will probably read. Changes nothing.
+#[inline]
 pub fn prefetch(node: &Node, session: &Session, commands: &Commands<'_>) {
+    /// A lone command with fewer arguments has no cache misses that could overlap.
+    const ARGUMENTS_MIN: usize = 6;
+    if commands.len() > 1 || commands.get(0).is_some_and(|args| args.len() >= ARGUMENTS_MIN) {
+        prefetch_several(node, session, commands);
+    }
+}
+
+fn prefetch_several(node: &Node, session: &Session, commands: &Commands<'_>) {
     if node.groups.get().is_some_and(|cluster| cluster.several_groups().is_some()) {
         // Each group has a keyspace of its own, and this node may lack it.
         return;
@@ -57,6 +73,9 @@ pub fn prefetch(node: &Node, session: &Session, commands: &Commands<'_>) {
         Some((key, Group::Set | Group::SortedSet)) => (key, |len| len - 1),
         Some(_) => return,
     };
+    if commands.len() == 1 {
+        return;
+    }
     let with_element = commands.iter().filter(|args| args.len() > FIRST_FIELD);
     let mut elements = with_element.map(|args| args[element_of(args.len())]).peekable();
     while elements.peek().is_some() {
@@ -65,39 +84,63 @@ pub fn prefetch(node: &Node, session: &Session, commands: &Commands<'_>) {
     }
 }
 
-/// Prefetches the first key of each command.
+/// Prefetches the keys of each command, unless the database is so small that they are in a cache anyway.
 fn prefetch_keys(node: &Node, db: DbIndex, commands: &Commands<'_>) {
     let keyspace = node.replica.engine.keyspace();
-    let mut hashes = [0; GROUP];
-    let mut len = 0;
-    let mut has_collections = false;
-    let fetch = |hashes: &[u64], has_collections| {
-        keyspace.prefetch(db, hashes);
-        if has_collections {
-            keyspace.prefetch_values(db, hashes);
-        }
-    };
-    // A pipeline mostly repeats one command: its name, and where its first key is.
-    let mut last: (&[u8], Option<usize>) = (b"", None);
+    if !keyspace.is_large(db) {
+        return;
+    }
+    let mut round = Round { keyspace, db, hashes: [0; GROUP], len: 0, has_collections: false };
+    let mut keys_left = KEYS_MAX;
+    // A pipeline mostly repeats one command.
+    let mut last: (&[u8], Option<&Command>) = (b"", None);
     for args in commands.iter() {
         let [name, _, ..] = *args else { continue };
         if !equal(name, last.0) {
-            last = (name, None);
-            if let Some(row) = table().find(name).map(|entry| entry.row) {
-                has_collections |= matches!(row.group, Group::Hash | Group::Set | Group::SortedSet);
-                last.1 = key_index(node, row);
-            }
+            let row = table().find(name).map(|entry| entry.row);
+            last = (name, row.filter(|row| !is_forwarded(node, row)));
         }
-        let Some(key) = last.1.and_then(|index| args.get(index)) else { continue };
-        hashes[len] = keyspace.hash(key);
-        // One key in a row is fetched once.
-        len += usize::from(len == 0 || hashes[len] != hashes[len - 1]);
-        if len == GROUP {
-            fetch(&hashes, has_collections);
-            len = 0;
+        let Some(row) = last.1 else { continue };
+        round.has_collections |= matches!(row.group, Group::Hash | Group::Set | Group::SortedSet);
+        if let Some(key) = main_key(row, args) {
+            round.add(key);
+        } else if !row.keys.is_empty() && args.len() <= keys_left && row.accepts(args.len()) {
+            keys_left -= args.len();
+            row.each_named_key(args, |key| round.add(key));
         }
     }
-    if len > 0 {
-        fetch(&hashes[..len], has_collections);
+    round.fetch();
+}
+
+/// The keys that are prefetched together.
+struct Round<'a> {
+    keyspace: &'a Keyspace,
+    db: DbIndex,
+    hashes: [u64; GROUP],
+    len: usize,
+    has_collections: bool,
+}
+
+impl Round<'_> {
+    #[inline]
+    fn add(&mut self, key: &[u8]) {
+        let hash = self.keyspace.hash(key);
+        self.hashes[self.len] = hash;
+        // One key in a row is fetched once.
+        self.len += usize::from(self.len == 0 || hash != self.hashes[self.len - 1]);
+        if self.len == GROUP {
+            self.fetch();
+        }
+    }
+
+    fn fetch(&mut self) {
+        let hashes = &self.hashes[..std::mem::take(&mut self.len)];
+        if hashes.is_empty() {
+            return;
+        }
+        self.keyspace.prefetch(self.db, hashes);
+        if self.has_collections {
+            self.keyspace.prefetch_values(self.db, hashes);
+        }
     }
 }

@@ -198,9 +198,7 @@ impl Connection {
         self.session.client.shown.query_buffer_len.store(self.input.len(), Relaxed);
         let mut stop = None;
         let mut ran = 0;
-        if commands.len() > 1 {
-            prefetch(&self.node, &self.session, &commands);
-        }
+        prefetch(&self.node, &self.session, &commands);
         for args in commands.iter() {
             if stop.is_some()
                 || ran == COMMANDS_PER_TURN

@@ -6,7 +6,7 @@ use dashmap::SharedValue;
 
 use super::garbage::{drop_expired, drop_later};
 use super::{Edit, View};
-use crate::context::Touch;
+use crate::context::{Context, Touch};
 use crate::dump::journal::Act;
 use crate::effects::{Effects, EventClass};
 use crate::keyspace::fields::Due;
@@ -266,13 +266,19 @@ impl View<'_> {
     /// Removes a live key and returns its record.
     pub fn take(&mut self, key: &[u8], effects: &mut Effects) -> Option<Record> {
         let hash = self.hash(key);
-        if self.remove_if_expired(key, hash, effects) {
+        let Context { now, sequence, .. } = self.context;
+        let shard = self.shard_mut(hash);
+        let mut has_expired = false;
+        let removed = shard.guard.table_mut().remove_entry(hash, |(record, _)| {
+            let is_it = equal(record.key(), key);
+            has_expired |= is_it && record.is_expired(now);
+            is_it && !has_expired
+        });
+        if has_expired {
+            self.remove_expired(key, hash, effects);
             return None;
         }
-        let sequence = self.context.sequence;
-        let shard = self.shard_mut(hash);
-        let (record, _) =
-            shard.guard.table_mut().remove_entry(hash, |(record, _)| equal(record.key(), key))?;
+        let (record, _) = removed?;
         let side = &shard.db.sides[usize::from(shard.place.shard)];
         side.note_removed(hash, &record);
         side.deletions.note(hash, sequence);
@@ -309,15 +315,16 @@ impl View<'_> {
         effects: &mut Effects,
     ) -> bool {
         let hash = self.hash(key);
-        if self.remove_if_expired(key, hash, effects) {
-            return false;
-        }
-        let sequence = self.context.sequence;
+        let Context { now, sequence, .. } = self.context;
         let shard = self.shard_mut(hash);
         let table = shard.guard.table_mut();
         let Some((record, _)) = table.get_mut(hash, |(record, _)| equal(record.key(), key)) else {
             return false;
         };
+        if record.is_expired(now) {
+            self.remove_expired(key, hash, effects);
+            return false;
+        }
         let before = record.expires_at();
         let side = &shard.db.sides[usize::from(shard.place.shard)];
         let due = Due::of(record);

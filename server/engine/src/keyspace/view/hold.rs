@@ -1,7 +1,8 @@
 //! The shards that a view has locked, and locking more.
 
 use super::{ANY_RECORD, View};
-use crate::keyspace::databases::{HOLDS_SHARDS, Keyspace, measure};
+use crate::keyspace::census::measure;
+use crate::keyspace::databases::{HOLDS_SHARDS, Keyspace};
 use crate::keyspace::lock::{HeldShard, Shards, all_places, try_shard};
 use crate::keyspace::place::{Plan, ShardId};
 use crate::keyspace::snapshot::save_before_change;
@@ -21,6 +22,13 @@ impl<'k> View<'k> {
             [only] if only.place == place => Some(0),
             several => several.binary_search_by_key(&place, |held| held.place).ok(),
         }
+    }
+
+    /// Where the shards of a database are among those that this view holds.
+    pub(super) fn positions(&self, db: DbIndex) -> std::ops::Range<usize> {
+        let shards = &*self.held.shards;
+        shards.partition_point(|held| held.place.db < db)
+            ..shards.partition_point(|held| held.place.db <= db)
     }
 
     /// Whether this view holds the key's shard.

@@ -124,7 +124,7 @@ impl<'k> View<'k> {
     }
 
     pub(super) fn db_shards(&self) -> impl Iterator<Item = &HeldShard<'k>> {
-        let shards = self.held.shards.iter().filter(|shard| shard.place.db == self.context.db);
+        let shards = self.held.shards[self.positions(self.context.db)].iter();
         shards
             .inspect(|shard| self.note_whole_shard(&shard.db.sides[usize::from(shard.place.shard)]))
     }

@@ -9,7 +9,7 @@ use crate::keyspace::databases::Keyspace;
 use crate::keyspace::lock::HeldShard;
 use crate::keyspace::place::SHARDS;
 use crate::keyspace::side::{MARKS, Side};
-use crate::record::{FlushedTable, Garbage, GarbageTable, Table, iterate};
+use crate::record::{FlushedTable, Garbage, GarbageTable, Table, iterate_keys};
 use crate::time::{DbIndex, UnixMillis};
 
 impl View<'_> {
@@ -22,14 +22,16 @@ impl View<'_> {
         self.note_seen(ANY_RECORD);
         self.written.add_all_keys();
         let mut removed = 0;
-        for shard in self.held.shards.iter_mut().filter(|shard| shard.place.db == db) {
+        let positions = self.positions(db);
+        for shard in &mut self.held.shards[positions] {
             let table = shard.guard.table_mut();
             if table.is_empty() {
                 continue;
             }
             let side = &shard.db.sides[usize::from(shard.place.shard)];
-            removed += table.len() - side.due_count(now);
-            note_gone(keyspace, table, side, (now, sequence));
+            let live = table.len() - side.due_count(now);
+            removed += live;
+            note_gone(keyspace, (table, live), &[side], (now, sequence));
             let mut inner = side.inner();
             let flushed = FlushedTable::new(std::mem::take(table));
             if let Some(capture) = inner.capture.take() {
@@ -55,7 +57,8 @@ impl View<'_> {
         if staged.is_some() {
             self.hold_new_db();
         }
-        for shard in self.held.shards.iter_mut().filter(|shard| shard.place.db == db) {
+        let positions = self.positions(db);
+        for shard in &mut self.held.shards[positions] {
             let at = usize::from(shard.place.shard);
             let side = &shard.db.sides[at];
             let Some(from) = staged else {
@@ -89,8 +92,7 @@ impl View<'_> {
             return;
         }
         self.keyspace.unconfirmed().swap(a, b);
-        let start = |db| self.held.shards.partition_point(|held| held.place.db < db);
-        let (low_start, high_start) = (start(low), start(high));
+        let (low_start, high_start) = (self.positions(low).start, self.positions(high).start);
         let (keyspace, at) = (self.keyspace, (self.context.now, self.context.sequence));
         let (left, right) = self.held.shards.split_at_mut(high_start);
         for (one, other) in left[low_start..].iter_mut().zip(right).take(SHARDS) {
@@ -100,23 +102,28 @@ impl View<'_> {
     }
 }
 
-/// Updates the deletion marks for the live keys of a table that is removed or exchanged, so that a
+/// Updates the deletion marks in `sides` for the `live` keys of a table that is removed or exchanged, so that a
 /// WATCH on a key that was absent before notices the change. For a large table it updates all
 /// shared marks of the shard.
-fn note_gone(keyspace: &Keyspace, table: &Table, side: &Side, (now, sequence): (UnixMillis, u64)) {
+fn note_gone(
+    keyspace: &Keyspace,
+    (table, live): (&Table, usize),
+    sides: &[&Side],
+    (now, sequence): (UnixMillis, u64),
+) {
     /// With more keys than this, nearly every mark would be updated anyway.
     const EXACT_UP_TO: usize = 64;
     // Expired keys are left out, because which of them are still stored differs between nodes.
-    let live = || iterate(table).filter(|record| !record.is_expired(now));
-    if table.len() > EXACT_UP_TO && live().nth(EXACT_UP_TO).is_some() {
-        side.deletions.note_many(sequence, |hash| {
+    if live > EXACT_UP_TO {
+        let is_live = |hash| {
             let found = table.get(hash, |(record, _)| keyspace.hash(record.key()) == hash);
             found.is_some_and(|(record, _)| !record.is_expired(now))
-        });
-        return;
+        };
+        return sides.iter().for_each(|side| side.deletions.note_many(sequence, is_live));
     }
-    for record in live() {
-        side.deletions.note(keyspace.hash(record.key()), sequence);
+    for record in iterate_keys(table).filter(|record| !record.is_expired(now)) {
+        let hash = keyspace.hash(record.key());
+        sides.iter().for_each(|side| side.deletions.note(hash, sequence));
     }
 }
 
@@ -128,10 +135,9 @@ fn swap_shards(
 ) {
     let shard = usize::from(one.place.shard);
     let (one_side, other_side) = (&one.db.sides[shard], &other.db.sides[shard]);
-    for side in [one_side, other_side] {
-        for table in [one.guard.table(), other.guard.table()] {
-            note_gone(keyspace, table, side, at);
-        }
+    for (table, side) in [(one.guard.table(), one_side), (other.guard.table(), other_side)] {
+        let live = table.len() - side.due_count(at.0);
+        note_gone(keyspace, (table, live), &[one_side, other_side], at);
         side.note_swap(at.1);
     }
     std::mem::swap(one.guard.table_mut(), other.guard.table_mut());

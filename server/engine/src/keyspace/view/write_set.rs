@@ -24,6 +24,11 @@ impl WriteSet {
         }
     }
 
+    #[inline]
+    pub(super) fn owns_nothing(&self) -> bool {
+        !self.keys.spilled()
+    }
+
     /// For a change that any command may notice: a flush, a swap, or one of the functions or the feeds.
     pub(super) fn add_all_keys(&mut self) {
         self.has_all_keys = true;

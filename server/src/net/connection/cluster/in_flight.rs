@@ -22,8 +22,9 @@ use super::queue::{CommandQueue, Sent, Slot};
 use crate::net::connection::jobs::{Pop, WorkerDelivery};
 use crate::net::connection::outage::owed_replies;
 use crate::net::connection::presence::{Delay, HELD_MAX, Stage, Verdict, decide};
-use crate::net::connection::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
+use crate::net::connection::state::{Connection, End, Event, READ_AHEAD_MAX};
 use crate::route::{CommandEntry, deliver, rights};
+use crate::session::PackedCommand;
 
 /// What a connection waits for before it takes more commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -329,9 +330,8 @@ impl InFlight {
     /// Whether the client may no longer run one of the commands that were admitted before it blocked.
     fn has_lost_rights(&self, Connection { node, session, .. }: &mut Connection) -> bool {
         session.refresh_user(&node.acl);
-        let is_refused = |(entry, command): (&'static CommandEntry, &OwnedCommand)| {
-            let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-            rights::recheck(node, session, entry, &args).is_some()
+        let is_refused = |(entry, command): (&'static CommandEntry, &PackedCommand)| {
+            rights::recheck(node, session, entry, &command.args()).is_some()
         };
         let has_refused = |slot: &Slot| match slot {
             Slot::Known(_) | Slot::Sent(Sent { last_id_for: Some(_), .. }) => false,

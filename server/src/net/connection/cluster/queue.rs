@@ -12,12 +12,12 @@ use holdfast_engine::command::Group;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
 
-use super::packed::PackedCommand;
 use super::plan::Way;
 use super::sent_exec::SentExec;
 use crate::node::Node;
 use crate::route::cluster::{self, Kind, Scripts};
 use crate::route::{At, CommandEntry, exec};
+use crate::session::PackedCommand;
 use crate::session::Session;
 
 /// A batch is complete once it has this many commands, or the bytes below.
