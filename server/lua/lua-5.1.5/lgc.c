@@ -193,8 +193,13 @@ static int traversetable (global_State *g, Table *h) {
   while (i--) {
     Node *n = gnode(h, i);
     lua_assert(ttype(gkey(n)) != LUA_TDEADKEY || ttisnil(gval(n)));
-    if (ttisnil(gval(n)))
-      removeentry(n);  /* remove empty entries */
+    if (ttisnil(gval(n))) {
+      /* Holdfast: a kept table keeps its empty entries, for they decide where a call's keys go */
+      if (luaP_iskept(h) && ttype(gkey(n)) != LUA_TDEADKEY) {
+        markvalue(g, gkey(n));
+      }
+      else removeentry(n);  /* remove empty entries */
+    }
     else {
       lua_assert(!ttisnil(gkey(n)));
       if (!weakkey) markvalue(g, gkey(n));

@@ -74,7 +74,9 @@ static void addchange (lua_State *L, GCObject *o, TValue *slot, const TValue *ol
 void luaP_save (lua_State *L, GCObject *o) {
   TValue old;
   if (o->gch.tt == LUA_TTABLE) {
-    sethvalue(L, &old, luaH_copy(L, gco2h(o)));
+    Table *copy = luaH_copy(L, gco2h(o));
+    l_setbit(copy->marked, KEPTBIT);  /* so that the collector leaves its empty entries */
+    sethvalue(L, &old, copy);
     addchange(L, o, NULL, &old);
   }
   else if (o->gch.tt == LUA_TUPVAL)

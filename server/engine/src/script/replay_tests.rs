@@ -38,6 +38,8 @@ impl Caller for Counting {
     }
 }
 
+const GARBAGE: &[u8] = b"for n = 1, 9000 do local t = {'x' .. n} end";
+
 const STATE: &str =
     "local number, list, record = 1, {1, 2, 3}, {a = {'x' .. 1}, b = 2, [{}] = true}
     local function read() return number end
@@ -127,7 +129,6 @@ fn call(vm: &Vm, library: &Library, caller: &mut Counting) -> String {
 
 #[test]
 fn every_call_has_the_reply_and_the_charges_of_a_library_that_has_just_run() {
-    const GARBAGE: &[u8] = b"for n = 1, 9000 do local t = {'x' .. n} end";
     let vm = exact();
     for (body, reply, work, bytes) in FROZEN {
         let library = library(&vm, STATE, body);
@@ -139,6 +140,25 @@ fn every_call_has_the_reply_and_the_charges_of_a_library_that_has_just_run() {
                 vm.run(&Sha::of(GARBAGE), GARBAGE, &[], &[], &mut caller).unwrap();
             }
         }
+    }
+}
+
+#[test]
+fn keys_that_the_code_has_removed_return_to_the_same_places_after_a_collection() {
+    let vm = Vm::new(Limits::default());
+    let state = "local t = {}
+        for n = 1, 16 do t['k' .. n] = n end
+        for n = 1, 16, 3 do t['k' .. n] = nil end";
+    let body = "t.k1 = 1 t.k4 = 1 t.k7 = 1 t.k10 = 1 t.k13 = 1 t.k16 = 1
+        for n = 1, 9000 do local garbage = {'x' .. n} end
+        return cjson.encode(t)";
+    let library = library(&vm, state, body);
+    let mut caller = Counting::up_to(u64::MAX);
+    let first = call(&vm, &library, &mut caller);
+    assert!(first.contains("k16"), "{first}");
+    for _ in 0..2 {
+        assert_eq!(call(&vm, &library, &mut caller), first);
+        vm.run(&Sha::of(GARBAGE), GARBAGE, &[], &[], &mut caller).unwrap();
     }
 }
 
