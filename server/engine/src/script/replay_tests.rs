@@ -122,7 +122,7 @@ fn library(vm: &Vm, state: &str, body: &str) -> Arc<Library> {
     Library::new(metadata.name, code.as_bytes(), functions)
 }
 
-fn call(vm: &Vm, library: &Library, caller: &mut Counting) -> String {
+fn call(vm: &Vm, library: &Arc<Library>, caller: &mut Counting) -> String {
     let reply = vm.call((library, library.functions.last().unwrap()), &[], &[], caller);
     reply.map_or_else(|error| format!("-{error}"), |reply| show(&reply))
 }
@@ -205,4 +205,15 @@ fn a_library_that_needs_most_of_the_heap_still_serves_every_call() {
     for _ in 0..4 {
         assert_eq!(call(&vm, &library, &mut Counting::up_to(u64::MAX)), ":51");
     }
+}
+
+#[test]
+fn replaced_libraries_do_not_pile_up_in_the_heap() {
+    let vm = Vm::new(Limits::default());
+    for version in 0..40 {
+        let state = format!("local text = ('x'):rep(2^20 + {version})");
+        let library = library(&vm, &state, "return text:sub(1, 1)");
+        assert_eq!(call(&vm, &library, &mut Counting::up_to(u64::MAX)), "\"x\"");
+    }
+    assert!(vm.heap_bytes() < 20 << 20, "{}", vm.heap_bytes());
 }

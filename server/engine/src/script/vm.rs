@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::{Arc, Weak};
 
 use holdfast_alloc::block_len;
 use holdfast_alloc::buffers::{Buffer, Charge};
@@ -58,8 +59,9 @@ const GARBAGE_BYTES_MAX: usize = 4 << 20;
 /// The size of the heap up to which libraries stay loaded, unless a quarter of the memory limit is less.
 const LOADED_BYTES_MAX: usize = 64 << 20;
 
-#[derive(Clone, Copy)]
 struct CompiledLibrary {
+    /// Tells when the library has been replaced or deleted.
+    source: Weak<Library>,
     code: ChunkRef,
     state: LibraryState,
 }
@@ -225,7 +227,7 @@ impl Vm {
     /// Passes on a panic of the caller.
     pub fn call(
         &self,
-        (library, function): (&Library, &Function),
+        (library, function): (&Arc<Library>, &Function),
         keys: &[&[u8]],
         argv: &[&[u8]],
         caller: &mut dyn Caller,
@@ -236,10 +238,10 @@ impl Vm {
         if self.may_be_loading.get() {
             self.unload_libraries();
         }
-        let CompiledLibrary { code, mut state } = self.compiled_library(library)?;
+        let (code, mut state) = self.compiled_library(library)?;
         if let LibraryState::Unloaded = state {
             state = self.rehearse(code, caller)?.map_err(worded)?;
-            self.libraries.borrow_mut().insert(library.id, CompiledLibrary { code, state });
+            self.remember(library, code, state);
         }
         let entry = Entry::Function { name, keys, argv };
         let ended = match state {
@@ -365,18 +367,40 @@ impl Vm {
         Ok(chunk)
     }
 
-    fn compiled_library(&self, library: &Library) -> Result<CompiledLibrary, CommandError> {
+    fn compiled_library(
+        &self,
+        library: &Arc<Library>,
+    ) -> Result<(ChunkRef, LibraryState), CommandError> {
         if let Some(compiled) = self.libraries.borrow().get(&library.id) {
-            return Ok(*compiled);
+            return Ok((compiled.code, compiled.state));
         }
+        self.forget_removed_libraries();
         let code = Metadata::parse(&library.code)?.code;
         let chunk = self.bridge.compile(code, ChunkKind::Library).map_err(uncompiled)?;
         if self.libraries.borrow().len() >= self.limits.compiled_scripts_max {
             self.forget_compiled();
         }
-        let compiled = CompiledLibrary { code: chunk, state: LibraryState::Unloaded };
+        self.remember(library, chunk, LibraryState::Unloaded);
+        Ok((chunk, LibraryState::Unloaded))
+    }
+
+    fn remember(&self, library: &Arc<Library>, code: ChunkRef, state: LibraryState) {
+        let compiled = CompiledLibrary { source: Arc::downgrade(library), code, state };
         self.libraries.borrow_mut().insert(library.id, compiled);
-        Ok(compiled)
+    }
+
+    /// Otherwise each FUNCTION LOAD REPLACE would leave the old variables in the heap of every thread.
+    fn forget_removed_libraries(&self) {
+        self.libraries.borrow_mut().retain(|_, library| {
+            if library.source.strong_count() > 0 {
+                return true;
+            }
+            if let LibraryState::Loaded(replay) = library.state {
+                self.bridge.release(replay.chunk);
+            }
+            self.bridge.release(library.code);
+            false
+        });
     }
 
     /// Collects garbage if the interpreter uses much memory, because Lua 5.1 does not do so before
