@@ -27,6 +27,7 @@ pub mod reply;
 mod retell;
 pub mod script;
 pub mod scripts;
+mod short_bytes;
 pub mod slots;
 pub mod source_time;
 pub mod time;

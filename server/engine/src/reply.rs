@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::sync::OnceLock;
 
 use crate::error::CommandError;
-use crate::value::copy;
+use crate::short_bytes::copy;
 
 /// Maximum length of a [`Blob`] that needs no allocation.
 pub const BLOB_INLINE_MAX: usize = 22;

@@ -1,7 +1,6 @@
 //! The data types that a key can hold: pure data, without the key and its expiry.
 
 mod deadlines;
-mod equal;
 mod estimate;
 pub mod glob;
 pub mod hash;
@@ -23,7 +22,7 @@ pub mod sorted_set;
 pub mod stream;
 pub mod vector;
 
-pub use equal::{copy, equal};
+pub use crate::short_bytes::{copy, equal};
 pub use members::seed_members;
 pub use number::integer_text;
 pub use object::Object;
