@@ -12,7 +12,8 @@ from suites.plan import Run
 from suites.processor.connection import scalars
 from suites.processor.load import Data, family
 from suites.processor.server_loads import WITHOUT_LOAD
-from suites.processor.suite import LOADS, conclude
+from suites.processor.suite import LOADS
+from suites.processor.summary import conclude
 from suites.suite import Results
 
 GLOBS = [glob for globs in WITHOUT_LOAD.values() for glob in globs]
@@ -67,6 +68,8 @@ class Running(unittest.TestCase):
             scalars(b"*2\r\n+OK\r\n*1\r\n-WRONGTYPE no\r\n")
 
     def test_the_summary_has_the_geometric_mean_and_the_worst_row(self) -> None:
-        results = Results(remembered={"÷ the cheapest peer": {"GET": 0.125, "DBSIZE": 2.0}})
+        results = Results(remembered={"÷ the cheapest peer": {"strings": {"GET": 0.1}, "databases": {"DBSIZE": 2.5}}})
         conclude(results)
-        self.assertEqual(list(results.tables.values()), [[["Holdfast ÷ the cheapest peer", "2", "0.50", "1", "DBSIZE: 2.00"]]])
+        self.assertEqual(list(results.tables.values()), [[["strings", "1", "0.10", "0", "0.10, GET"],
+                                                         ["databases", "1", "2.50", "1", "2.50, DBSIZE"],
+                                                         ["**all**", "2", "0.50", "1", "2.50, DBSIZE"]]])
