@@ -116,7 +116,7 @@ pub struct Lookups {
 
 /// The locked part of the keyspace with the context of the command that runs on it.
 ///
-/// Invariant: [`View::owns_nothing`] checks every field that can own memory or a lock.
+/// Invariant: `View::owns_nothing` checks every field that can own memory or a lock.
 pub struct View<'k> {
     keyspace: &'k Keyspace,
     held: Held<'k>,
