@@ -437,8 +437,8 @@ unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
 unsafe fn push_call_function(state: *mut lua_State, refs: &Refs, chunk: ChunkRef) {
     // SAFETY: the caller is in protected mode and owns nothing.
     unsafe {
-        // It removes KEYS and ARGV. If one were missing, Lua would add it first, and the call would be charged
-        // for enlarging the globals or not, depending on earlier runs.
+        // The call removes KEYS and ARGV, and Lua adds a missing name before it removes it. Both are set here, so that
+        // no call is charged for enlarging the globals.
         for name in [refs.keys, refs.argv] {
             ffi::lua_pushboolean(state, 0);
             lua_setregistered(state, refs.globals, name);
