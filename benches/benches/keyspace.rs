@@ -10,7 +10,7 @@ use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{LockMode, Plan, View};
 use holdfast_engine::record::StringValue;
 use holdfast_engine::slots::{SLOTS, slot_of};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 const SIZES: [(&str, u64); 2] = [("1k", 1_000), ("1M", 1_000_000)];
 
@@ -97,7 +97,7 @@ fn expiry(c: &mut Criterion) {
             }
             bench
         };
-        let later = UnixMillis(NOW.0 + 10);
+        let later = ClockMillis(NOW.0 + 10);
         b.iter_batched_ref(
             due,
             |bench| {

@@ -10,7 +10,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::Alone;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 /// Number of other locks that are held meanwhile.
 const HELD: usize = 10_000;
@@ -38,7 +38,7 @@ impl Bench {
 
     fn run(&mut self, row: &'static Command, args: &[&[u8]]) {
         self.sequence += 1;
-        let context = Context::at(UnixMillis(1_700_000_000_000), self.sequence);
+        let context = Context::at(ClockMillis(1_700_000_000_000), self.sequence);
         black_box(self.engine.run(row, args, context, &Alone, &mut self.effects).reply);
         self.effects.wait = None;
     }

@@ -15,12 +15,12 @@ use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_resp::{ArgRoom, Batch, Limits, Output, RequestParser};
 use holdfast_store::claim::Claims;
 
 /// The time of all commands, in ms.
-pub const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
+pub const NOW: ClockMillis = ClockMillis(1_700_000_000_000);
 /// The value that most benches store: 16 bytes, as in the suite `server`.
 pub const VALUE: &[u8] = b"xxxxxxxxxxxxxxxx";
 

@@ -6,9 +6,9 @@ use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
-const NOW: UnixMillis = UnixMillis(1_000);
+const NOW: ClockMillis = ClockMillis(1_000);
 const MAKERS: &[&str] = &["SET k 1", "SADD s a b 1", "XADD x 1 f v", "XADD x 2 f v", "RPUSH l a"];
 
 /// The input is read as an entry, and as the calls of one record.

@@ -13,7 +13,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Handler;
 use holdfast_engine::host::Alone;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 /// The version in the payload's frame. Any supported one will do.
 const VERSION: u16 = 11;
@@ -143,7 +143,7 @@ impl Bench {
             row = table().find_sub(row, args[1]).expect("a subcommand of the table");
         }
         self.sequence += 1;
-        let now = UnixMillis(1_700_000_000_000 + self.sequence as i64);
+        let now = ClockMillis(1_700_000_000_000 + self.sequence as i64);
         let context = Context::at(now, self.sequence);
         self.engine.run(row, args, context, &Alone, &mut Effects::new(EventClass(u32::MAX))).reply
     }

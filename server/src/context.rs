@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::context::{Context, PROTOCOL, Touch};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 
 /// Bits of a thread's own range of sequence numbers. Numbers are unique without a shared counter.
 /// Without a cluster they are only compared for equality.
@@ -39,7 +39,7 @@ pub fn next_sequence() -> u64 {
 /// The context of a command that runs at `now`.
 #[inline]
 #[must_use]
-pub fn new(db: DbIndex, now: UnixMillis, touch: Touch) -> Context {
+pub fn new(db: DbIndex, now: ClockMillis, touch: Touch) -> Context {
     let sequence = next_sequence();
     // The finalizer of splitmix64: adjacent sequence numbers must not yield similar seeds.
     let mut seed = sequence.wrapping_add(now.0 as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -32,7 +32,7 @@ use holdfast_config::settings::ClientMode;
 use holdfast_config::{Config, Settings};
 use holdfast_engine::CommandError;
 use holdfast_engine::effects::EventClass;
-use holdfast_engine::time::{Date, DateOffset, DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date, DateOffset, DbIndex};
 use holdfast_raft::types::GroupId;
 use holdfast_store::Persist;
 use holdfast_store::claim::Claims;
@@ -324,9 +324,9 @@ impl Node {
     /// The time by which keys expire.
     #[inline]
     #[must_use]
-    pub fn now(&self) -> UnixMillis {
+    pub fn now(&self) -> ClockMillis {
         match self.replica.log_time() {
-            None => UnixMillis(self.clock.now_ms() as i64),
+            None => ClockMillis(self.clock.now_ms() as i64),
             Some(applied) => applied.now(),
         }
     }
@@ -347,14 +347,14 @@ impl Node {
     /// The time by which keys should expire if this machine's date is right. It is for files that are read while
     /// there may be no cluster to tell the time.
     #[must_use]
-    pub fn wall_time(&self) -> UnixMillis {
+    pub fn wall_time(&self) -> ClockMillis {
         self.date_offset().time(Date(self.clock.date_ms() as i64))
     }
 
     /// The time that a proposal made now would get. On a leader without writes it is ahead of
     /// [`Node::now`].
     #[must_use]
-    pub fn proposal_time(&self) -> UnixMillis {
+    pub fn proposal_time(&self) -> ClockMillis {
         match self.replica.raft() {
             Some(raft) if raft.leads() => raft.clock(),
             _ => self.now(),
@@ -383,7 +383,7 @@ impl Node {
 
     /// The clock of this server, or that of its cluster.
     #[must_use]
-    pub fn running_time(&self) -> UnixMillis {
+    pub fn running_time(&self) -> ClockMillis {
         self.replica.raft().map_or_else(|| self.now(), |raft| raft.clock())
     }
 

@@ -12,12 +12,12 @@ use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::{Host, SimpleHost};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_store::journal::{
     Journal, Location, LogFile, Manifest, Names, Policy, repair, replay,
 };
 
-const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
+const NOW: ClockMillis = ClockMillis(1_700_000_000_000);
 
 /// Commands of all types. The records of the last ones are damaged.
 const LINES: &[&str] = &[

@@ -3,7 +3,7 @@
 
 use holdfast_engine::handler::Command;
 use holdfast_engine::script::Sha;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 /// Keys. There are few, so that commands meet on them. The last two differ in length and bytes.
 const KEYS: &[&[u8]] = &[b"a", b"b", b"c", b"d", b"e", b"", b"\x00\xffkey that is a bit longer"];
@@ -239,7 +239,7 @@ impl Grammar {
     pub fn call(
         &self,
         choices: &mut Choices<'_>,
-        now: UnixMillis,
+        now: ClockMillis,
     ) -> (&'static Command, Vec<Vec<u8>>) {
         let number = usize::from(choices.byte()) * 256 + usize::from(choices.byte());
         let (row, parts) = &self.rows[number % self.rows.len()];
@@ -289,7 +289,7 @@ struct Writer {
     args: Vec<Vec<u8>>,
     /// Position of the `numkeys` or `numids` whose keys or ids are being written.
     count: Option<usize>,
-    now: UnixMillis,
+    now: ClockMillis,
 }
 
 impl Writer {

@@ -21,7 +21,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::host::{ScriptProgress, SimpleHost};
 use holdfast_engine::script::Sha;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::transaction::Step;
 
 use grammar::{Choices, Grammar};
@@ -194,7 +194,7 @@ pub fn run_group(data: &[u8], group: Group) {
 pub fn run_with(data: &[u8], grammar: &Grammar) {
     let mut choices = Choices::new(data);
     let (mut one, mut other) = (Side::new(1), Side::new(2));
-    let mut context = Context::at(UnixMillis(START_MS), 0);
+    let mut context = Context::at(ClockMillis(START_MS), 0);
     let mut base = None;
     for _ in 0..COMMANDS_MAX {
         if choices.is_empty() {

@@ -9,7 +9,7 @@ use holdfast_engine::dump::Sink;
 use holdfast_engine::dump::record::Detail;
 use holdfast_engine::host::Alone;
 use holdfast_engine::script::Sha;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_store::journal::Player;
 use holdfast_store::rdb::{self, Expired, ReadOptions};
 
@@ -42,7 +42,7 @@ fn written(side: &Side, detail: Detail, at_cut: impl FnOnce()) -> Vec<u8> {
 /// Loads such a file into a new engine.
 fn read(file: &[u8], seed: u64) -> Side {
     let side = Side::new(seed);
-    let options = ReadOptions::new(UnixMillis(i64::MIN), Expired::Kept);
+    let options = ReadOptions::new(ClockMillis(i64::MIN), Expired::Kept);
     rdb::read(side.engine.keyspace(), file, options, |_, _| {}).expect("it was just written");
     side
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use foldhash::fast::RandomState;
 use holdfast_engine::host::{LockPoll, LockWaiter};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_os::durations::Durations;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -45,8 +45,8 @@ impl Queued {
 struct Inner {
     queues: BTreeMap<Key, VecDeque<Queued>>,
     /// When to check each lock again.
-    timers: BTreeSet<(UnixMillis, Key)>,
-    timer_of: HashMap<Key, UnixMillis, RandomState>,
+    timers: BTreeSet<(ClockMillis, Key)>,
+    timer_of: HashMap<Key, ClockMillis, RandomState>,
     polls: Polls,
 }
 
@@ -239,7 +239,7 @@ impl LockQueues {
     }
 
     /// Sets when to check the lock again, if at all.
-    pub fn look_again(&self, key: &Key, at: Option<UnixMillis>) {
+    pub fn look_again(&self, key: &Key, at: Option<ClockMillis>) {
         let mut inner = self.inner();
         let Inner { queues, timers, timer_of, .. } = &mut *inner;
         if timer_of.get(key).copied() == at {
@@ -261,7 +261,7 @@ impl LockQueues {
 
     /// Sets until when at the latest to run the commands again that wait for a key which is no
     /// lock.
-    pub fn look_by(&self, key: &Key, at: UnixMillis) {
+    pub fn look_by(&self, key: &Key, at: ClockMillis) {
         let mut inner = self.inner();
         let Inner { timers, timer_of, .. } = &mut *inner;
         if timer_of.get(key).is_some_and(|before| *before <= at) {
@@ -276,12 +276,12 @@ impl LockQueues {
         }
     }
 
-    pub(crate) fn next_look(&self) -> Option<UnixMillis> {
+    pub(crate) fn next_look(&self) -> Option<ClockMillis> {
         self.inner().timers.first().map(|(at, _)| *at)
     }
 
     /// The locks that are due to be checked, each once.
-    pub(crate) fn due(&self, now: UnixMillis) -> Vec<Key> {
+    pub(crate) fn due(&self, now: ClockMillis) -> Vec<Key> {
         let mut inner = self.inner();
         let mut keys = Vec::new();
         while let Some((at, key)) = inner.timers.first().cloned()
@@ -328,16 +328,16 @@ mod tests {
     fn each_lock_is_looked_at_once_when_its_time_has_come() {
         let queues = LockQueues::default();
         let key: Key = (DbIndex(0), b"k".to_vec());
-        queues.look_again(&key, Some(UnixMillis(5)));
+        queues.look_again(&key, Some(ClockMillis(5)));
         assert_eq!(queues.next_look(), None, "nobody waits for it");
         queues.join(&key, queued(1, 0));
-        queues.look_again(&key, Some(UnixMillis(50)));
-        queues.look_again(&key, Some(UnixMillis(9)));
-        assert_eq!(queues.next_look(), Some(UnixMillis(9)));
-        assert!(queues.due(UnixMillis(8)).is_empty());
-        assert_eq!(queues.due(UnixMillis(60)), std::slice::from_ref(&key));
-        assert!(queues.due(UnixMillis(60)).is_empty());
-        queues.look_again(&key, Some(UnixMillis(70)));
+        queues.look_again(&key, Some(ClockMillis(50)));
+        queues.look_again(&key, Some(ClockMillis(9)));
+        assert_eq!(queues.next_look(), Some(ClockMillis(9)));
+        assert!(queues.due(ClockMillis(8)).is_empty());
+        assert_eq!(queues.due(ClockMillis(60)), std::slice::from_ref(&key));
+        assert!(queues.due(ClockMillis(60)).is_empty());
+        queues.look_again(&key, Some(ClockMillis(70)));
         queues.leave(&key, 1);
         assert_eq!(queues.next_look(), None);
     }

@@ -24,7 +24,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::Alone;
 use holdfast_engine::record::Record;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::{Interval, sleep, timeout};
@@ -223,7 +223,7 @@ impl Queues {
         db: DbIndex,
         row: &'static Command,
         args: Args<'_>,
-        now: UnixMillis,
+        now: ClockMillis,
     ) -> Option<Wait> {
         if matches!(row.group, Group::Lock | Group::Stream) {
             // For locks the engine checks the queue itself, because a holder may acquire its lock
@@ -249,7 +249,7 @@ impl Queues {
         &self,
         mut waiter: Waiter,
         engine: &Engine,
-        now: UnixMillis,
+        now: ClockMillis,
     ) -> (Place<'_>, Vec<Key>) {
         let command = &mut waiter.command;
         let context = Context { touch: command.touch, ..Context::in_db(command.db, now) };
@@ -389,7 +389,7 @@ impl Queues {
     pub fn serve(
         &self,
         ready: Vec<Key>,
-        (engine, now): (&Engine, &dyn Fn() -> UnixMillis),
+        (engine, now): (&Engine, &dyn Fn() -> ClockMillis),
         run: &mut Run<'_>,
     ) -> Vec<Key> {
         self.serve_lanes(ready, |_| true, (engine, now), run)
@@ -399,7 +399,7 @@ impl Queues {
     pub fn serve_readers(
         &self,
         ready: Vec<Key>,
-        (engine, now): (&Engine, &dyn Fn() -> UnixMillis),
+        (engine, now): (&Engine, &dyn Fn() -> ClockMillis),
         read: impl Fn(&BlockingCommand) -> Attempt,
     ) {
         self.serve_lanes(
@@ -416,7 +416,7 @@ impl Queues {
         &self,
         ready: Vec<Key>,
         is_wanted: fn(&Lane) -> bool,
-        (engine, now): (&Engine, &dyn Fn() -> UnixMillis),
+        (engine, now): (&Engine, &dyn Fn() -> ClockMillis),
         run: &mut Run<'_>,
     ) -> Vec<Key> {
         let (mut ready, mut need_turns) = (VecDeque::from(ready), Vec::new());
@@ -619,7 +619,7 @@ impl Queues {
     }
 
     /// Waits until time alone may have made keys ready, and returns them. `sweeps` ticks at [`SWEEP_INTERVAL`].
-    pub async fn next_due(&self, sweeps: &mut Interval, now: impl Fn() -> UnixMillis) -> Vec<Key> {
+    pub async fn next_due(&self, sweeps: &mut Interval, now: impl Fn() -> ClockMillis) -> Vec<Key> {
         loop {
             let delay_ms =
                 self.locks.next_look().map(|at| u64::try_from(at.ms_since(now())).unwrap_or(0));

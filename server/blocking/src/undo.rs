@@ -54,13 +54,13 @@ mod tests {
     use holdfast_engine::effects::{Effects, EventClass};
     use holdfast_engine::engine::Engine;
     use holdfast_engine::host::Alone;
-    use holdfast_engine::time::UnixMillis;
+    use holdfast_engine::time::ClockMillis;
 
     use super::*;
 
     #[test]
     fn what_is_given_back_leaves_the_data_as_it_was() {
-        let (engine, now) = (Engine::new(table(), 1, 1), UnixMillis(1));
+        let (engine, now) = (Engine::new(table(), 1, 1), ClockMillis(1));
         let run = |args: Args<'_>| {
             let (row, effects) = (table().row_of(args), &mut Effects::new(EventClass::NONE));
             let row = row.expect("a command");

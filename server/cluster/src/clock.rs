@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::AcqRel;
 use std::time::Duration;
 
-use holdfast_engine::time::{DateOffset, SetBack, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DateOffset, SetBack};
 use holdfast_raft::types::{Batch, LeaderId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
@@ -67,7 +67,7 @@ impl Timekeeper {
     /// clock of the latest leader: its log's time may be old, and its wall clock wrong. Also `None`
     /// while it replays its log and its dates look wrong, because a later entry may set them.
     #[must_use]
-    pub fn time(&self) -> Option<UnixMillis> {
+    pub fn time(&self) -> Option<ClockMillis> {
         if self.replica.running().is_none() {
             return Some(self.replica.clock());
         }
@@ -78,7 +78,7 @@ impl Timekeeper {
             return None;
         }
         let now_ms = self.replica.clock().0;
-        Some(UnixMillis(self.told_ms.fetch_max(now_ms, AcqRel).max(now_ms)))
+        Some(ClockMillis(self.told_ms.fetch_max(now_ms, AcqRel).max(now_ms)))
     }
 
     /// Waits until [`Self::time`] has a value, for as long as a command waits for a leader.
@@ -173,10 +173,10 @@ impl Timekeeper {
         }
         self.replica.look_at_versions();
         let least = match self.replica.reading() {
-            Some(_) => UnixMillis(0),
-            None if clock.has_kept_time(self.replica.env().monotonic_us()) => UnixMillis(0),
-            None if applied.now() == UnixMillis(0) => {
-                self.aim_us().map_or(self.replica.env().wall_time(), |us| UnixMillis(us / 1000))
+            Some(_) => ClockMillis(0),
+            None if clock.has_kept_time(self.replica.env().monotonic_us()) => ClockMillis(0),
+            None if applied.now() == ClockMillis(0) => {
+                self.aim_us().map_or(self.replica.env().wall_time(), |us| ClockMillis(us / 1000))
             }
             None => loop {
                 match self.step_clock(running).await {
@@ -194,7 +194,7 @@ impl Timekeeper {
 
     /// What the clock would show if it had run through an outage, and how far that is behind wall time.
     /// A step to wall time itself would shorten each TTL by the lag with which it was granted.
-    async fn time_after_outage(&self) -> Option<(UnixMillis, u16)> {
+    async fn time_after_outage(&self) -> Option<(ClockMillis, u16)> {
         let (since, log_us) = (Instant::now(), self.replica.applied().now().0.saturating_mul(1000));
         let (wall_us, home_us) = loop {
             let reached = || self.wall_us(|walls_us, count| reached(walls_us, count, log_us));
@@ -211,14 +211,14 @@ impl Timekeeper {
         let lag_us = (lag_us - slewed_us).max(0);
         let now_us = wall_us - lag_us;
         let now_us = home_us.map_or(now_us, |home_us| now_us.clamp(home_us - lag_us, home_us));
-        Some((UnixMillis(now_us / 1000), lag_us.unsigned_abs().div_ceil(1000) as u16))
+        Some((ClockMillis(now_us / 1000), lag_us.unsigned_abs().div_ceil(1000) as u16))
     }
 
     /// Sets the log's time forward after all members were down. Returns the time now; `None` if the
     /// entry for it was not committed.
-    async fn step_clock(&self, running: &Running) -> Option<UnixMillis> {
+    async fn step_clock(&self, running: &Running) -> Option<ClockMillis> {
         let Some((stamp, lag_ms)) = self.time_after_outage().await else {
-            return Some(UnixMillis(0));
+            return Some(ClockMillis(0));
         };
         let began = Instant::now();
         let keyspace = self.replica.engine().keyspace();
@@ -227,7 +227,7 @@ impl Timekeeper {
         let set_back = if keyspace.is_partial() { SetBack(0) } else { keyspace.set_back() };
         let uncounted_ms = set_back.uncounted_ms(outage_ms);
         let protocol = self.replica.applied().protocol();
-        let write = async |action: Action, at: UnixMillis| {
+        let write = async |action: Action, at: ClockMillis| {
             let header = Header { protocol, lag_ms: Some(lag_ms), ..Header::at(at) };
             let entry = Batch(batch::encode(header, std::iter::once(&action.items())));
             running.raft.client_write(entry).await.ok()
@@ -241,9 +241,9 @@ impl Timekeeper {
             );
         }
         if uncounted_ms == outage_ms {
-            return Some(UnixMillis(0));
+            return Some(ClockMillis(0));
         }
-        let stamp = UnixMillis(stamp.0 - uncounted_ms);
+        let stamp = ClockMillis(stamp.0 - uncounted_ms);
         let step_ms = stamp.ms_since(self.replica.applied().now());
         write(Action::StepClock, stamp).await?;
         tracing::info!(
@@ -251,7 +251,7 @@ impl Timekeeper {
              leases are lengthened by as much",
             self.replica.group()
         );
-        Some(UnixMillis(stamp.0 + began.elapsed().as_millis() as i64))
+        Some(ClockMillis(stamp.0 + began.elapsed().as_millis() as i64))
     }
 
     /// Takes the clock over whenever this replica begins to lead.

@@ -13,7 +13,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, LeaseUse};
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Candidate, Lookups};
-use holdfast_engine::time::{Date, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date};
 use holdfast_raft::types::NodeId;
 use holdfast_store::clock::Clock;
 
@@ -120,7 +120,7 @@ pub trait Host: Send + Sync {
         engine: &Engine,
         row: &'static Command,
         decoder: &Decoder<'_>,
-        now: UnixMillis,
+        now: ClockMillis,
     ) -> (Outcome, Lookups) {
         let (context, effects) =
             (Context::in_db(decoder.db, now), &mut Effects::new(EventClass::NONE));
@@ -231,7 +231,7 @@ impl std::ops::Deref for Environment {
 
 impl Environment {
     /// What the cluster's clock should show, if this node's wall clock is right.
-    pub(crate) fn wall_time(&self) -> UnixMillis {
+    pub(crate) fn wall_time(&self) -> ClockMillis {
         self.engine().keyspace().date_offset().time(Date(self.wall_ms()))
     }
 

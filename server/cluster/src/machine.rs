@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::effects::Effects;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::runtime::threads::{LongWork, run_copy};
@@ -57,9 +57,9 @@ const EXPIRE_PER_ENTRY: usize = 64;
 struct NextPosition {
     id: LogId,
     header: Header,
-    now: UnixMillis,
+    now: ClockMillis,
     /// No later record has an earlier time.
-    floor: UnixMillis,
+    floor: ClockMillis,
     sequence: u64,
     records: u64,
     next_member: u64,
@@ -85,7 +85,7 @@ pub(crate) struct StateMachine {
     tickets: Arc<Tickets>,
     effects: Effects,
     /// Leaders of earlier protocols have removed the keys that expired by this time without a record.
-    unrecorded_until: Option<UnixMillis>,
+    unrecorded_until: Option<ClockMillis>,
     /// The entries that are being applied in a row.
     work: LongWork,
     /// Asked before each entry. `None` in simulations, where nothing ends the process.

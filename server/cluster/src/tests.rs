@@ -9,7 +9,7 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, CommandTable, Renamed};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::sim::TempDir;
@@ -95,7 +95,7 @@ fn command(index: u64, protocol: u8, fill: impl FnOnce(&mut Items)) -> Entry {
     let mut items = Items::default();
     fill(&mut items);
     let header =
-        Header { protocol, stamp: UnixMillis(1), lag_ms: None, seed: 1, instruction_limit: 0 };
+        Header { protocol, stamp: ClockMillis(1), lag_ms: None, seed: 1, instruction_limit: 0 };
     let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
     let batch = Batch(batch::encode(header, [&items].into_iter()));
     Entry { log_id, payload: EntryPayload::Normal(batch) }
@@ -133,7 +133,7 @@ fn members_of_two_releases_stay_alike() {
     }
     assert_eq!(integers(last), [2], "the script and SET have written, and nothing else");
     let digest =
-        |machine: &StateMachine| machine.node.engine().keyspace().content_digest(UnixMillis(1));
+        |machine: &StateMachine| machine.node.engine().keyspace().content_digest(ClockMillis(1));
     assert_eq!(digest(&ours), digest(&theirs));
     // Once every member knows it, the command works.
     let entry = command(5, NEXT, |items| items.command(db, touch, &[b"next", b"n"]));
@@ -150,7 +150,7 @@ fn increments(index: u64, term: u64, number: u64, ticket_term: u64) -> Entry {
     }
     let items = items.with_ticket(Ticket { number, term: ticket_term });
     let header =
-        Header { protocol: 1, stamp: UnixMillis(1), lag_ms: None, seed: 1, instruction_limit: 0 };
+        Header { protocol: 1, stamp: ClockMillis(1), lag_ms: None, seed: 1, instruction_limit: 0 };
     let log_id = LogId { leader_id: LeaderId { term, node_id: 1 }, index };
     let batch = Batch(batch::encode(header, [&items].into_iter()));
     Entry { log_id, payload: EntryPayload::Normal(batch) }

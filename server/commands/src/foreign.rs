@@ -10,7 +10,7 @@ use holdfast_engine::dump::payload;
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{ExpiryForm, is};
 use holdfast_engine::keyspace::Newer;
-use holdfast_engine::time::{DateOffset, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DateOffset};
 use holdfast_engine::value::hash::FIELD_EXPIRY_MAX;
 use holdfast_engine::value::integer_text;
 
@@ -49,7 +49,7 @@ fn replacing<'a>(args: Args<'a>, index: usize, word: Cow<'a, [u8]>) -> Vec<Cow<'
 
 /// The latest expiry of a field, if `text` is a later one. Valkey allows them beyond the year 4199.
 fn latest_instead<'a>(form: ExpiryForm, text: &[u8]) -> Option<Cow<'a, [u8]>> {
-    let latest = FIELD_EXPIRY_MAX.0 / form.instant(1, UnixMillis(0), DateOffset::NONE)?.0;
+    let latest = FIELD_EXPIRY_MAX.0 / form.instant(1, ClockMillis(0), DateOffset::NONE)?.0;
     (integer_text(text)? > latest).then(|| latest.to_string().into_bytes().into())
 }
 

@@ -10,7 +10,7 @@ use holdfast_engine::error::CommandError;
 use holdfast_engine::keyspace::{Edit, LONG_STEPS, View};
 use holdfast_engine::record::Value;
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::Object;
 use holdfast_engine::value::mortal::Perishable;
 use holdfast_engine::value::set::Set;
@@ -237,7 +237,7 @@ impl Swept {
     fn edit<C: Collection, T>(
         &mut self,
         set: &mut C,
-        (now, most): (UnixMillis, usize),
+        (now, most): (ClockMillis, usize),
         work: impl FnOnce(&mut C) -> Result<Edit<T>, CommandError>,
     ) -> Edited<T> {
         let due = set.first_expiry();

@@ -7,7 +7,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{ExpiryForm, integer, is};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::set::Set;
 use holdfast_engine::value::sorted_set::SortedSet;
 
@@ -210,7 +210,7 @@ fn persist<C: Events>(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects
 fn of_expiries<C: Events>(
     view: &View<'_>,
     args: Args<'_>,
-    tell: impl Fn(UnixMillis) -> i64,
+    tell: impl Fn(ClockMillis) -> i64,
 ) -> CommandResult {
     let members = parse_members(&args[2..])?;
     let set: Option<&C> = find(view, args[1])?;

@@ -8,7 +8,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::host::{Alone, Host};
 use holdfast_engine::keyspace::{LockMode, Plan, View};
 use holdfast_engine::reply::Reply;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::transaction::{Step, Watch};
 use holdfast_engine::value::Object;
 
@@ -24,7 +24,7 @@ const EVERYTHING: EventClass =
 /// An engine, the context of its next proposal, and the effects of the last one.
 pub(crate) struct Bench {
     pub(crate) engine: std::sync::Arc<Engine>,
-    pub(crate) now: UnixMillis,
+    pub(crate) now: ClockMillis,
     pub(crate) db: DbIndex,
     pub(crate) effects: Effects,
     /// The version of the protocol between members by which commands run.
@@ -37,7 +37,7 @@ impl Bench {
     pub(crate) fn new() -> Self {
         Self {
             engine: std::sync::Arc::new(Engine::new(table(), 16, 7)),
-            now: UnixMillis(START),
+            now: ClockMillis(START),
             db: DbIndex(0),
             effects: Effects::new(EVERYTHING),
             protocol: PROTOCOL,
@@ -47,7 +47,7 @@ impl Bench {
 
     /// Moves the clock forward.
     pub(crate) fn pass_ms(&mut self, ms: i64) {
-        self.now = UnixMillis(self.now.0 + ms);
+        self.now = ClockMillis(self.now.0 + ms);
     }
 
     /// Continues with another sequence number, like a proposal of another thread.

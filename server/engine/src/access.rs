@@ -7,7 +7,7 @@
 
 use crate::context::{ACCESS_CLOCK_MASK, Context};
 use crate::limits::Limits;
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// Records store when they were last used. A value of the limit `use_recorded`.
 pub const LAST_USE: i64 = 0;
@@ -38,32 +38,32 @@ impl Rates {
     }
 }
 
-fn minutes(now: UnixMillis) -> u32 {
+fn minutes(now: ClockMillis) -> u32 {
     (now.0 / 60_000) as u32 & 0xffff
 }
 
 /// The access value of a new record.
 #[must_use]
-pub(crate) fn of_new(now: UnixMillis) -> u32 {
+pub(crate) fn of_new(now: ClockMillis) -> u32 {
     minutes(now) << 8 | INITIAL
 }
 
 /// The access value of a record with a given counter (FREQ of RESTORE).
 #[must_use]
-pub fn with_counter(now: UnixMillis, counter: u8) -> u32 {
+pub fn with_counter(now: ClockMillis, counter: u8) -> u32 {
     minutes(now) << 8 | u32::from(counter)
 }
 
 /// The counter now, decreased for the time without a use: OBJECT FREQ.
 #[must_use]
-pub fn counter(access: u32, now: UnixMillis, rates: Rates) -> u32 {
+pub fn counter(access: u32, now: ClockMillis, rates: Rates) -> u32 {
     let idle = minutes(now).wrapping_sub(access >> 8) & 0xffff;
     (access & 0xff).saturating_sub(idle.checked_div(rates.decay_minutes).unwrap_or(0))
 }
 
 /// The access value of a record after a use. `random` decides whether the counter grows.
 #[must_use]
-pub(crate) fn after_use(access: u32, now: UnixMillis, random: u64, rates: Rates) -> u32 {
+pub(crate) fn after_use(access: u32, now: ClockMillis, random: u64, rates: Rates) -> u32 {
     let mut counter = counter(access, now, rates);
     if counter < 255 {
         let base = u64::from(counter.saturating_sub(INITIAL));
@@ -80,7 +80,7 @@ pub(crate) enum Uses {
     /// The time of the last use, in seconds.
     Clock(u32),
     /// The frequency of use: the time, and a random number that decides whether the counter grows.
-    Counter(UnixMillis, u64, Rates),
+    Counter(ClockMillis, u64, Rates),
 }
 
 /// What an RDB file says about the use of a key.
@@ -95,7 +95,7 @@ pub enum SavedUse {
 impl SavedUse {
     /// The access value of a key that was saved so at `saved_at`; `None` if the policy records something else.
     #[must_use]
-    pub fn access(self, limits: &Limits, saved_at: UnixMillis) -> Option<u32> {
+    pub fn access(self, limits: &Limits, saved_at: ClockMillis) -> Option<u32> {
         match (self, Uses::at(limits, saved_at)) {
             (Self::Idle(seconds), Uses::Clock(clock)) => {
                 Some(clock.wrapping_sub(seconds as u32) & ACCESS_CLOCK_MASK)
@@ -108,7 +108,7 @@ impl SavedUse {
 
 impl Uses {
     /// How uses are recorded at this time, for reading and restoring access values.
-    pub(crate) fn at(limits: &Limits, now: UnixMillis) -> Self {
+    pub(crate) fn at(limits: &Limits, now: ClockMillis) -> Self {
         match limits.use_recorded() {
             FREQUENCY => Self::Counter(now, 0, Rates::of(limits)),
             _ => Self::Clock(Context::at(now, 0).access_clock()),
@@ -162,7 +162,7 @@ mod tests {
     }
 
     /// The access value after `uses` uses at one moment.
-    fn used(uses: u64, start: UnixMillis, rates: Rates) -> u32 {
+    fn used(uses: u64, start: ClockMillis, rates: Rates) -> u32 {
         (0..uses).fold(of_new(start), |access, n| {
             after_use(access, start, n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16, rates)
         })
@@ -170,19 +170,19 @@ mod tests {
 
     #[test]
     fn the_counter_rises_with_use_and_falls_with_time() {
-        let start = UnixMillis(60_000 * 100);
+        let start = ClockMillis(60_000 * 100);
         let rates = rates(10, 1);
         let access = used(1000, start, rates);
         let busy = counter(access, start, rates);
         assert!((8..60).contains(&busy), "{busy}");
-        assert_eq!(counter(access, UnixMillis(start.0 + 180_000), rates), busy - 3);
-        assert_eq!(counter(access, UnixMillis(start.0 + 60_000 * 400), rates), 0);
+        assert_eq!(counter(access, ClockMillis(start.0 + 180_000), rates), busy - 3);
+        assert_eq!(counter(access, ClockMillis(start.0 + 60_000 * 400), rates), 0);
     }
 
     #[test]
     fn the_rates_are_configured() {
-        let start = UnixMillis(60_000 * 100);
-        let later = UnixMillis(start.0 + 600_000);
+        let start = ClockMillis(60_000 * 100);
+        let later = ClockMillis(start.0 + 600_000);
         // With a factor of 0 every use counts.
         let access = used(100, start, rates(0, 1));
         assert_eq!(counter(access, start, rates(0, 1)), INITIAL + 100);

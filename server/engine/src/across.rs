@@ -19,7 +19,7 @@ use crate::error::CommandError;
 use crate::host::{Alone, Host};
 use crate::keyspace::{Edit, LockMode, Plan, View};
 use crate::record::{Record, Value, feed_of};
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 use crate::transaction::{Replies, Step, Watch, add_feed_shards, may_run};
 use crate::value::Object;
 
@@ -38,7 +38,7 @@ impl Loan {
     /// A key that has not been read yet.
     #[must_use]
     pub fn of(db: DbIndex, key: &[u8], expiry: Expiry) -> Self {
-        let record = pack(None, expiry, UnixMillis(0)).into();
+        let record = pack(None, expiry, ClockMillis(0)).into();
         Self { db, key: Bytes::copy_from_slice(key), record }
     }
 }
@@ -172,7 +172,7 @@ impl Engine {
     }
 }
 
-fn records_of(loans: &[Loan], now: UnixMillis) -> Result<Vec<Option<Record>>, CommandError> {
+fn records_of(loans: &[Loan], now: ClockMillis) -> Result<Vec<Option<Record>>, CommandError> {
     let record_of = |loan: &Loan| match unpack(&loan.record, now)? {
         // Only the shard of the loan's key gets locked.
         Some(record) if record.key() != loan.key => {
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn a_loan_with_the_record_of_another_key_is_refused() {
-        let (record, now) = (Record::string(b"a", StringValue::Integer(1), None), UnixMillis(0));
+        let (record, now) = (Record::string(b"a", StringValue::Integer(1), None), ClockMillis(0));
         let packed = Bytes::from(pack(Some(&record), Expiry::Exact, now));
         let lent_as =
             |key: &'static str| [Loan { db: DbIndex(0), key: key.into(), record: packed.clone() }];

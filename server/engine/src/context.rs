@@ -3,7 +3,7 @@
 pub mod rules;
 
 use self::rules::Rules;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 
 /// The newest version of the protocol between the members of a cluster. It also numbers what
 /// commands do: members of two releases apply the same log, and must stay alike. So a new command,
@@ -22,7 +22,7 @@ pub struct Context {
     /// The selected database.
     pub db: DbIndex,
     /// The current time, which decides expiry and TTLs.
-    pub now: UnixMillis,
+    pub now: ClockMillis,
     /// The seed of random numbers for SPOP, RANDOMKEY and `math.random`.
     pub seed: u64,
     /// Greater with every proposal that may access the same keys. It becomes the version of the
@@ -48,14 +48,14 @@ pub enum Touch {
 impl Context {
     /// A context at `now` in database 0, for tests and replay.
     #[must_use]
-    pub fn at(now: UnixMillis, sequence: u64) -> Self {
+    pub fn at(now: ClockMillis, sequence: u64) -> Self {
         let (db, touch) = (DbIndex(0), Touch::Counts);
         Self { db, now, seed: sequence, sequence, touch, protocol: PROTOCOL }
     }
 
     /// A context for reading from `db` at `now`.
     #[must_use]
-    pub fn in_db(db: DbIndex, now: UnixMillis) -> Self {
+    pub fn in_db(db: DbIndex, now: ClockMillis) -> Self {
         Self { db, ..Self::at(now, 0) }
     }
 

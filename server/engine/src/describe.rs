@@ -7,7 +7,7 @@ use crate::host::Alone;
 use crate::keyspace::{LockMode, Plan, View};
 use crate::record::digest::value_digest;
 use crate::record::{Record, Value, memory_len};
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 
 /// Longest string that Redis stores together with its header, as `embstr`.
 const EMBSTR_LEN_MAX: usize = 44;
@@ -45,7 +45,7 @@ impl Engine {
         &self,
         db: DbIndex,
         key: &[u8],
-        now: UnixMillis,
+        now: ClockMillis,
         look: impl FnOnce(&Record) -> T,
     ) -> Option<T> {
         let context = Context { touch: Touch::No, ..Context::in_db(db, now) };
@@ -56,9 +56,9 @@ impl Engine {
 
     /// What DEBUG OBJECT shows about a key, even if the key has expired but is still stored.
     #[must_use]
-    pub fn describe(&self, db: DbIndex, key: &[u8], now: UnixMillis) -> Option<Description> {
+    pub fn describe(&self, db: DbIndex, key: &[u8], now: ClockMillis) -> Option<Description> {
         let clock = Context::at(now, 0).access_clock();
-        let never = UnixMillis(i64::MIN);
+        let never = ClockMillis(i64::MIN);
         self.look_at(db, key, never, |record| Description {
             encoding: encoding_of(record),
             memory_len: memory_len(record),
@@ -70,7 +70,7 @@ impl Engine {
 
     /// The command group for the type of `key` at `now`; `None` if the key does not exist.
     #[must_use]
-    pub fn group_of(&self, db: DbIndex, key: &[u8], now: UnixMillis) -> Option<Group> {
+    pub fn group_of(&self, db: DbIndex, key: &[u8], now: ClockMillis) -> Option<Group> {
         let context = Context { touch: Touch::No, ..Context::in_db(db, now) };
         let plan = Plan::One(self.place(db, key));
         let view = View::lock(self.keyspace(), &plan, LockMode::Read, context, &Alone).ok()?;

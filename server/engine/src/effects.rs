@@ -5,7 +5,7 @@
 
 use crate::record::Garbage;
 use crate::reply::Blob;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 
 /// The classes of keyspace events, as the letters of `notify-keyspace-events`.
 ///
@@ -169,7 +169,7 @@ pub enum Notice {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flush {
     /// The time of its record.
-    pub at: UnixMillis,
+    pub at: ClockMillis,
     /// `None` for all databases.
     pub db: Option<DbIndex>,
 }
@@ -185,7 +185,7 @@ pub struct Wait {
     pub timeout_ms: Option<u64>,
     /// Retry at this time even if the key is not touched, because a hold or a lock-delay ends then,
     /// or an entry of a stream may be claimed.
-    pub retry_at: Option<UnixMillis>,
+    pub retry_at: Option<ClockMillis>,
 }
 
 impl Wait {

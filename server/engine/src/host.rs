@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::effects::Audience;
 use crate::error::CommandError;
 use crate::reply::Reply;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 
 /// The keys of a lease, each with its database.
 pub type LeasedKeys = BTreeSet<(DbIndex, Box<[u8]>)>;
@@ -93,7 +93,7 @@ pub trait Host: Sync {
     fn may_grant(&self, grant: Grant<'_>) -> Result<(), CommandError>;
 
     /// The earliest expiry that a renewal may give a lease, if that is the copy of one with another clock.
-    fn lease_floor(&self) -> Option<UnixMillis> {
+    fn lease_floor(&self) -> Option<ClockMillis> {
         None
     }
 
@@ -127,7 +127,7 @@ pub trait Host: Sync {
     }
 
     /// The present time, if keys are evicted by their use, so that a snapshot must have it.
-    fn time_of_saved_uses(&self) -> Option<UnixMillis> {
+    fn time_of_saved_uses(&self) -> Option<ClockMillis> {
         None
     }
 
@@ -504,7 +504,7 @@ pub struct LockHolder {
     /// The name that it has given itself (CLIENT SETNAME); may be empty.
     pub name: Vec<u8>,
     /// When it got the lock.
-    pub since: UnixMillis,
+    pub since: ClockMillis,
 }
 
 /// A lock that is about to be granted or renewed.

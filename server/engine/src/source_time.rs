@@ -8,7 +8,7 @@ use crate::command::{Args, Group};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::handler::options::ExpiryForm;
-use crate::time::{Date, DateOffset, UnixMillis};
+use crate::time::{ClockMillis, Date, DateOffset};
 use crate::transaction::Step;
 use crate::value::integer_text;
 
@@ -25,7 +25,12 @@ impl Engine {
     /// The time at which to run a command or transaction of the source: that of `context`, or an
     /// earlier one.
     #[must_use]
-    pub fn time_for(&self, steps: &[Step<'_>], source: SourceTime, context: Context) -> UnixMillis {
+    pub fn time_for(
+        &self,
+        steps: &[Step<'_>],
+        source: SourceTime,
+        context: Context,
+    ) -> ClockMillis {
         let now = context.now;
         let offset = self.keyspace().date_offset();
         let adjusts = context.rules().adjusts_source_time;
@@ -39,7 +44,7 @@ impl Engine {
                     let options = args.get(3..).unwrap_or_default();
                     instants(absolute_options(options), offset)
                         .map(just_before)
-                        .fold(now, UnixMillis::min)
+                        .fold(now, ClockMillis::min)
                 }
                 _ => now,
             },
@@ -48,7 +53,7 @@ impl Engine {
                 let others = steps.iter().filter(|step| !is_of_stream(step));
                 others
                     .filter_map(|step| self.latest_for(step, offset.time(earliest)))
-                    .fold(now, UnixMillis::min)
+                    .fold(now, ClockMillis::min)
             }
             SourceTime::After(earliest) => offset.time(earliest).min(now),
         };
@@ -65,7 +70,7 @@ impl Engine {
 
     /// The latest time at which no expiry has passed that a step sets, or that the fields of its
     /// keys have. The source ran it after `earliest`, so expiries up to then had passed there, too.
-    fn latest_for(&self, step: &Step<'_>, earliest: UnixMillis) -> Option<UnixMillis> {
+    fn latest_for(&self, step: &Step<'_>, earliest: ClockMillis) -> Option<ClockMillis> {
         let Step { row, args, db } = step;
         if (row.reads_unnamed)(args).is_some() {
             return Some(earliest);
@@ -73,7 +78,7 @@ impl Engine {
         let after_key = row.deadline.zip(args.get(2).copied());
         let offset = self.keyspace().date_offset();
         let given = instants(after_key.into_iter().chain(absolute_options(args)), offset);
-        let mut expiries: Vec<UnixMillis> = given.filter(|at| *at > earliest).collect();
+        let mut expiries: Vec<ClockMillis> = given.filter(|at| *at > earliest).collect();
         let _ = row.each_key(args, |index, _| {
             expiries.extend(self.keyspace().stored_field_expiry(*db, args[index]));
         });
@@ -92,13 +97,13 @@ fn absolute_options<'a>(args: Args<'a>) -> impl Iterator<Item = (ExpiryForm, &'a
 fn instants<'a>(
     given: impl Iterator<Item = (ExpiryForm, &'a [u8])>,
     offset: DateOffset,
-) -> impl Iterator<Item = UnixMillis> {
-    let epoch = UnixMillis(0);
+) -> impl Iterator<Item = ClockMillis> {
+    let epoch = ClockMillis(0);
     given
         .filter_map(move |(form, text)| form.instant(integer_text(text)?, epoch, offset))
         .filter(move |at| *at > epoch)
 }
 
-fn just_before(at: UnixMillis) -> UnixMillis {
-    UnixMillis(at.0.saturating_sub(1))
+fn just_before(at: ClockMillis) -> ClockMillis {
+    ClockMillis(at.0.saturating_sub(1))
 }

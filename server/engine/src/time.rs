@@ -3,9 +3,9 @@
 /// Milliseconds on the clock by which keys and locks expire. That clock begins at Unix time, but is never set, so
 /// it can be far from the wall clock. Users give and get a [`Date`] instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct UnixMillis(pub i64);
+pub struct ClockMillis(pub i64);
 
-impl UnixMillis {
+impl ClockMillis {
     /// The instant `ms` milliseconds later; `None` when that overflows.
     #[must_use]
     pub fn checked_add_ms(self, ms: i64) -> Option<Self> {
@@ -54,15 +54,15 @@ impl DateOffset {
     /// The date of a time of the clock.
     #[inline]
     #[must_use]
-    pub fn date(self, time: UnixMillis) -> Date {
+    pub fn date(self, time: ClockMillis) -> Date {
         Date(shifted(time.0, self.0))
     }
 
     /// The time that the clock shows at a date.
     #[inline]
     #[must_use]
-    pub fn time(self, date: Date) -> UnixMillis {
-        UnixMillis(shifted(date.0, self.0.saturating_neg()))
+    pub fn time(self, date: Date) -> ClockMillis {
+        ClockMillis(shifted(date.0, self.0.saturating_neg()))
     }
 }
 
@@ -118,12 +118,12 @@ mod tests {
     #[test]
     fn a_time_comes_back_from_its_date_and_the_ends_stay() {
         for offset in [DateOffset(7_200_000), DateOffset(-7_200_000)] {
-            assert_eq!(offset.date(UnixMillis(9_000_000)), Date(9_000_000 + offset.0));
+            assert_eq!(offset.date(ClockMillis(9_000_000)), Date(9_000_000 + offset.0));
             for ms in [i64::MIN, -1, 0, 5, 1_800_000_000_000, i64::MAX] {
-                assert_eq!(offset.time(offset.date(UnixMillis(ms))), UnixMillis(ms));
+                assert_eq!(offset.time(offset.date(ClockMillis(ms))), ClockMillis(ms));
             }
             for ms in [i64::MIN, 0, i64::MAX] {
-                assert_eq!(offset.time(Date(ms)), UnixMillis(ms));
+                assert_eq!(offset.time(Date(ms)), ClockMillis(ms));
             }
         }
     }

@@ -12,7 +12,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::options::{Options, is};
 use holdfast_engine::host::Alone;
 use holdfast_engine::slots::{SLOTS, slot_of};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
@@ -307,7 +307,7 @@ fn each_key_of_group(node: &Node, mut each: impl FnMut(&[u8]) -> bool) {
     }
 }
 
-fn scan(engine: &Engine, args: &[&[u8]], now: UnixMillis, effects: &mut Effects) -> Reply {
+fn scan(engine: &Engine, args: &[&[u8]], now: ClockMillis, effects: &mut Effects) -> Reply {
     let context = context::new(DbIndex(0), now, Touch::No);
     engine.run(&SCAN, args, context, &Alone, effects).reply
 }

@@ -6,7 +6,7 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{DbSize, Keyspace, LockMode, Plan, View};
 use holdfast_engine::record::{Record, Value};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::value::Object;
 
 use crate::context;
@@ -27,7 +27,7 @@ fn integer_len(number: i64) -> usize {
 }
 
 /// The index of a value's type, and its size: the bytes of a string, else the number of elements.
-fn size_of_value(record: &Record, now: UnixMillis) -> Option<(usize, usize)> {
+fn size_of_value(record: &Record, now: ClockMillis) -> Option<(usize, usize)> {
     Some(match record.value() {
         Value::Integer(number) => (0, integer_len(number)),
         Value::String(text) => (0, text.len()),
@@ -69,7 +69,7 @@ pub(super) fn write(node: &Node, sizes: &[(DbIndex, DbSize)], out: &mut String) 
     }
 }
 
-fn count(node: &Node, db: DbIndex, now: UnixMillis, histograms: &mut [Histogram]) {
+fn count(node: &Node, db: DbIndex, now: ClockMillis, histograms: &mut [Histogram]) {
     let context = context::new(db, now, Touch::No);
     let keyspace = node.replica.engine.keyspace();
     let view = View::lock(keyspace, &Plan::Nothing, LockMode::Read, context, &Alone);

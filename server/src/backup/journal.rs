@@ -11,7 +11,7 @@ use holdfast_alloc::buffers::Buffer;
 use holdfast_backup::{Changes, Error, Relation, Segment, Time};
 use holdfast_cluster::digest;
 use holdfast_engine::keyspace::ShardId;
-use holdfast_engine::time::{Date, DateOffset, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date, DateOffset};
 use holdfast_store::files;
 use parking_lot::Mutex;
 
@@ -161,9 +161,12 @@ impl Journaled {
         }
         while began.elapsed() < DIGEST_TIME
             && let Some(place) = round.left.last()
-            && digest::of_shard(engine, *place, UnixMillis(node.now().0 + EXPIRY_MARGIN_MS), |of| {
-                digests.push((journal.appended(), of.to_vec()))
-            })
+            && digest::of_shard(
+                engine,
+                *place,
+                ClockMillis(node.now().0 + EXPIRY_MARGIN_MS),
+                |of| digests.push((journal.appended(), of.to_vec())),
+            )
             .is_ok()
         {
             round.left.pop();

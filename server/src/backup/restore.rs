@@ -19,7 +19,7 @@ use holdfast_engine::dump::record::Detail;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::Keyspace;
-use holdfast_engine::time::{Date, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date};
 use holdfast_store::claim::Claims;
 use holdfast_store::files;
 use holdfast_store::journal::{self, Player};
@@ -248,7 +248,7 @@ impl<'a> Loader<'a> {
     }
 
     /// The time of what is loaded, by the clock of that data.
-    fn time_in(&self, keyspace: &Keyspace) -> UnixMillis {
+    fn time_in(&self, keyspace: &Keyspace) -> ClockMillis {
         keyspace.date_offset().time(Date(self.time.0))
     }
 
@@ -319,7 +319,7 @@ impl<'a> Loader<'a> {
 
     fn load_journal(&mut self, node: &Node) -> Done<()> {
         let (engine, mut compared) = (&node.replica.engine, self.compared);
-        let options = ReadOptions::before_records(UnixMillis(i64::MIN));
+        let options = ReadOptions::before_records(ClockMillis(i64::MIN));
         rdb::read(
             engine.keyspace(),
             self.restore.files(&|| self.tell_objects()).next().ok_or("its snapshot has no file")?,

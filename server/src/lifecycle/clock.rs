@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use holdfast_engine::time::{DateOffset, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DateOffset};
 use holdfast_raft::runtime::threads::run_long;
 use holdfast_store::clock::kept;
 
@@ -63,14 +63,14 @@ const RECORDED_EVERY_MS: i64 = 60_000;
 #[derive(Debug, Default)]
 pub struct Recorded {
     expired: u64,
-    at: Option<UnixMillis>,
+    at: Option<ClockMillis>,
 }
 
 /// Gives the journal the time whenever something has expired, because a reboot at an earlier date could otherwise bring
 /// that back. Also does so once a minute while anything expires, so that such a reboot is noticed. Must be called
 /// periodically.
 pub fn record_time(node: &Node, recorded: &mut Recorded) {
-    const EVER: UnixMillis = UnixMillis(DateOffset::NEVER_MS);
+    const EVER: ClockMillis = ClockMillis(DateOffset::NEVER_MS);
     if node.replica.log_time().is_some() {
         return;
     }
@@ -86,7 +86,7 @@ pub fn record_time(node: &Node, recorded: &mut Recorded) {
 }
 
 /// Continues the clock of the journal that was just replayed, whose latest record is of `last`.
-pub(super) fn continue_journal(node: &Node, last: UnixMillis) {
+pub(super) fn continue_journal(node: &Node, last: ClockMillis) {
     let keyspace = node.replica.engine.keyspace();
     log_uncounted(node.clock.continue_journal(keyspace.date_offset(), keyspace.set_back(), last));
 }

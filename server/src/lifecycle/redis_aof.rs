@@ -13,7 +13,7 @@ use std::time::SystemTime;
 use bytes::BytesMut;
 use holdfast_config::settings::path;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{Date, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date};
 use holdfast_resp::CommandReader;
 use holdfast_store::aside;
 use holdfast_store::journal::Location;
@@ -26,7 +26,7 @@ use crate::route::replay::Replay;
 /// Bytes to read at a time.
 const READ_LEN: usize = 1 << 20;
 /// Every key that the file has not deleted exists at this time, whatever its expiry.
-const BEFORE_ALL_EXPIRIES: UnixMillis = UnixMillis(1000);
+const BEFORE_ALL_EXPIRIES: ClockMillis = ClockMillis(1000);
 
 /// An append-only file of Redis.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_engine::time::{DateOffset, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DateOffset};
 use holdfast_store::aside;
 use holdfast_store::choice::{Conflict, Journal, Journaling, Source, choose};
 use holdfast_store::load::Survey;
@@ -54,7 +54,7 @@ fn check_beside_redis(node: &Node, survey: &Survey) -> io::Result<()> {
     )))
 }
 
-fn dump_digest(node: &Node, now: UnixMillis) -> io::Result<u64> {
+fn dump_digest(node: &Node, now: ClockMillis) -> io::Result<u64> {
     tracing::info!("the snapshot is compared with the other data in this directory");
     let staged = node.replica.engine.stage();
     node.persist.load_dump(&staged, now)?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_raft::transport::links::traffic;
 use holdfast_store::durations::Durations;
 use parking_lot::Mutex;
@@ -134,7 +134,7 @@ fn round_of(node: &Node) -> Duration {
         return ROUND;
     }
     let keyspace = node.replica.engine.keyspace();
-    let soon = UnixMillis(node.now().0.saturating_add(EMPTY_ROUND.as_millis() as i64));
+    let soon = ClockMillis(node.now().0.saturating_add(EMPTY_ROUND.as_millis() as i64));
     // Rounds also publish `+switch-master`, which Sentinel clients wait for.
     let has_work =
         keyspace.has_due(soon) || keyspace.has_due_fields(soon) || node.settings.sentinel();

@@ -15,7 +15,7 @@ use dashmap::{DashMap, Entry};
 use foldhash::fast::RandomState;
 use holdfast_cluster::protocol::held_lock::HeldLock;
 use holdfast_engine::host::LockHolder;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::value::lock::Mode;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
@@ -50,7 +50,7 @@ enum By {
 #[derive(Debug)]
 struct Hold {
     token: u64,
-    since: UnixMillis,
+    since: ClockMillis,
     by: By,
     /// Counts the holds that this node has noted.
     number: u64,
@@ -71,7 +71,7 @@ impl Hold {
 #[derive(Debug)]
 pub struct Ended {
     /// When it began.
-    pub since: UnixMillis,
+    pub since: ClockMillis,
     is_missed: bool,
     /// A hash of the lock and the owner.
     id: u64,
@@ -108,7 +108,7 @@ impl Holders {
         (token, mode): (u64, Mode),
         client: &Arc<Client>,
         owner: &[u8],
-        now: UnixMillis,
+        now: ClockMillis,
     ) {
         let by = By::Here(Arc::clone(client), self.by_lock.hasher().hash_one(owner));
         self.add((db, key), (token, mode != Mode::Exclusive), by, now);
@@ -174,7 +174,7 @@ impl Holders {
         (db, key): (DbIndex, &[u8]),
         (token, is_shared): (u64, bool),
         by: By,
-        since: UnixMillis,
+        since: ClockMillis,
     ) {
         let mut holds = match self.by_lock.entry((db, key.into())) {
             Entry::Occupied(entry) => entry.into_ref(),
@@ -287,16 +287,16 @@ mod tests {
     fn a_holder_is_found_by_its_token() {
         let holders = Holders::new(true);
         let (db, key) = (DbIndex(0), &b"k"[..]);
-        holders.note((db, key), (1, Mode::Exclusive), &client(1), b"me", UnixMillis(100));
-        holders.note((db, key), (1, Mode::Exclusive), &client(2), b"me", UnixMillis(200));
+        holders.note((db, key), (1, Mode::Exclusive), &client(1), b"me", ClockMillis(100));
+        holders.note((db, key), (1, Mode::Exclusive), &client(2), b"me", ClockMillis(200));
         let found = holders.find(db, key, 1).expect("it holds the lock");
-        assert_eq!((found.addr.as_str(), found.since), ("10.0.0.2:1", UnixMillis(100)));
-        holders.note((db, key), (2, Mode::Shared), &client(1), b"me", UnixMillis(300));
+        assert_eq!((found.addr.as_str(), found.since), ("10.0.0.2:1", ClockMillis(100)));
+        holders.note((db, key), (2, Mode::Shared), &client(1), b"me", ClockMillis(300));
         assert!(holders.find(db, key, 1).is_some() && holders.find(db, key, 2).is_some());
-        holders.note((db, key), (3, Mode::Exclusive), &client(1), b"me", UnixMillis(400));
+        holders.note((db, key), (3, Mode::Exclusive), &client(1), b"me", ClockMillis(400));
         assert!(holders.find(db, key, 2).is_none() && holders.find(DbIndex(1), key, 3).is_none());
         assert!(holders.end(db, key, 2).is_none(), "the late end of an earlier hold");
-        assert_eq!(holders.end(db, key, 3).map(|ended| ended.since), Some(UnixMillis(400)));
+        assert_eq!(holders.end(db, key, 3).map(|ended| ended.since), Some(ClockMillis(400)));
         assert!(holders.find(db, key, 3).is_none());
     }
 
@@ -304,26 +304,26 @@ mod tests {
     fn another_member_hears_of_each_hold_once() {
         let (here, there) = (Holders::new(true), Holders::new(false));
         let db = DbIndex(0);
-        here.note((db, b"a"), (1, Mode::Exclusive), &client(1), b"me", UnixMillis(100));
-        here.note((db, b"b"), (2, Mode::Exclusive), &client(2), b"me", UnixMillis(200));
+        here.note((db, b"a"), (1, Mode::Exclusive), &client(1), b"me", ClockMillis(100));
+        here.note((db, b"b"), (2, Mode::Exclusive), &client(2), b"me", ClockMillis(200));
         let (seen, news) = here.news(0);
         assert_eq!(news.len(), 2);
-        there.note((db, b"b"), (3, Mode::Exclusive), &client(3), b"me", UnixMillis(300));
+        there.note((db, b"b"), (3, Mode::Exclusive), &client(3), b"me", ClockMillis(300));
         news.into_iter().for_each(|lock| there.note_elsewhere(lock));
         let found = there.find(db, b"a", 1).expect("it was told");
-        assert_eq!((found.addr.as_str(), found.since), ("10.0.0.1:1", UnixMillis(100)));
+        assert_eq!((found.addr.as_str(), found.since), ("10.0.0.1:1", ClockMillis(100)));
         // Its own client got the lock after that of the other member.
         assert!(there.find(db, b"b", 3).is_some() && there.find(db, b"b", 2).is_none());
         assert!(there.end(db, b"a", 1).is_none() && there.find(db, b"a", 1).is_none());
         // Readers on two members do not replace each other.
         let reader = |token| {
             let readers = Holders::new(true);
-            readers.note((db, b"r"), (token, Mode::Shared), &client(token), b"me", UnixMillis(0));
+            readers.note((db, b"r"), (token, Mode::Shared), &client(token), b"me", ClockMillis(0));
             readers.news(0).1.into_iter().for_each(|lock| there.note_elsewhere(lock));
         };
         (7..=8).for_each(reader);
         assert!(there.find(db, b"r", 7).is_some() && there.find(db, b"r", 8).is_some());
-        here.note((db, b"c"), (4, Mode::Exclusive), &client(1), b"me", UnixMillis(400));
+        here.note((db, b"c"), (4, Mode::Exclusive), &client(1), b"me", ClockMillis(400));
         let (next, news) = here.news(seen);
         assert_eq!(news.iter().map(|lock| lock.token).collect::<Vec<_>>(), [4]);
         assert!(here.news(next).1.is_empty());
@@ -343,7 +343,7 @@ mod tests {
                 (token, Mode::Exclusive),
                 &client(1),
                 b"me",
-                UnixMillis(0),
+                ClockMillis(0),
             );
         }
         holders.tidy(1, |_, key| key == 7_u64.to_le_bytes());
@@ -353,7 +353,7 @@ mod tests {
     #[test]
     fn only_so_many_locks_are_remembered() {
         let holders = Holders::new(true);
-        let (client, now) = (client(1), UnixMillis(0));
+        let (client, now) = (client(1), ClockMillis(0));
         for token in 0..SHOWN_MAX as u64 + 10 {
             let key = token.to_le_bytes();
             holders.note((DbIndex(0), &key), (token, Mode::Exclusive), &client, b"me", now);

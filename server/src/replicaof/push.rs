@@ -16,7 +16,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::record::Record;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{Date, DateOffset, DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date, DateOffset, DbIndex};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_store::rdb::{self, Pick, ReadOptions};
 
@@ -27,7 +27,7 @@ use crate::node::source::{Address, Turn};
 use crate::route::cluster::repropose::{is_full, submit};
 
 /// Keys that have expired are copied too: a change that extends their life may be on its way.
-const BEFORE_ALL_EXPIRIES: UnixMillis = UnixMillis(0);
+const BEFORE_ALL_EXPIRIES: ClockMillis = ClockMillis(0);
 
 /// A snapshot that has arrived whole.
 pub(super) struct Received<'a> {

@@ -12,7 +12,7 @@ use holdfast_engine::host::{
     ScriptKind, ScriptProgress,
 };
 use holdfast_engine::keyspace::Lookups;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::{CommandError, CommandResult};
 use holdfast_raft::runtime::threads::run_long;
 use parking_lot::Mutex;
@@ -127,7 +127,7 @@ impl Host for Live<'_> {
         }
     }
 
-    fn time_of_saved_uses(&self) -> Option<UnixMillis> {
+    fn time_of_saved_uses(&self) -> Option<ClockMillis> {
         self.node.settings.eviction_policy().is_by_use().then(|| self.node.now())
     }
 

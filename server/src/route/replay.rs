@@ -11,7 +11,7 @@ use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::context::Context;
 use holdfast_engine::handler::options::is;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::transaction::Step;
 
 use super::run::{Scratch, run_of_source};
@@ -96,7 +96,7 @@ impl Replay {
     }
 
     /// The time at which a command runs, or the transaction that it completes.
-    fn time_for(&self, node: &Node, entry: &CommandEntry, args: Args<'_>) -> UnixMillis {
+    fn time_for(&self, node: &Node, entry: &CommandEntry, args: Args<'_>) -> ClockMillis {
         let (engine, mut db) = (&node.replica.engine, self.session.db);
         let context = Context::in_db(db, node.now());
         let Some(queue) = self.session.queue.as_ref().filter(|_| entry.at == At::Exec) else {

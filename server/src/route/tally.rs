@@ -4,7 +4,7 @@ use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::CallEnd;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 use super::table::{CommandEntry, table};
 use crate::node::Node;
@@ -21,7 +21,7 @@ const REFRESH_NS: u64 = 500_000;
 /// Counters of a batch, and the time it runs at.
 #[derive(Debug, Default)]
 pub struct Tally {
-    now: UnixMillis,
+    now: ClockMillis,
     now_read_ns: u64,
     /// When the last command ended: the next one begins then.
     last_ns: u64,
@@ -56,14 +56,14 @@ impl Tally {
     }
 
     /// Sets the time at which the next command runs.
-    pub fn set_now(&mut self, now: UnixMillis) {
+    pub fn set_now(&mut self, now: ClockMillis) {
         self.now = now;
     }
 
     /// The time at which the next command runs: that of the last clock reading in this batch.
     #[inline]
     #[must_use]
-    pub fn now(&self) -> UnixMillis {
+    pub fn now(&self) -> ClockMillis {
         self.now
     }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 pub use client::{Client, Kill};
 use holdfast_cluster::Position;
 use holdfast_engine::context::Touch;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::transaction::Watch;
 use holdfast_engine::watched::{WatchedKeys, watches_of};
 use holdfast_resp::Protocol;
@@ -113,7 +113,7 @@ pub struct Session {
     /// How its client has reached the server.
     pub origin: Origin,
     /// The time at which its commands run; `None` for the node's clock, as for all clients.
-    pub at: Option<UnixMillis>,
+    pub at: Option<ClockMillis>,
     /// The selected database.
     pub db: DbIndex,
     /// RESP2 or RESP3.

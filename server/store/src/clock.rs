@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_engine::time::{DateOffset, SetBack, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DateOffset, SetBack};
 use holdfast_os::boot_time_ns as boot_ns;
 use kept::Moment;
 use parking_lot::Mutex;
@@ -253,7 +253,12 @@ impl Clock {
     ///
     /// After a reboot only wall time tells how long the server was down. Returns the part of that time which
     /// does not count, in ms. Call it before the first command.
-    pub fn continue_journal(&self, offset: DateOffset, set_back: SetBack, last: UnixMillis) -> i64 {
+    pub fn continue_journal(
+        &self,
+        offset: DateOffset,
+        set_back: SetBack,
+        last: ClockMillis,
+    ) -> i64 {
         let mut slew = self.slew.lock();
         self.set_date_offset(offset);
         if self.is_resumed {
@@ -452,7 +457,7 @@ mod tests {
             let clock = Clock::new();
             let before = clock.now_ms();
             let last = clock.last.0.load(Relaxed);
-            clock.continue_journal(DateOffset(offset_ms), SetBack(0), UnixMillis(1));
+            clock.continue_journal(DateOffset(offset_ms), SetBack(0), ClockMillis(1));
             // A thread that read the old time before the step stores it afterwards.
             clock.advance(last, before);
             let moved = clock.now_ms() as i64 - before as i64;
@@ -467,10 +472,10 @@ mod tests {
     fn it_begins_no_earlier_than_its_journal_ends_and_a_resumed_one_stays() {
         let clock = Clock::new();
         let last = clock.now_ms() + 3_600_000;
-        clock.continue_journal(DateOffset::NONE, SetBack(0), UnixMillis(last as i64));
+        clock.continue_journal(DateOffset::NONE, SetBack(0), ClockMillis(last as i64));
         assert!((last..last + 60_000).contains(&clock.now_ms()));
         let next = Clock::resumed_from(Some(clock.moment()));
-        next.continue_journal(DateOffset(-7_200_000), SetBack(0), UnixMillis(1));
+        next.continue_journal(DateOffset(-7_200_000), SetBack(0), ClockMillis(1));
         assert!((last..last + 60_000).contains(&next.now_ms()));
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Release;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use holdfast_engine::engine::Engine;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 use super::choice::{self, Found, Source};
 use super::dumps::{self, DumpList, Fingerprint, KnownFiles, Relation};
@@ -165,7 +165,7 @@ impl Persist {
     /// The value of one of the AUX fields at the head of the dump.
     fn dump_field(&self, engine: &Engine, field: &[u8]) -> Option<Vec<u8>> {
         let file = File::open(self.rdb_path()).ok()?;
-        let options = ReadOptions::new(UnixMillis(0), Expired::Kept);
+        let options = ReadOptions::new(ClockMillis(0), Expired::Kept);
         let head =
             rdb::read_picked(engine.stage().keyspace(), file, options, &mut |_, _| Pick::Stop);
         head.ok()?.aux.into_iter().find(|(name, _)| name == field).map(|(_, value)| value)
@@ -175,7 +175,7 @@ impl Persist {
     fn dump_head(&self, engine: &Engine) -> Option<rdb::Loaded> {
         let file = File::open(self.rdb_path()).ok()?;
         let options =
-            ReadOptions { stops_at_keys: true, ..ReadOptions::new(UnixMillis(0), Expired::Kept) };
+            ReadOptions { stops_at_keys: true, ..ReadOptions::new(ClockMillis(0), Expired::Kept) };
         rdb::read(engine.stage().keyspace(), file, options, |_, _| {}).ok()
     }
 
@@ -321,7 +321,7 @@ impl Persist {
     ///
     /// # Errors
     /// When it is damaged or cannot be read; the text says what to do.
-    pub fn load_dump(&self, engine: &Engine, now: UnixMillis) -> io::Result<()> {
+    pub fn load_dump(&self, engine: &Engine, now: ClockMillis) -> io::Result<()> {
         let began = Instant::now();
         let options = ReadOptions {
             skips_modules: self.settings.rdb_skip_modules(),

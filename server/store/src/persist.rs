@@ -10,7 +10,7 @@ use holdfast_config::Settings;
 use holdfast_config::settings::{FsyncPolicy, path};
 use holdfast_engine::CommandError;
 use holdfast_engine::engine::Engine;
-use holdfast_engine::time::{DateOffset, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DateOffset};
 use parking_lot::Mutex;
 
 use super::FollowedDir;
@@ -479,7 +479,7 @@ impl Persist {
     }
 
     /// Records that the clock has reached `now`, so that it does not begin earlier after a reboot.
-    pub fn record_clock(&self, now: UnixMillis) {
+    pub fn record_clock(&self, now: ClockMillis) {
         if self.journal.is_on() {
             append_setting(&self.journal, CLOCK, now.0);
         }

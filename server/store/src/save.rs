@@ -13,7 +13,7 @@ use holdfast_engine::dump::record::Detail;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Host;
 use holdfast_engine::keyspace::SnapshotError;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 use super::dumps::{self, Fingerprint, KnownFiles, Relation};
 use super::files::{self, InSteps};
@@ -159,7 +159,7 @@ impl Persist {
             (b"holdfast-ver", env!("CARGO_PKG_VERSION").as_bytes()),
         ];
         let mut aux = of_server.to_vec();
-        let date = host.time_us().map(|us| keyspace.date_offset().date(UnixMillis(us / 1000)));
+        let date = host.time_us().map(|us| keyspace.date_offset().date(ClockMillis(us / 1000)));
         let date = date.map(|date| date.0.to_string());
         aux.extend(date.as_ref().map(|date| (rdb::AUX_DATE, date.as_bytes())));
         aux.extend(about.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes())));

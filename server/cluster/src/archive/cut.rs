@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::types::{Entry, GroupId};
 use holdfast_raft::wire::Malformed;
 use openraft::EntryPayload;
@@ -45,7 +45,7 @@ enum Phase {
 pub(super) struct Pending {
     pub(super) entry: Entry,
     /// 0 if it has no time.
-    pub(super) stamp: UnixMillis,
+    pub(super) stamp: ClockMillis,
     phases: Vec<(Work, Phase)>,
 }
 
@@ -69,7 +69,7 @@ impl Default for Window {
 impl Window {
     pub(super) fn push(&mut self, group: GroupId, entry: Entry) -> Result<(), Malformed> {
         let (mut stamp, mut phases, term) =
-            (UnixMillis(0), Vec::new(), entry.log_id.leader_id.term);
+            (ClockMillis(0), Vec::new(), entry.log_id.leader_id.term);
         phases.extend(
             (entry.log_id.index == FIRST_ENTRY.index + 1)
                 .then_some((Work::Split(group), Phase::FirstEntry)),
@@ -153,7 +153,7 @@ pub(super) fn settle(settled: &mut Indexes, round: Indexes) {
 pub(super) fn find(
     windows: &BTreeMap<GroupId, Window>,
     settled: &Indexes,
-    until: UnixMillis,
+    until: ClockMillis,
     is_over: impl Fn(u64) -> bool,
 ) -> Indexes {
     let (mut cut, mut works) = (Indexes::new(), BTreeMap::<Work, Vec<_>>::new());
@@ -207,7 +207,7 @@ mod tests {
             let mut entry = Entry { log_id: FIRST_ENTRY, payload: EntryPayload::Blank };
             entry.log_id.index = window.next;
             let phases = vec![(Work::Program(1), *phase)];
-            window.entries.push_back(Pending { entry, stamp: UnixMillis(0), phases });
+            window.entries.push_back(Pending { entry, stamp: ClockMillis(0), phases });
             window.next += 1;
         }
         window
@@ -220,7 +220,7 @@ mod tests {
         let mut settled = Indexes::new();
         let mut cut_after = |round: &[(GroupId, u64)]| {
             settle(&mut settled, round.iter().copied().collect());
-            find(&windows, &settled, UnixMillis(i64::MAX), |_| false)
+            find(&windows, &settled, ClockMillis(i64::MAX), |_| false)
         };
         assert_eq!(cut_after(&[(0, 12), (2, 10)]), [(0, 10), (2, 10)].into());
         assert_eq!(cut_after(&[(0, 12)]), [(0, 12), (2, 11)].into());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use holdfast_engine::time::{Date, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date};
 use tokio::sync::oneshot;
 
 use super::backup::{Backups, Begun, SnapshotKind};
@@ -70,7 +70,7 @@ impl Snapshots {
             let eras = map.all().map(|of| (of.view.id, of.view.term / ERA_TERMS)).collect();
             let position =
                 Progress { fetched, ended, eras, ..Progress::default() }.encoded().into();
-            let time = UnixMillis(begun.iter().map(|of| of.numbers.1 as i64).max().unwrap_or(0));
+            let time = ClockMillis(begun.iter().map(|of| of.numbers.1 as i64).max().unwrap_or(0));
             Ok(Snapshots {
                 time: backups.groups().home().date_offset().date(time),
                 position,

@@ -5,7 +5,7 @@ use holdfast_engine::Reply;
 use holdfast_engine::across::Loan;
 use holdfast_engine::context::Touch;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::transaction::Replies;
 use holdfast_raft::types::GroupId;
 
@@ -154,7 +154,7 @@ pub(crate) enum Answer {
     Copied {
         loan: Loan,
         version: u64,
-        at: UnixMillis,
+        at: ClockMillis,
     },
     /// There is nothing to say, or nothing was left to do.
     Done,

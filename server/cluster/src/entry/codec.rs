@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_engine::Reply;
 use holdfast_engine::across::Loan;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::{Date, DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date, DbIndex};
 use holdfast_engine::transaction::Replies;
 use holdfast_raft::peers::vitals::{Mark, Reading, Vitals};
 use holdfast_raft::types::{LeaderId, LogId};
@@ -102,7 +102,7 @@ macro_rules! wire_numbers {
 
 wire_numbers!(u8 by u8, u16 by u16, u32 by u32, u64 by u64, i64 by u64);
 wire_struct!(DbIndex: 0);
-wire_struct!(UnixMillis: 0);
+wire_struct!(ClockMillis: 0);
 wire_struct!(Date: 0);
 wire_struct!(SlotRange: first, end);
 wire_struct!(LeaderId: term, node_id);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use holdfast_engine::CommandError;
 use holdfast_engine::across::Loan;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::types::GroupId;
 
 use super::codec::{Wire, wire_enum, wire_struct};
@@ -47,7 +47,7 @@ pub(crate) struct Luggage {
     /// No key has had a greater version there.
     pub(crate) sequence: u64,
     /// The time of that group when they were read.
-    pub(crate) at: UnixMillis,
+    pub(crate) at: ClockMillis,
     /// The token counter, and the leases of the keys.
     pub(crate) locks: Bytes,
     /// The replies of RAFT.ONCE, whose retries follow the keys.

@@ -2,7 +2,7 @@
 
 use holdfast_engine::keyspace::locks::Terms;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 use super::codec::{Wire, wire_enum, wire_struct};
 
@@ -17,7 +17,7 @@ pub(crate) enum LeaseStep {
     Copy { id: u64, terms: Terms },
     /// In group 0: run the command as of its own time `at`, since which the copies of these ranges were renewed.
     /// If there are other copies, reply with the terms instead.
-    Renew { id: u64, ranges: Vec<SlotRange>, at: UnixMillis },
+    Renew { id: u64, ranges: Vec<SlotRange>, at: ClockMillis },
     /// Run the command, and reply with the terms from before.
     Revoke { id: u64 },
 }

@@ -5,7 +5,7 @@ use holdfast_engine::Reply;
 use holdfast_engine::across::Loan;
 use holdfast_engine::effects::Wait;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::types::NodeId;
 
 use super::codec::{Wire, wire_enum, wire_struct};
@@ -23,7 +23,7 @@ pub(crate) struct Program {
     pub(crate) seed: u64,
     pub(crate) instruction_limit: u64,
     /// When its turn came.
-    pub(crate) since: UnixMillis,
+    pub(crate) since: ClockMillis,
     /// The node that runs it.
     pub(crate) driver: NodeId,
     /// Whether that has taken it over from the client's node.

@@ -4,7 +4,7 @@
 //! (length u32, record)*`. A record is `kind u8 | sequence u64 | length u32, body | notes?`.
 
 use bytes::Bytes;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::wire::{self, Malformed, Reader};
 use smallvec::SmallVec;
 
@@ -61,7 +61,7 @@ pub(crate) struct Answers {
 pub(crate) struct Tagged {
     pub(crate) client: Bytes,
     pub(crate) number: u64,
-    pub(crate) used: (u64, UnixMillis),
+    pub(crate) used: (u64, ClockMillis),
     pub(crate) reply: holdfast_engine::Reply,
 }
 
@@ -126,7 +126,7 @@ pub(crate) struct RecordRange {
     /// How many records come before them, in all terms. After a gap they are void.
     pub(crate) first: u64,
     /// No later record has an earlier time. So keys that have expired by then may be removed.
-    pub(crate) floor: UnixMillis,
+    pub(crate) floor: ClockMillis,
     pub(crate) count: u32,
 }
 
@@ -176,7 +176,7 @@ mod tests {
         let mut record = Record::encode(Kind::Calls, 7, |out| out.extend_from_slice(b"body"));
         Notes { answers: Some(answers), ..Notes::default() }.put(&mut record);
         let (mark, mut out) =
-            (RecordRange { term: 3, first: 5, floor: UnixMillis(6), count: 1 }, vec![]);
+            (RecordRange { term: 3, first: 5, floor: ClockMillis(6), count: 1 }, vec![]);
         let records = [record];
         Records::put(mark, &records, &mut out);
         assert_eq!(out.len(), Records::len_of(&records));

@@ -14,7 +14,7 @@ use holdfast_engine::handler::{Command, Handler, ScriptName};
 use holdfast_engine::host::{Host, Log};
 use holdfast_engine::keyspace::{ANY_RECORD, Candidate};
 use holdfast_engine::script::Sha;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::ENTRY_LEN_MAX;
 use holdfast_raft::runtime::threads::{LongWork, run_copy};
@@ -609,7 +609,7 @@ impl<'a> SpeculativeExecution<'a> {
     }
 
     /// The time of commands.
-    pub(crate) fn now(&self) -> UnixMillis {
+    pub(crate) fn now(&self) -> ClockMillis {
         self.log.tenure.now()
     }
 

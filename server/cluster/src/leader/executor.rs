@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_engine::CommandError;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::extra_time;
 use holdfast_raft::runtime::threads::{park_while, run_copy};
 use parking_lot::Mutex;
@@ -326,7 +326,7 @@ impl Executor {
         let leader = leader.filter(|of| of.node_id == running.id && self.replica.leads_in(of.term));
         // Raft would refuse its records, and the data would have to be loaded again.
         let leader = leader.filter(|of| self.replica.pulses().handed_over(of.term).is_none());
-        let (leader, now) = (leader.ok_or(Refusal::NotLeader)?, UnixMillis(position.now_ms));
+        let (leader, now) = (leader.ok_or(Refusal::NotLeader)?, ClockMillis(position.now_ms));
         self.replica.engine().keyspace().use_log();
         let role = Arc::clone(&self.applied.role);
         let tenure =

@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::Reply;
 use holdfast_engine::context::Touch;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use tokio::time::Instant;
 
 use super::LeaderHandle;
@@ -71,7 +71,7 @@ async fn sweep_values(leader: &LeaderHandle, end: Instant) {
 ///
 /// # Errors
 /// [`Refusal::ReadAgain`] if that is not certain.
-pub(crate) async fn commit_time(leader: &LeaderHandle, now: UnixMillis) -> Result<(), Refusal> {
+pub(crate) async fn commit_time(leader: &LeaderHandle, now: ClockMillis) -> Result<(), Refusal> {
     if leader.replica.applied().now() < now {
         // Later reads of the key then need no entry.
         leader.try_run_ahead(|ahead| _ = ahead.expire(STEP_MIN));

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::keyspace::DeliveryId;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -60,7 +60,7 @@ impl RedeliveryState {
 struct Countdown {
     ticks: u8,
     /// The cluster's time when it began, which is after the pop.
-    began: UnixMillis,
+    began: ClockMillis,
 }
 
 /// The timer of one replica.

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use holdfast_blocking::{BlockedClient, BlockingCommand, Progress, Waiter, WaiterOrigin};
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::sim::TempDir;
 use holdfast_raft::types::LeaderId;
@@ -30,7 +30,7 @@ use crate::state::snapshot::Store;
 use crate::state::tenure::{Size, Tenure};
 use crate::tests::bare;
 
-const NOW: UnixMillis = UnixMillis(1000);
+const NOW: ClockMillis = ClockMillis(1000);
 const A_WHILE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]

@@ -5,7 +5,7 @@ use holdfast_commands::lock;
 use holdfast_engine::command::Flags;
 use holdfast_engine::context::Touch;
 use holdfast_engine::engine::Engine;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_raft::types::NodeId;
 
 use crate::entry::batch::{Item, Items, Proposal, Sender};
@@ -38,8 +38,8 @@ pub(crate) fn closed_until(
     engine: &Engine,
     db: DbIndex,
     key: &[u8],
-    now: UnixMillis,
-) -> Option<Option<UnixMillis>> {
+    now: ClockMillis,
+) -> Option<Option<ClockMillis>> {
     engine.look_at(db, key, now, |record| lock::closed_until(record, now)).flatten()
 }
 

@@ -12,7 +12,7 @@ use holdfast_engine::host::{
     CallEnd, Grant, Host, LeasedKeys, LockHolder, LockPoll, LockWaiter, Log, RunningFunction,
     ScriptKind, ScriptProgress,
 };
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::{CommandError, CommandResult};
 use holdfast_raft::runtime::threads::hold_thread;
 
@@ -63,7 +63,7 @@ pub(crate) struct CommandHost<'a> {
     /// `None` if every member runs them.
     pub(crate) leading: Option<Leading<'a>>,
     /// See [`Host::lease_floor`].
-    pub(crate) lease_floor: Option<UnixMillis>,
+    pub(crate) lease_floor: Option<ClockMillis>,
 }
 
 impl CommandHost<'_> {
@@ -104,7 +104,7 @@ impl Host for CommandHost<'_> {
         !self.node.waiters.locks().is_empty()
     }
 
-    fn lease_floor(&self) -> Option<UnixMillis> {
+    fn lease_floor(&self) -> Option<ClockMillis> {
         self.lease_floor
     }
 
@@ -148,7 +148,7 @@ impl Host for CommandHost<'_> {
         let Leading { server, tenure, .. } = self.leading?;
         let now_us = server.time_us()?;
         // No later command may run at an earlier time than a client has seen.
-        tenure.advance(UnixMillis(now_us / 1000));
+        tenure.advance(ClockMillis(now_us / 1000));
         Some(now_us)
     }
 

@@ -6,7 +6,7 @@ use holdfast_engine::context::Context;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::{Alone, SimpleHost};
 use holdfast_engine::keyspace::{LockMode, Plan, ShardId, View};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_raft::wire::Malformed;
 
 use crate::entry::codec::{Wire, wire_struct};
@@ -19,7 +19,7 @@ const METHOD: u8 = 1;
 pub struct Digest {
     method: u8,
     placement: u64,
-    now: UnixMillis,
+    now: ClockMillis,
     pub(crate) db: DbIndex,
     pub(crate) shard: u16,
     pub(crate) sum: u64,
@@ -63,7 +63,7 @@ impl SimpleHost for Impatient {
 pub fn of_shard(
     engine: &Engine,
     place: ShardId,
-    now: UnixMillis,
+    now: ClockMillis,
     take: impl FnOnce(&[u8]),
 ) -> Result<(), CommandError> {
     let (keyspace, ShardId { db, shard }) = (engine.keyspace(), place);

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use bytes::Bytes;
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::Effects;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::runtime::threads::LongWork;
 use holdfast_raft::types::LogId;
 
@@ -30,7 +30,7 @@ use crate::state::tenure::Tenure;
 pub(super) struct Reached {
     pub(super) records: u64,
     pub(super) sequence: u64,
-    pub(super) floor: UnixMillis,
+    pub(super) floor: ClockMillis,
 }
 
 fn unusable(id: LogId, number: u64, why: impl std::fmt::Display) -> io::Error {

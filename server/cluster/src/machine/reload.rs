@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::stream;
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::Notice;
-use holdfast_engine::time::{DateOffset, DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DateOffset, DbIndex};
 use holdfast_raft::log::LogStore;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{LeaderId, LogId};
@@ -160,7 +160,7 @@ impl StateMachine {
         let keyspace = self.node.engine().keyspace();
         if let Some(Loaded { position, once, mut shared, data }) = loaded {
             let ledger = shared.group.take().map(|saved| saved.restore(keyspace));
-            let context = Context::at(UnixMillis(position.now_ms), position.sequence);
+            let context = Context::at(ClockMillis(position.now_ms), position.sequence);
             keyspace
                 .take_over(data.keyspace(), context)
                 .map_err(|of| io::Error::other(of.to_string()))?;
@@ -208,7 +208,7 @@ impl StateMachine {
     /// DEBUG RELOAD. Must be called between two entries.
     pub(crate) fn reload(&mut self) -> io::Result<()> {
         let position = self.applied.position();
-        let context = Context::at(UnixMillis(position.now_ms), position.sequence);
+        let context = Context::at(ClockMillis(position.now_ms), position.sequence);
         let node = &*self.node;
         node.engine().keyspace().stalls().run(|| {
             let mut bytes = Vec::new();

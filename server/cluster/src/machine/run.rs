@@ -14,7 +14,7 @@ use holdfast_engine::keyspace::Lookups;
 use holdfast_engine::popped::is_pop;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::transaction::Step;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::NodeId;
@@ -56,7 +56,7 @@ impl TrackedClient for Collector {
 pub(crate) struct Run<'a> {
     pub(crate) node: &'a Environment,
     pub(crate) header: Header,
-    pub(crate) now: UnixMillis,
+    pub(crate) now: ClockMillis,
     /// Whether somebody waits for the outcome of the current proposal.
     pub(crate) answers: bool,
     /// Whether this node counts the calls of the entry, as the leader that proposed it.

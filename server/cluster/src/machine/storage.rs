@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{Stream, TryStreamExt};
 use holdfast_engine::context::Context;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::log::ReadAhead;
 use holdfast_raft::runtime::threads::LongWork;
 use holdfast_raft::snapshot::SnapshotFile;
@@ -64,7 +64,7 @@ impl StateMachine {
         if is_news {
             self.tickets.lose();
         }
-        let context = Context::at(UnixMillis(position.now_ms), position.sequence);
+        let context = Context::at(ClockMillis(position.now_ms), position.sequence);
         let began = Instant::now();
         let replaced = self.node.engine().take_over(data, context);
         self.snapshots.pauses.note(began.elapsed());

@@ -6,7 +6,7 @@ use holdfast_engine::Reply;
 use holdfast_engine::across::Loan;
 use holdfast_engine::context::Touch;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_raft::sim::TempDir;
 use holdfast_raft::types::{Batch, Entry, LeaderId, LogId};
 use openraft::EntryPayload;
@@ -49,7 +49,7 @@ impl Group {
     fn apply(&mut self, items: &Items) -> Vec<Outcome> {
         let header = Header {
             protocol: 1,
-            stamp: UnixMillis(self.now_ms),
+            stamp: ClockMillis(self.now_ms),
             lag_ms: None,
             seed: 1,
             instruction_limit: self.instruction_limit,
@@ -170,9 +170,9 @@ fn a_damaged_record_or_one_of_an_unknown_kind_is_named_and_not_skipped() {
     let unknown = [&[200], &damaged[1..]].concat();
     for (record, why) in [(damaged, "it is damaged"), (unknown, "unknown to this release")] {
         let mut group = Group::new(SlotRange::ALL);
-        let mark = RecordRange { term: 1, first: 0, floor: UnixMillis(1), count: 1 };
+        let mark = RecordRange { term: 1, first: 0, floor: ClockMillis(1), count: 1 };
         let bytes =
-            batch::encode_with(Header::at(UnixMillis(1)), Some((mark, &[record])), [].iter());
+            batch::encode_with(Header::at(ClockMillis(1)), Some((mark, &[record])), [].iter());
         let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index: 0 };
         let entry = Entry { log_id, payload: EntryPayload::Normal(Batch(bytes)) };
         let error = group.machine.apply_entry(entry, false).expect_err("an error").to_string();

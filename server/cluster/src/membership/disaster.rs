@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::versions::OURS;
@@ -104,7 +104,7 @@ pub(crate) fn entries(
 ) -> io::Result<Vec<Entry>> {
     items.raise_tokens(TOKEN_GAP);
     // A stamp of 0 leaves the log's time as it is.
-    let header = Header { protocol: OURS.oldest, ..Header::at(UnixMillis(0)) };
+    let header = Header { protocol: OURS.oldest, ..Header::at(ClockMillis(0)) };
     let gap = Batch(batch::encode(header, std::iter::once(&items)));
 
     let membership = Membership::new(vec![voters], members)

@@ -13,7 +13,7 @@ use holdfast_engine::handler::LeaseUse;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::locks::Terms;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::integer_text;
 use tokio::time::Instant;
 
@@ -99,7 +99,7 @@ pub(super) async fn change<C: Courier>(
         courier.send(Holders::Copies(&terms.ranges), LeaseStep::Revoke { id }, Some(call)).await?;
         return Ok(Reply::Integer(1));
     }
-    let (mut ranges, mut at) = (Vec::new(), UnixMillis(i64::MAX));
+    let (mut ranges, mut at) = (Vec::new(), ClockMillis(i64::MAX));
     loop {
         let mut replies = courier
             .send(Holders::Original, LeaseStep::Renew { id, ranges, at }, Some(call))
@@ -118,7 +118,7 @@ pub(super) async fn change<C: Courier>(
 /// Waits until all groups with a copy of the lease of a call have answered. Changes nothing.
 pub(super) async fn reach<C: Courier>(courier: &mut C, call: &Call<'_>) -> Result<(), C::Error> {
     let Some(id) = id_of(call) else { return Ok(()) };
-    let look = LeaseStep::Renew { id, ranges: Vec::new(), at: UnixMillis(0) };
+    let look = LeaseStep::Renew { id, ranges: Vec::new(), at: ClockMillis(0) };
     if let Some(terms) = terms_in(&courier.send(Holders::Original, look.clone(), None).await?) {
         courier.send(Holders::Copies(&terms.ranges), look, None).await?;
     }
@@ -245,7 +245,7 @@ impl Leases {
             return change(&mut direct, call).await.map(Outcome::from).or_else(|end| end).map(Some);
         };
         // This step runs its command only if the lease has no copies.
-        let unless_copied = LeaseStep::Renew { id, ranges: Vec::new(), at: UnixMillis(i64::MAX) };
+        let unless_copied = LeaseStep::Renew { id, ranges: Vec::new(), at: ClockMillis(i64::MAX) };
         let replies = match direct.send(Holders::Original, unless_copied, Some(call)).await {
             Ok(replies) => replies,
             Err(end) => return end.map(Some),
@@ -367,7 +367,7 @@ impl Leases {
             && !self.gossip.is_up(route)
             && {
                 let locks = self.groups.home().engine().keyspace().locks();
-                let terms = id_of(call).and_then(|id| locks.terms(id, UnixMillis(0)));
+                let terms = id_of(call).and_then(|id| locks.terms(id, ClockMillis(0)));
                 terms.is_none_or(|terms| !Holders::Copies(&terms.ranges).include(route.view.slots))
             }
     }

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use holdfast_engine::Reply;
 use holdfast_engine::effects::Audience;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_raft::peers::contacts::{Lag, Own, Report};
 use holdfast_raft::types::NodeId;
 use holdfast_raft::wire::{self, Malformed, Reader};
@@ -144,7 +144,7 @@ pub enum Response {
     /// below this index.
     Done(u64, Vec<Outcome>),
     /// A read is linearizable at this time, once everything below this index is applied.
-    ReadAt(u64, UnixMillis),
+    ReadAt(u64, ClockMillis),
     /// The parked command has its place in the queues.
     Placed,
     /// It is the parked command's turn.

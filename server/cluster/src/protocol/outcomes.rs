@@ -3,7 +3,7 @@
 //! Several reasons share a number, because another member does the same after each of them.
 
 use holdfast_engine::effects::Wait;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::transaction::Replies;
 use holdfast_raft::wire::{Malformed, Reader};
 
@@ -18,7 +18,7 @@ impl Wire for PaddedWait {
     fn put(&self, out: &mut Vec<u8>) {
         let Wait { timeout_ms, retry_at } = self.0;
         (timeout_ms.is_some(), timeout_ms.unwrap_or(0)).put(out);
-        (retry_at.is_some(), retry_at.unwrap_or(UnixMillis(0))).put(out);
+        (retry_at.is_some(), retry_at.unwrap_or(ClockMillis(0))).put(out);
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {

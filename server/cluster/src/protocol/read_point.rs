@@ -1,6 +1,6 @@
 //! A follower's question for its waiting reads.
 
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::types::{LeaderId, LogId, NodeId};
 
 use super::rpc::{EncodedReply, numbered_requests};
@@ -28,7 +28,7 @@ wire_enum!(Basis: 0 => Majority {}, 1 => Lease {},);
 pub(crate) struct CommitPoint {
     /// The last entry that it must see, which is committed.
     pub(crate) committed: LogId,
-    pub(crate) now: UnixMillis,
+    pub(crate) now: ClockMillis,
     pub(crate) basis: Basis,
 }
 
@@ -48,7 +48,7 @@ mod tests {
         assert_eq!(question.encoded(), [vec![27], words(&[2]), vec![1], words(&[3, 1])].concat());
         let point = CommitPoint {
             committed: LogId { leader_id, index: 9 },
-            now: UnixMillis(7),
+            now: ClockMillis(7),
             basis: Basis::Lease,
         };
         assert_eq!(point.encoded(), [words(&[3, 1, 9, 7]), vec![1]].concat());

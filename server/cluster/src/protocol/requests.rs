@@ -4,7 +4,7 @@ use bytes::Bytes;
 use holdfast_engine::Reply;
 use holdfast_engine::keyspace::DeliveryId;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::peers::contacts::{Own, Report};
 use holdfast_raft::types::{GroupId, NodeId};
 
@@ -106,7 +106,7 @@ const _: () = assert!(SubmitBlocking::NUMBER == super::message::SUBMIT_BLOCKING)
 #[derive(Debug, Clone, Copy)]
 pub struct ReadIndex {
     pub(crate) next: u64,
-    pub(crate) now: UnixMillis,
+    pub(crate) now: ClockMillis,
 }
 
 /// How far an entry has been replicated.

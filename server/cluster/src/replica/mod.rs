@@ -23,7 +23,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::{Date, DateOffset, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date, DateOffset};
 use holdfast_raft::peers::contacts::Contacts;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::pulses::Pulses;
@@ -278,7 +278,7 @@ impl Replica {
 
     /// The time of this replica's clock. Wall time, until its cluster has one.
     #[must_use]
-    pub fn clock(&self) -> UnixMillis {
+    pub fn clock(&self) -> ClockMillis {
         self.applied.time(&self.env)
     }
 

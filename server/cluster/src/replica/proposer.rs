@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::log::LogStore;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::run_copy;
@@ -249,7 +249,9 @@ impl Proposer {
         let stamped = match askers.first() {
             Some(oldest) => stamp(&self.applied, &self.node, &self.hold, oldest.since).await,
             // Records leave even if this node has begun to hand over.
-            None => Ok(self.applied.clock.stamp(self.node.monotonic_us()).unwrap_or(UnixMillis(0))),
+            None => {
+                Ok(self.applied.clock.stamp(self.node.monotonic_us()).unwrap_or(ClockMillis(0)))
+            }
         };
         let stamp = match stamped {
             Ok(stamp) => stamp,
@@ -341,7 +343,7 @@ pub(crate) async fn stamp(
     node: &Environment,
     hold: &Hold,
     since: Instant,
-) -> Result<UnixMillis, Refusal> {
+) -> Result<ClockMillis, Refusal> {
     /// How often to look whether one of the earlier entries has held this replica.
     const POLL_INTERVAL: Duration = Duration::from_millis(20);
     loop {
@@ -350,7 +352,7 @@ pub(crate) async fn stamp(
                 return applied.clock.now(node.monotonic_us()).ok_or(Refusal::NotLeader);
             }
             // It will never be prepared, so its entries leave the time as it is.
-            Role::Preparing if hold.get().is_some() => return Ok(UnixMillis(0)),
+            Role::Preparing if hold.get().is_some() => return Ok(ClockMillis(0)),
             Role::Preparing if since.elapsed() >= node.settings.wait_timeout() => {
                 return Err(Refusal::NoQuorum);
             }

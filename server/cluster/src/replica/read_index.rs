@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::peers::voters::Voters;
 use holdfast_raft::transport::confirmations::Confirmations;
 use holdfast_raft::transport::peer::Network;
@@ -87,7 +87,7 @@ impl Confirmation {
     }
 
     /// As [`Self::round`] on the caller's task, if this leader has a lease. Only for a read of its own data.
-    pub(super) async fn by_lease(&self) -> Option<UnixMillis> {
+    pub(super) async fn by_lease(&self) -> Option<ClockMillis> {
         self.has_lease().then_some(())?;
         // Followers may have shown an entry that runs at its commit, and is not applied here.
         let next = self.network.announced.load(SeqCst);
@@ -153,7 +153,7 @@ impl Confirmation {
     }
 
     /// Asks a majority. Returns the time at which to read.
-    pub(super) async fn round(self: Arc<Self>) -> Result<UnixMillis, Refusal> {
+    pub(super) async fn round(self: Arc<Self>) -> Result<ClockMillis, Refusal> {
         let confirmed = tokio::time::timeout(self.time_limit(), self.confirm()).await;
         confirmed.unwrap_or(Err(Refusal::NoQuorum))?;
         self.time_to_read().await
@@ -161,7 +161,10 @@ impl Confirmation {
 
     /// As [`Self::round`] without a message, if this leader and the follower that asks are a majority, or
     /// if it has a lease.
-    pub(super) async fn by_question(&self, question: &GetReadPoint) -> Option<(UnixMillis, Basis)> {
+    pub(super) async fn by_question(
+        &self,
+        question: &GetReadPoint,
+    ) -> Option<(ClockMillis, Basis)> {
         let confirmed = async {
             let Standing { vote, voters, next } = self.standing().await?;
             let follows =
@@ -179,7 +182,7 @@ impl Confirmation {
     }
 
     /// The time at which to read, at a leader that is confirmed.
-    async fn time_to_read(&self) -> Result<UnixMillis, Refusal> {
+    async fn time_to_read(&self) -> Result<ClockMillis, Refusal> {
         let clock = &self.applied.clock;
         if self.applied.role.get() == Role::Preparing
             && clock.reading(self.node.monotonic_us()).is_none()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use tokio::time::Instant;
 
 use super::Replica;
@@ -20,12 +20,12 @@ const QUORUM_RETRY: Duration = Duration::from_millis(10);
 impl Replica {
     /// Waits until a read of this leader's data is linearizable, whatever the clocks do. Returns the time at which
     /// to read.
-    pub(crate) async fn read_barrier(&self) -> Result<UnixMillis, Refusal> {
+    pub(crate) async fn read_barrier(&self) -> Result<ClockMillis, Refusal> {
         self.ask_majority(Instant::now()).await
     }
 
     /// The time at which to read, if this leader has a lease.
-    pub(crate) async fn read_by_lease(&self) -> Option<UnixMillis> {
+    pub(crate) async fn read_by_lease(&self) -> Option<ClockMillis> {
         self.may_confirm().ok()?.confirmation.by_lease().await
     }
 
@@ -36,7 +36,7 @@ impl Replica {
     }
 
     /// As [`Self::read_barrier`], for a read that has waited since then.
-    pub(crate) async fn ask_majority(&self, since: Instant) -> Result<UnixMillis, Refusal> {
+    pub(crate) async fn ask_majority(&self, since: Instant) -> Result<ClockMillis, Refusal> {
         loop {
             match self.confirm_leadership().await {
                 // A round that expires keys may have proposed an entry.
@@ -52,12 +52,12 @@ impl Replica {
     }
 
     /// One attempt of [`Self::read_barrier`].
-    pub(crate) async fn confirm_leadership(&self) -> Result<UnixMillis, Refusal> {
+    pub(crate) async fn confirm_leadership(&self) -> Result<ClockMillis, Refusal> {
         self.may_confirm()?.confirmations.join().await.unwrap_or(Err(Refusal::NoQuorum))
     }
 
     /// As [`Self::confirm_leadership`], for reads that share a round already.
-    pub(crate) async fn hold_round(&self) -> Result<UnixMillis, Refusal> {
+    pub(crate) async fn hold_round(&self) -> Result<ClockMillis, Refusal> {
         Arc::clone(&self.may_confirm()?.confirmation).round().await
     }
 

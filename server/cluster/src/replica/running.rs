@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::addresses::RoundTrips;
 use holdfast_raft::runtime::tasks;
@@ -57,7 +57,7 @@ pub struct Running {
     pub(crate) receiving: Transfer,
     pub(crate) proposals: Proposals,
     pub(crate) confirmation: Arc<Confirmation>,
-    pub(super) confirmations: SharedRounds<UnixMillis>,
+    pub(super) confirmations: SharedRounds<ClockMillis>,
     pub(super) is_ending: AtomicBool,
 }
 

@@ -9,7 +9,7 @@ use holdfast_engine::host::Host;
 use holdfast_engine::script::Sha;
 use holdfast_engine::slots::Colocation;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::transaction::Watch;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::wire::Malformed;
@@ -188,7 +188,7 @@ impl<'a> Job<'a> {
 pub(crate) fn run_on_nothing(
     engine: &Engine,
     call: &Call<'_>,
-    now: UnixMillis,
+    now: ClockMillis,
     host: &dyn Host,
 ) -> Kept {
     let effects = &mut Effects::new(EventClass::NONE);

@@ -22,7 +22,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{ANY_RECORD, Lookups};
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::transaction::{Step, Watch};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::{LongWork, park_while, run_copy};
@@ -57,14 +57,14 @@ pub(crate) struct LocalReads {
     /// The term of this node, if it had all records of earlier ones.
     term: Option<u64>,
     /// The time at which a read has treated something as expired. It must be committed before the reply leaves.
-    due_at: Option<UnixMillis>,
+    due_at: Option<ClockMillis>,
     /// Shows whether the data was replaced during the reads, see [`Replica::settle_reads`].
     mark: Option<DataVersion>,
     /// The last record that the reads may have seen, which must be committed before they are answered.
     last_seen: u64,
 }
 
-fn names_due_key(engine: &Engine, read: Read<'_, '_>, now: UnixMillis) -> bool {
+fn names_due_key(engine: &Engine, read: Read<'_, '_>, now: ClockMillis) -> bool {
     let mut is_due = read.watches().iter().any(|watch| engine.is_due(watch.db, &watch.key, now));
     for Step { db, row, args } in read.steps(engine.table()) {
         row.each_named_key(args, |key| is_due |= engine.is_due(db, key, now));
@@ -368,7 +368,7 @@ fn question(
     engine: &Engine,
     action: &[u8],
     read: Read<'_, '_>,
-    now: UnixMillis,
+    now: ClockMillis,
 ) -> Result<Answer, CommandError> {
     match (Action::decoded(action), read.steps(engine.table()).next(), read.watches().first()) {
         (Ok(Action::Versions), _, Some(first)) => {

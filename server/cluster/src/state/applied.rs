@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64};
 
 use holdfast_engine::context::rules::Rules;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::types::{LeaderId, LogId, StoredMembership};
 use parking_lot::{Mutex, MutexGuard};
@@ -186,23 +186,23 @@ impl Applied {
     /// The time of the log.
     #[inline]
     #[must_use]
-    pub fn now(&self) -> UnixMillis {
-        UnixMillis(self.now_ms.load(Acquire))
+    pub fn now(&self) -> ClockMillis {
+        ClockMillis(self.now_ms.load(Acquire))
     }
 
     /// The time of the entry whose events are being delivered. Some come before [`Self::now`] has advanced to it.
     #[must_use]
-    pub fn entry_time(&self) -> UnixMillis {
-        UnixMillis(self.entry_ms.load(Relaxed)).max(self.now())
+    pub fn entry_time(&self) -> ClockMillis {
+        ClockMillis(self.entry_ms.load(Relaxed)).max(self.now())
     }
 
     /// Notes the time of an entry that is about to be applied.
-    pub(crate) fn begin_entry(&self, time: UnixMillis) {
+    pub(crate) fn begin_entry(&self, time: ClockMillis) {
         self.entry_ms.store(time.0, Relaxed);
     }
 
     /// The time of this replica's clock. Wall time, until its cluster has one.
-    pub(crate) fn time(&self, env: &Environment) -> UnixMillis {
+    pub(crate) fn time(&self, env: &Environment) -> ClockMillis {
         let now = self.clock.now(env.monotonic_us());
         now.unwrap_or_else(|| env.wall_time()).max(self.now())
     }
@@ -254,17 +254,17 @@ impl Applied {
     /// The time up to which expiry is final. A key that has expired later may still be renewed by a
     /// command that is running at the leader.
     #[must_use]
-    pub fn floor(&self) -> UnixMillis {
-        UnixMillis(self.floor_ms.load(Acquire))
+    pub fn floor(&self) -> ClockMillis {
+        ClockMillis(self.floor_ms.load(Acquire))
     }
 
-    pub(crate) fn raise_floor(&self, floor: UnixMillis) {
+    pub(crate) fn raise_floor(&self, floor: ClockMillis) {
         self.floor_ms.fetch_max(floor.0, SeqCst);
     }
 
     /// The time for a read that cannot ask the leader: the floor, once an entry has told one.
     #[must_use]
-    pub fn settled_time(&self) -> UnixMillis {
+    pub fn settled_time(&self) -> ClockMillis {
         Some(self.floor()).filter(|floor| floor.0 > 0).unwrap_or_else(|| self.now())
     }
 
@@ -324,7 +324,7 @@ impl Applied {
         // Otherwise the entry has no stamp, or has done nothing by it.
         if let Some(last) = position.last.filter(|_| (position.now_ms, position.sequence) != before)
         {
-            self.clock.note_entry(last.leader_id, UnixMillis(position.now_ms), monotonic_us);
+            self.clock.note_entry(last.leader_id, ClockMillis(position.now_ms), monotonic_us);
         }
         self.now_ms.store(position.now_ms, Release);
         self.raise_protocol(position.protocol);

@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::peers::vitals::Reading;
 use holdfast_raft::types::LeaderId;
 use parking_lot::{Mutex, MutexGuard};
@@ -102,8 +102,8 @@ impl Clock {
 
     /// The time; `None` in a cluster that has none yet.
     #[must_use]
-    pub fn now(&self, monotonic_us: u64) -> Option<UnixMillis> {
-        self.now_us(monotonic_us).map(|unix_us| UnixMillis(unix_us / 1000))
+    pub fn now(&self, monotonic_us: u64) -> Option<ClockMillis> {
+        self.now_us(monotonic_us).map(|unix_us| ClockMillis(unix_us / 1000))
     }
 
     /// As [`Clock::now`], in microseconds.
@@ -133,7 +133,7 @@ impl Clock {
     }
 
     /// Notes the log's time after an entry of `leader`.
-    pub(crate) fn note_entry(&self, leader: LeaderId, now: UnixMillis, monotonic_us: u64) {
+    pub(crate) fn note_entry(&self, leader: LeaderId, now: ClockMillis, monotonic_us: u64) {
         let (mut state, unix_us) = (self.at(monotonic_us), now.0.saturating_mul(1000));
         if Some(leader) > state.leader || Some(leader) == state.leader && state.heard_us.is_none() {
             state.follow(leader, unix_us);
@@ -170,7 +170,7 @@ impl Clock {
     }
 
     /// Makes this the clock of a new leader, and sets it forward to `least`.
-    pub(crate) fn take_over(&self, leader: LeaderId, least: UnixMillis, monotonic_us: u64) {
+    pub(crate) fn take_over(&self, leader: LeaderId, least: ClockMillis, monotonic_us: u64) {
         let mut state = self.at(monotonic_us);
         if Some(leader) < state.leader {
             return;
@@ -204,9 +204,9 @@ impl Clock {
     }
 
     /// The time, if this replica leads and may use it for commands.
-    pub(crate) fn stamp(&self, monotonic_us: u64) -> Option<UnixMillis> {
+    pub(crate) fn stamp(&self, monotonic_us: u64) -> Option<ClockMillis> {
         let state = self.at(monotonic_us);
-        state.is_own(&self.role).then(|| UnixMillis(state.unix_us / 1000))
+        state.is_own(&self.role).then(|| ClockMillis(state.unix_us / 1000))
     }
 }
 
@@ -234,7 +234,7 @@ mod tests {
         clock.note_reading(reading(1, 100), 0);
         assert_eq!(seconds(&clock, 6), 106.0);
         // The next leader has lost time. Its first entry says so, and older news change nothing.
-        clock.note_entry(leader(2), UnixMillis(100_000), 6 * SECOND_US);
+        clock.note_entry(leader(2), ClockMillis(100_000), 6 * SECOND_US);
         clock.note_reading(reading(1, 106), 6 * SECOND_US);
         clock.note_hearsay(reading(1, 106), 6 * SECOND_US);
         assert_eq!(seconds(&clock, 6), 100.0);
@@ -243,30 +243,30 @@ mod tests {
     #[test]
     fn a_leader_that_has_sent_only_entries_is_no_outage() {
         let clock = Clock::default();
-        clock.note_entry(leader(1), UnixMillis(100_000), 0);
+        clock.note_entry(leader(1), ClockMillis(100_000), 0);
         assert!(!clock.has_kept_time(0));
         clock.note_reading(reading(1, 100), 0);
-        clock.note_entry(leader(2), UnixMillis(105_400), 6 * SECOND_US);
+        clock.note_entry(leader(2), ClockMillis(105_400), 6 * SECOND_US);
         assert!(clock.reading(0).is_none() && clock.has_kept_time(0));
-        clock.note_entry(leader(3), UnixMillis(110_000), 3600 * SECOND_US);
+        clock.note_entry(leader(3), ClockMillis(110_000), 3600 * SECOND_US);
         assert!(!clock.has_kept_time(0));
     }
 
     #[test]
     fn old_entries_do_not_tell_the_time_and_do_not_set_it_back() {
         let clock = Clock::default();
-        clock.note_entry(leader(1), UnixMillis(60_000), 0);
+        clock.note_entry(leader(1), ClockMillis(60_000), 0);
         assert_eq!(clock.reading(0), None);
         clock.note_hearsay(reading(1, 100), 0);
-        clock.note_entry(leader(1), UnixMillis(61_000), 0);
+        clock.note_entry(leader(1), ClockMillis(61_000), 0);
         assert_eq!(clock.reading(0), Some(reading(1, 100)));
     }
 
     #[test]
     fn the_greatest_time_does_not_overflow() {
         let clock = Clock::default();
-        clock.note_entry(leader(1), UnixMillis(i64::MAX), 0);
-        assert_eq!(clock.now(SECOND_US), Some(UnixMillis(i64::MAX / 1000)));
+        clock.note_entry(leader(1), ClockMillis(i64::MAX), 0);
+        assert_eq!(clock.now(SECOND_US), Some(ClockMillis(i64::MAX / 1000)));
     }
 
     #[test]
@@ -275,9 +275,9 @@ mod tests {
         for second in 0..100 {
             clock.note_reading(reading(1, 100 + second as i64), second * SECOND_US * 11 / 10);
         }
-        assert_eq!(clock.now(99 * SECOND_US * 11 / 10), Some(UnixMillis(199_000)));
+        assert_eq!(clock.now(99 * SECOND_US * 11 / 10), Some(ClockMillis(199_000)));
         clock.note_reading(reading(1, 200), 99 * SECOND_US * 11 / 10 + 10 * SECOND_US);
-        assert_eq!(clock.now(0), Some(UnixMillis(208_666)));
+        assert_eq!(clock.now(0), Some(ClockMillis(208_666)));
     }
 
     #[test]
@@ -285,7 +285,7 @@ mod tests {
         for (aim_s, wanted) in [(3600, 110.005), (0, 109.995), (100, 110.0)] {
             let clock = Clock::default();
             clock.role.elect(leader(1));
-            clock.take_over(leader(1), UnixMillis(100_000), 0);
+            clock.take_over(leader(1), ClockMillis(100_000), 0);
             clock.aim_at(Some(aim_s * 1_000_000), 0);
             (0..10 * SECOND_US).step_by(500).for_each(|at_us| _ = clock.now(at_us));
             assert_eq!(seconds(&clock, 10), wanted);

@@ -11,7 +11,7 @@ use holdfast_engine::dump::{DumpError, Sink, Source};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::SnapshotError;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_store::rdb::{self, ReadOptions};
 
 fn bad(what: impl Into<String>) -> io::Error {
@@ -56,7 +56,7 @@ pub(crate) fn save(engine: &Engine, at_cut: impl FnOnce(), out: &mut impl Write)
 ///
 /// # Errors
 /// Errors of `from`, and malformed data.
-pub(crate) fn load(engine: &Engine, now: UnixMillis, from: &mut impl Read) -> io::Result<Engine> {
+pub(crate) fn load(engine: &Engine, now: ClockMillis, from: &mut impl Read) -> io::Result<Engine> {
     let staged = engine.stage();
     let mut source = Source::new(from);
     for _ in 0..source.length().map_err(damaged)? {

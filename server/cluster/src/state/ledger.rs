@@ -10,7 +10,7 @@ use holdfast_engine::command::Args;
 use holdfast_engine::handler::Command;
 use holdfast_engine::keyspace::Keyspace;
 use holdfast_engine::slots::{Colocation, SlotRange};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::types::GroupId;
 use holdfast_raft::wire::{Malformed, Reader};
 use smallvec::SmallVec;
@@ -57,7 +57,7 @@ impl Needs {
 pub(crate) struct Prepared {
     pub(crate) attempt: Attempt,
     /// The time at which it was checked, and at which it will run.
-    pub(crate) at: UnixMillis,
+    pub(crate) at: ClockMillis,
     pub(crate) locks: Needs,
     /// Its steps, as the proposal of a transaction.
     pub(crate) proposal: Bytes,
@@ -151,7 +151,7 @@ impl Ledger {
     pub(crate) fn claim_for_step(
         &mut self,
         needs: &Needs,
-        now: UnixMillis,
+        now: ClockMillis,
     ) -> Result<(), RetryReason> {
         let hold = self.programs.hold.take();
         // Otherwise a split would wait for ever while one program follows the other.
@@ -173,7 +173,7 @@ impl Ledger {
     }
 
     /// Checks that an action can have its slots to itself.
-    pub(crate) fn claim(&mut self, needs: &Needs, now: UnixMillis) -> Result<(), RetryReason> {
+    pub(crate) fn claim(&mut self, needs: &Needs, now: ClockMillis) -> Result<(), RetryReason> {
         let is_free = if needs.all { self.is_idle() } else { !self.holds_up(needs) };
         if needs.all {
             self.reserved_until_ms = if is_free { 0 } else { now.0.saturating_add(RESERVED_MS) };
@@ -182,7 +182,7 @@ impl Ledger {
     }
 
     /// Whether an action on all slots waits for the prepared transactions to end.
-    pub(crate) fn is_reserved(&self, now: UnixMillis) -> bool {
+    pub(crate) fn is_reserved(&self, now: ClockMillis) -> bool {
         now.0 < self.reserved_until_ms
     }
 
@@ -208,7 +208,7 @@ impl Ledger {
     }
 
     /// The earliest time at which anything may still run, if the log's time is `now`.
-    pub(crate) fn earliest(&self, now: UnixMillis) -> UnixMillis {
+    pub(crate) fn earliest(&self, now: ClockMillis) -> ClockMillis {
         let now = self.programs.hold.as_ref().map_or(now, |hold| now.min(hold.since));
         self.prepared.values().fold(now, |earliest, prepared| earliest.min(prepared.at))
     }

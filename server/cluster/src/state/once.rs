@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use holdfast_alloc::block_len;
 use holdfast_alloc::buffers::{Buffer, Charge};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::wire::{self, Malformed, Reader};
 
@@ -40,7 +40,7 @@ struct Answered {
     reply: Vec<u8>,
     /// The sequence number of the last proposal that used it, and the time of that proposal.
     used: u64,
-    used_at: UnixMillis,
+    used_at: ClockMillis,
 }
 
 impl Answered {
@@ -111,7 +111,7 @@ impl Once {
         first: First,
         client: &[u8],
         number: u64,
-        (used, now): (u64, UnixMillis),
+        (used, now): (u64, ClockMillis),
     ) -> Seen {
         let client = &*with_user(client);
         self.forget_silent(now);
@@ -151,7 +151,7 @@ impl Once {
         client: &[u8],
         number: u64,
         told: &Reply,
-        (used, used_at): (u64, UnixMillis),
+        (used, used_at): (u64, ClockMillis),
     ) {
         let client = &*with_user(client);
         let mut reply = Vec::new();
@@ -185,7 +185,7 @@ impl Once {
         self.by_client.insert(client, answered);
     }
 
-    fn forget_silent(&mut self, now: UnixMillis) {
+    fn forget_silent(&mut self, now: ClockMillis) {
         while let Some((_, silent)) = self.by_use.first_key_value() {
             let used_at = self.by_client.get(silent).map_or(now, |answered| answered.used_at);
             if now.ms_since(used_at) <= REMEMBERED_MS {
@@ -220,14 +220,14 @@ impl Once {
     /// clients belong to the default user, and count as last used at `before`.
     pub(crate) fn read(
         from: &mut Reader<'_>,
-        before: Option<UnixMillis>,
+        before: Option<ClockMillis>,
     ) -> Result<Self, Malformed> {
         let mut once = Self::default();
         for _ in 0..from.u32("clients")? {
             let mut client = from.bytes("client")?.to_vec();
             let (number, used) = (from.u64("number")?, from.u64("use")?);
             let used_at = match before {
-                None => UnixMillis(from.u64("time")? as i64),
+                None => ClockMillis(from.u64("time")? as i64),
                 Some(before) => {
                     client = [DEFAULT_USER, &client[..]].concat();
                     before
@@ -277,7 +277,7 @@ mod tests {
             Reply::error(CommandError::new("ERR no".to_owned())),
         ]);
         let mut once = Once::default();
-        let now = UnixMillis(1_000);
+        let now = ClockMillis(1_000);
         assert!(matches!(once.look(First::One, b"c", 1, (10, now)), Seen::New));
         once.note(b"c", 1, &first, (10, now));
         let mut bytes = Vec::new();
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     fn a_client_without_a_user_is_the_default_users() {
-        let (mut once, now) = (Once::default(), UnixMillis(1_000));
+        let (mut once, now) = (Once::default(), ClockMillis(1_000));
         once.note(b"c", 1, &Reply::Ok, (1, now));
         assert!(matches!(
             once.look(First::One, b"default\0c", 1, (2, now)),
@@ -322,7 +322,7 @@ mod tests {
     #[test]
     fn what_is_forgotten_is_refused_and_never_run() {
         let mut once = Once::default();
-        let at = |ms| UnixMillis(1_000 + ms);
+        let at = |ms| ClockMillis(1_000 + ms);
         assert!(
             is_refused(&once.look(First::One, b"c", 2, (1, at(0)))),
             "an unknown client begins with 1"
@@ -333,7 +333,7 @@ mod tests {
         // Asking again counts as use.
         let last = at(1 + REMEMBERED_MS);
         assert!(matches!(once.look(First::One, b"c", 2, (5, last)), Seen::Answered(Reply::Ok)));
-        let later = UnixMillis(last.0 + 2);
+        let later = ClockMillis(last.0 + 2);
         assert!(
             is_refused(&once.look(First::One, b"d", 7, (6, later))),
             "it was silent for over an hour"
@@ -345,7 +345,7 @@ mod tests {
     #[test]
     fn the_table_is_bounded_and_forgets_nobody_before_the_time() {
         let mut once = Once::default();
-        let now = UnixMillis(1_000);
+        let now = ClockMillis(1_000);
         for number in 0..CLIENTS_MAX as u64 {
             once.note(format!("c{number}").as_bytes(), 1, &Reply::Ok, (number, now));
         }
@@ -354,7 +354,7 @@ mod tests {
             once.look(First::One, b"c0", 1, ((1 << 40) + 1, now)),
             Seen::Answered(Reply::Ok)
         ));
-        let later = UnixMillis(now.0 + REMEMBERED_MS + 1);
+        let later = ClockMillis(now.0 + REMEMBERED_MS + 1);
         assert!(matches!(once.look(First::One, b"new", 1, ((1 << 40) + 2, later)), Seen::New));
         assert_eq!((once.by_client.len(), once.len), (0, 0));
     }
@@ -362,7 +362,7 @@ mod tests {
     #[test]
     fn replies_that_do_not_fit_are_said_to_be_lost() {
         let mut once = Once::default();
-        let now = UnixMillis(1_000);
+        let now = ClockMillis(1_000);
         once.note(b"c", 1, &Reply::bulk(&vec![b'x'; REPLY_LEN_MAX]), (1, now));
         let Seen::Answered(Reply::Error(error)) = once.look(First::One, b"c", 1, (2, now)) else {
             panic!()

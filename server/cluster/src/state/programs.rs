@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 
 use crate::entry::codec::{Wire, wire_struct};
 use crate::entry::program::{Kept, Program, StepId};
@@ -26,11 +26,11 @@ pub(crate) struct Programs {
 pub(crate) struct Hold {
     pub(crate) number: u64,
     /// The time of its first step here.
-    pub(crate) since: UnixMillis,
+    pub(crate) since: ClockMillis,
     /// Since when it has had each slot. Time stands still there, so no key expires between two calls.
-    slots: BTreeMap<u16, UnixMillis>,
+    slots: BTreeMap<u16, ClockMillis>,
     /// Since when it has had all.
-    pub(crate) all: Option<UnixMillis>,
+    pub(crate) all: Option<ClockMillis>,
     /// The slots that a merge takes from the group. They are locked too.
     pub(crate) leaving: SlotRange,
     /// The slots that the group had before a merge gave it more. Maps show these until the other group has followed.
@@ -50,7 +50,7 @@ impl Programs {
     }
 
     /// Drops a program from the queue, and gives the next one its turn. Returns whether it was there.
-    pub(crate) fn remove(&mut self, number: u64, now: UnixMillis) -> bool {
+    pub(crate) fn remove(&mut self, number: u64, now: ClockMillis) -> bool {
         let was_there = self.queue.remove(&number).is_some();
         if let Some(mut next) =
             self.queue.first_entry().filter(|of| was_there && *of.key() > number)
@@ -68,7 +68,7 @@ impl Programs {
 }
 
 impl Hold {
-    pub(crate) fn new(number: u64, since: UnixMillis) -> Self {
+    pub(crate) fn new(number: u64, since: ClockMillis) -> Self {
         let (slots, leases, kept, written) = Default::default();
         let (leaving, former) = (SlotRange::NONE, SlotRange::NONE);
         Self { number, since, slots, all: None, leaving, former, leases, kept, written }
@@ -82,7 +82,7 @@ impl Hold {
     }
 
     /// Locks slots. Returns the time of a command on them.
-    pub(crate) fn lock(&mut self, slots: &[u16], now: UnixMillis) -> UnixMillis {
+    pub(crate) fn lock(&mut self, slots: &[u16], now: ClockMillis) -> ClockMillis {
         let now = self.all.unwrap_or(now);
         slots.iter().map(|slot| *self.slots.entry(*slot).or_insert(now)).max().unwrap_or(now)
     }
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn the_bytes_of_an_open_program_are_frozen() {
-        let (job, since) = (Bytes::from_static(b"j"), UnixMillis(4));
+        let (job, since) = (Bytes::from_static(b"j"), ClockMillis(4));
         let program = Program {
             job,
             seed: 2,

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use holdfast_alloc::buffers::Buffer;
 use holdfast_engine::context::rules;
 use holdfast_engine::engine::Engine;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::snapshot::{SnapshotFile, bad, verify};
@@ -191,7 +191,7 @@ fn read_tables(
     let mut bytes = Vec::new();
     file.take(u64::from(u32::from_le_bytes(len))).read_to_end(&mut bytes)?;
     let mut from = Reader::new(&bytes);
-    let before = (version == 1).then_some(UnixMillis(position.now_ms));
+    let before = (version == 1).then_some(ClockMillis(position.now_ms));
     let once = Once::read(&mut from, before).map_err(|error| bad(path, error.0))?;
     // The oldest snapshots end here.
     let shared = match from.is_empty() {
@@ -221,7 +221,7 @@ pub(crate) fn read_checked(
     let (version, position) = read_head(&mut from, path)?;
     let (once, shared) = read_tables(&mut from, path, (version, &position))?;
     accept(&position)?;
-    let data = data::load(engine, UnixMillis(position.now_ms), &mut from)?;
+    let data = data::load(engine, ClockMillis(position.now_ms), &mut from)?;
     Ok(Loaded { position, once, shared, data })
 }
 

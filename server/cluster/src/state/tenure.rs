@@ -14,7 +14,7 @@ use std::time::Duration;
 use holdfast_alloc::block_len;
 use holdfast_alloc::buffers::{Buffer, Charge};
 use holdfast_engine::effects::Notice;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::extra_time;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::LeaderId;
@@ -57,7 +57,7 @@ pub(crate) struct Cut {
     pub(crate) mark: RecordRange,
     pub(crate) records: Vec<Vec<u8>>,
     /// No record so far has a later time.
-    pub(crate) stamp: UnixMillis,
+    pub(crate) stamp: ClockMillis,
 }
 
 /// A batch of commands that is running.
@@ -65,7 +65,7 @@ pub(crate) struct Cut {
 pub(crate) struct Running {
     id: u64,
     /// None of its commands has an earlier time.
-    began: UnixMillis,
+    began: ClockMillis,
     ticket: Option<u64>,
     /// The thread that runs it, if it has a ticket.
     thread: Option<ThreadId>,
@@ -85,7 +85,7 @@ impl Drop for Claim<'_> {
 
 /// The place of a record. It is taken while the shards are locked, and filled once the reply is known.
 struct Slot {
-    began: UnixMillis,
+    began: ClockMillis,
     record: Option<Vec<u8>>,
     held: Option<Box<DeferredEffects>>,
 }
@@ -139,7 +139,7 @@ impl Tenure {
         leader: LeaderId,
         role: Arc<CurrentRole>,
         (records, sequence): (u64, u64),
-        now: UnixMillis,
+        now: ClockMillis,
     ) -> Self {
         Self {
             leader,
@@ -161,12 +161,12 @@ impl Tenure {
     }
 
     /// The time of commands. It never goes back.
-    pub(crate) fn now(&self) -> UnixMillis {
-        UnixMillis(self.now_ms.load(Acquire))
+    pub(crate) fn now(&self) -> ClockMillis {
+        ClockMillis(self.now_ms.load(Acquire))
     }
 
     /// Sets the time forward to `now`, and returns it.
-    pub(crate) fn advance(&self, now: UnixMillis) -> UnixMillis {
+    pub(crate) fn advance(&self, now: ClockMillis) -> ClockMillis {
         if now > self.now() {
             self.now_ms.fetch_max(now.0, AcqRel);
         }
@@ -228,7 +228,7 @@ impl Tenure {
     }
 
     /// Admits a batch at the time `now`; `None` if the tenure is closed.
-    pub(crate) fn begin(&self, now: UnixMillis, ticket: Option<u64>) -> Option<Running> {
+    pub(crate) fn begin(&self, now: ClockMillis, ticket: Option<u64>) -> Option<Running> {
         let thread = ticket.map(|_| thread::current().id());
         let mut outbox = self.outbox();
         if !self.is_open() {
@@ -248,12 +248,12 @@ impl Tenure {
     }
 
     /// When the oldest running batch began.
-    pub(crate) fn running_since(&self) -> Option<UnixMillis> {
+    pub(crate) fn running_since(&self) -> Option<ClockMillis> {
         self.outbox().running.first().map(|batch| batch.began)
     }
 
     /// When the batch with this ticket began, and on which thread, if it is running.
-    pub(crate) fn running(&self, ticket: u64) -> Option<(UnixMillis, ThreadId)> {
+    pub(crate) fn running(&self, ticket: u64) -> Option<(ClockMillis, ThreadId)> {
         let batch = *self.outbox().running.iter().find(|batch| batch.ticket == Some(ticket))?;
         Some((batch.began, batch.thread?))
     }
@@ -300,7 +300,7 @@ impl Tenure {
     }
 
     /// Takes the records for an entry at the time `now`: up to `most`, but at least one if there is any.
-    pub(crate) fn cut(&self, now: UnixMillis, most: Size) -> Cut {
+    pub(crate) fn cut(&self, now: ClockMillis, most: Size) -> Cut {
         let outbox = &mut *self.outbox();
         let count_max = if self.has_diverged() { 0 } else { outbox.ready.count.min(most.count) };
         let (first, mut len) = (outbox.cut, 0);
@@ -402,18 +402,18 @@ mod tests {
         let (leader, role) = (LeaderId { term: 2, node_id: 1 }, Arc::<CurrentRole>::default());
         role.elect(leader);
         role.advance(leader.term, Role::Leading);
-        Tenure::new(leader, role, (10, 0), UnixMillis(100))
+        Tenure::new(leader, role, (10, 0), ClockMillis(100))
     }
 
     #[test]
     fn records_leave_in_the_order_of_their_places() {
         let tenure = tenure();
-        let batch = tenure.begin(UnixMillis(100), None).unwrap();
+        let batch = tenure.begin(ClockMillis(100), None).unwrap();
         let (first, second) = (tenure.reserve(batch), tenure.reserve(batch));
         assert!(!tenure.fill(second, vec![2], None));
-        assert!(tenure.cut(UnixMillis(100), ALL).records.is_empty());
+        assert!(tenure.cut(ClockMillis(100), ALL).records.is_empty());
         assert!(tenure.fill(first, vec![1], None));
-        let cut = tenure.cut(UnixMillis(100), ALL);
+        let cut = tenure.cut(ClockMillis(100), ALL);
         assert_eq!((cut.mark.first, cut.records), (10, vec![vec![1], vec![2]]));
         assert_eq!((tenure.waiting_len(), tenure.is_ahead()), (2, true));
         tenure.take_held(12);
@@ -424,14 +424,14 @@ mod tests {
     #[test]
     fn the_floor_stays_at_the_oldest_command_that_is_in_no_entry() {
         let tenure = tenure();
-        let long = tenure.begin(UnixMillis(110), None).unwrap();
-        let cut = tenure.cut(UnixMillis(500), ALL);
-        assert_eq!((cut.mark.floor, cut.stamp), (UnixMillis(110), UnixMillis(500)));
+        let long = tenure.begin(ClockMillis(110), None).unwrap();
+        let cut = tenure.cut(ClockMillis(500), ALL);
+        assert_eq!((cut.mark.floor, cut.stamp), (ClockMillis(110), ClockMillis(500)));
         for _ in 0..2 {
             tenure.fill(tenure.reserve(long), vec![0], None);
         }
         tenure.finish(long);
-        assert_eq!(tenure.cut(UnixMillis(600), Size { count: 1, ..ALL }).mark.floor.0, 110);
-        assert_eq!(tenure.cut(UnixMillis(600), ALL).mark.floor.0, 600);
+        assert_eq!(tenure.cut(ClockMillis(600), Size { count: 1, ..ALL }).mark.floor.0, 110);
+        assert_eq!(tenure.cut(ClockMillis(600), ALL).mark.floor.0, 600);
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::peers::pulses::RESTING_HEARTBEAT;
 use holdfast_raft::runtime::tasks;
 use tokio::time::Instant;
@@ -218,7 +218,7 @@ impl Upkeep {
 fn may_sleep(node: &Replica) -> bool {
     let is_due_soon = || {
         let keyspace = node.engine().keyspace();
-        let soon = UnixMillis(node.clock().0 + RESTING_HEARTBEAT.as_millis() as i64);
+        let soon = ClockMillis(node.clock().0 + RESTING_HEARTBEAT.as_millis() as i64);
         keyspace.has_due(soon) || keyspace.has_due_fields(soon)
     };
     node.group() != 0 && node.has_quorum() && !(node.leads() && is_due_soon())

@@ -8,7 +8,7 @@ use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::record::{Record, Value};
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::Object;
 use holdfast_engine::value::hash::{FIELD_EXPIRY_MAX, Hash};
 use holdfast_engine::value::set::Set;
@@ -127,7 +127,7 @@ impl Condition {
     }
 
     /// For GT and LT, a missing expiry counts as infinitely late.
-    pub(crate) fn allows(self, current: Option<UnixMillis>, wanted: UnixMillis) -> bool {
+    pub(crate) fn allows(self, current: Option<ClockMillis>, wanted: ClockMillis) -> bool {
         match self {
             Self::Always => true,
             Self::Nx => current.is_none(),
@@ -144,7 +144,7 @@ pub(crate) fn parse_instant(
     form: ExpiryForm,
     view: &View<'_>,
     command: &str,
-) -> Result<UnixMillis, CommandError> {
+) -> Result<ClockMillis, CommandError> {
     let number = integer(arg)?;
     if number < 0 {
         return Err(CommandError::known("ERR invalid expire time, must be >= 0"));
@@ -288,7 +288,11 @@ fn hsweep(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
 }
 
 /// The reply with `tell` applied to the expiry of each field.
-fn of_expiries(view: &View<'_>, args: Args<'_>, tell: impl Fn(UnixMillis) -> i64) -> CommandResult {
+fn of_expiries(
+    view: &View<'_>,
+    args: Args<'_>,
+    tell: impl Fn(ClockMillis) -> i64,
+) -> CommandResult {
     let fields = type_first(view, args[1], parse_fields(&args[2..]))?;
     let hash = find(view, args[1])?;
     let code_of = |field: &&[u8]| {

@@ -9,7 +9,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{ExpiryForm, is};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::hash::{FieldExpiry, Hash};
 
 use super::expire::{
@@ -18,7 +18,7 @@ use super::expire::{
 };
 use super::{change, change_or_create, find, hash_in};
 
-fn values_of(hash: Option<&Hash>, fields: Args<'_>, now: UnixMillis) -> BulkList {
+fn values_of(hash: Option<&Hash>, fields: Args<'_>, now: ClockMillis) -> BulkList {
     let mut values = BulkList::with_capacity(fields.len(), 16);
     for field in fields {
         match hash.and_then(|hash| hash.get(field, now)) {
@@ -30,7 +30,7 @@ fn values_of(hash: Option<&Hash>, fields: Args<'_>, now: UnixMillis) -> BulkList
 }
 
 /// Like [`values_of`], but a repeated field is nil, because it is deleted by then.
-fn values_to_delete(hash: Option<&Hash>, fields: Args<'_>, now: UnixMillis) -> BulkList {
+fn values_to_delete(hash: Option<&Hash>, fields: Args<'_>, now: ClockMillis) -> BulkList {
     let (mut values, mut seen) = (BulkList::with_capacity(fields.len(), 16), BTreeSet::new());
     for field in fields {
         match hash.and_then(|hash| hash.get(field, now)) {
@@ -67,7 +67,7 @@ enum Lifetime {
     /// `KEEPTTL`: they stay when the values change.
     Kept,
     /// The fields expire at this time.
-    Until(UnixMillis),
+    Until(ClockMillis),
 }
 
 /// `HGETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST] FIELDS numfields field [field …]`: the
@@ -131,7 +131,7 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn hold(self, hash: Option<&Hash>, pairs: Args<'_>, now: UnixMillis) -> bool {
+    fn hold(self, hash: Option<&Hash>, pairs: Args<'_>, now: ClockMillis) -> bool {
         let there =
             |[field, _]: &[&[u8]; 2]| hash.is_some_and(|hash| hash.get(field, now).is_some());
         let of_key = match self.key {

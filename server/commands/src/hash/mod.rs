@@ -16,7 +16,7 @@ use holdfast_engine::error::CommandError;
 use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::record::{Record, Value};
 use holdfast_engine::reply::Reply;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::Object;
 use holdfast_engine::value::hash::{Hash, HashLimits};
 
@@ -40,7 +40,7 @@ fn find<'v>(view: &'v View<'_>, key: &[u8]) -> Result<Option<&'v Hash>, CommandE
 /// in another order.
 struct Draft<'h> {
     hash: &'h mut Hash,
-    now: UnixMillis,
+    now: ClockMillis,
     limits: HashLimits,
     expired: usize,
 }
@@ -60,7 +60,7 @@ struct Rest {
     expired: usize,
     emptied: bool,
     /// The key's own expiry, if the record's expiry may have to change.
-    own_expiry: Option<Option<UnixMillis>>,
+    own_expiry: Option<Option<ClockMillis>>,
 }
 
 /// Changes the hash at `key` with `work`; `None` if the key does not exist. Afterwards reports

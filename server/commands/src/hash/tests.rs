@@ -326,7 +326,7 @@ fn expired_fields_are_found_until_they_are_swept() {
     bench.show("FLUSHDB");
     assert!(unswept(&bench).is_empty());
     assert!(
-        !bench.engine.keyspace().has_due_fields(holdfast_engine::time::UnixMillis(i64::MAX - 1))
+        !bench.engine.keyspace().has_due_fields(holdfast_engine::time::ClockMillis(i64::MAX - 1))
     );
 }
 

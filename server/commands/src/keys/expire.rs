@@ -7,7 +7,7 @@ use holdfast_engine::handler::options::{ExpiryForm, Options, integer, is};
 use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 use crate::lock::spare_lock;
 
@@ -54,7 +54,7 @@ impl Conditions {
         Ok(parsed)
     }
 
-    fn allow(self, current: Option<UnixMillis>, wanted: UnixMillis) -> bool {
+    fn allow(self, current: Option<ClockMillis>, wanted: ClockMillis) -> bool {
         !(self.absent && current.is_some()
             || self.present && current.is_none()
             || self.greater && current.is_none_or(|at| wanted <= at)

@@ -4,7 +4,7 @@ use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::handler::Command;
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 /// The reply for a key that does not exist.
 const NO_KEY: i64 = -2;
@@ -15,7 +15,7 @@ const NO_EXPIRY: i64 = -1;
 fn of_expiry(
     view: &View<'_>,
     args: Args<'_>,
-    tell: impl FnOnce(UnixMillis) -> i64,
+    tell: impl FnOnce(ClockMillis) -> i64,
 ) -> CommandResult {
     Ok(Reply::Integer(match view.look(args[1]) {
         None => NO_KEY,

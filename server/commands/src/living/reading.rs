@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 
 use holdfast_engine::keyspace::View;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::listpack::Entry;
 use holdfast_engine::value::mortal::Perishable;
 use holdfast_engine::value::set::Set;
@@ -19,7 +19,7 @@ pub(crate) struct Living<'v, C> {
 
 #[derive(Debug)]
 struct Expired {
-    now: UnixMillis,
+    now: ClockMillis,
     count: usize,
     /// Found on first use, because most commands need no index.
     gaps: OnceCell<Vec<Gap>>,

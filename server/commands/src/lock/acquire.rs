@@ -8,7 +8,7 @@ use holdfast_engine::handler::{Command, LeaseUse, Retold};
 use holdfast_engine::host::{Grant, GrantKind, GrantTarget, LockPoll};
 use holdfast_engine::keyspace::{View, locks};
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::lock::{self, Hold, Lock, Mode};
 
 use super::{DATA_LEN_MAX, LOCK_KEY, change, confirm, find, owner_of, purge, ttl_of, wake};
@@ -48,14 +48,14 @@ enum Lifetime {
 
 /// The lifetime of a hold.
 struct Term {
-    expires_at: UnixMillis,
+    expires_at: ClockMillis,
     /// Lifetime from each renewal, ms.
     ttl_ms: i64,
     lease: u64,
 }
 
 impl<'a> Wish<'a> {
-    fn parse(args: Args<'a>, now: UnixMillis) -> Result<Self, CommandError> {
+    fn parse(args: Args<'a>, now: ClockMillis) -> Result<Self, CommandError> {
         let by_lease = is(args[3], "LEASE");
         if by_lease && args.len() < 5 {
             return Err(CommandError::SYNTAX);
@@ -119,7 +119,7 @@ impl<'a> Wish<'a> {
         let now = view.now();
         Ok(match self.lifetime {
             Lifetime::Ttl(ttl_ms) => {
-                Term { expires_at: UnixMillis(now.0.saturating_add(ttl_ms)), ttl_ms, lease: 0 }
+                Term { expires_at: ClockMillis(now.0.saturating_add(ttl_ms)), ttl_ms, lease: 0 }
             }
             Lifetime::Lease(id) => {
                 let (ttl_ms, expires_at) = super::lease::times_for_tie(view, id)?;
@@ -136,7 +136,7 @@ impl<'a> Wish<'a> {
     }
 
     /// The reply if the lock is not available. With BLOCK, the effects say that the client waits.
-    fn contended(&self, retry_at: Option<UnixMillis>, effects: &mut Effects) -> Reply {
+    fn contended(&self, retry_at: Option<ClockMillis>, effects: &mut Effects) -> Reply {
         effects.wait = self.block.map(|wait| Wait { retry_at, ..wait });
         Reply::NilArray
     }
@@ -151,7 +151,7 @@ fn permits_of(arg: &[u8]) -> Result<u32, CommandError> {
 }
 
 /// Parses a duration of 0 or more ms, whose end must not overflow the clock.
-fn millis_of(arg: &[u8], now: UnixMillis) -> Result<u64, CommandError> {
+fn millis_of(arg: &[u8], now: ClockMillis) -> Result<u64, CommandError> {
     let ms = integer(arg)?;
     if now.checked_add_ms(ms).is_none() {
         return Err(CommandError::known("ERR timeout is out of range"));
@@ -166,7 +166,7 @@ pub fn patience(args: Args<'_>) -> Option<Patience<'_>> {
     if args.len() < 4 {
         return None;
     }
-    let wish = Wish::parse(args, UnixMillis(0)).ok()?;
+    let wish = Wish::parse(args, ClockMillis(0)).ok()?;
     wish.block.map(|_| Patience { owner: wish.owner, age_ms: wish.age_ms })
 }
 
@@ -203,7 +203,7 @@ enum Standing {
     /// It can, together with the present holders.
     Joins,
     /// It cannot, at least until this time.
-    Closed(Option<UnixMillis>),
+    Closed(Option<ClockMillis>),
     /// The owner is a holder already, with this token.
     Held(u64),
 }
@@ -323,7 +323,7 @@ fn grant(
             is_unconfirmed: wish.block.is_some(),
         };
         if first {
-            let ends_at = UnixMillis(hold.expires_at.0.saturating_add(hold.delay_ms));
+            let ends_at = ClockMillis(hold.expires_at.0.saturating_add(hold.delay_ms));
             let object = lock::with_hold(wish.mode, hold);
             view.set_object(wish.key, object, Some(ends_at), effects);
         } else {

@@ -8,7 +8,7 @@ use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::host::{Grant, GrantKind, GrantTarget};
 use holdfast_engine::keyspace::{View, locks};
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::lock::Lock;
 
 use super::{
@@ -54,7 +54,7 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     let target = GrantTarget::Key(key);
     let is_unconfirmed = holder.is_unconfirmed;
     view.ask_to_grant(Grant { kind: GrantKind::Native, target, lifetime_ms, token })?;
-    let expires_at = UnixMillis(now.0.saturating_add(ttl_ms));
+    let expires_at = ClockMillis(now.0.saturating_add(ttl_ms));
     if is_unconfirmed {
         confirm(view, key, owner, effects);
     }

@@ -6,7 +6,7 @@ use holdfast_engine::handler::options::{Options, integer, is};
 use holdfast_engine::handler::{Command, Merge, Spread};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::value::glob::Glob;
 use holdfast_engine::value::lock::{Holder, Lock, Mode};
 
@@ -28,7 +28,7 @@ fn number(n: u64) -> Reply {
 
 /// The fields of a holder. The address and the name of its client, and since when it has the lock,
 /// are among them if the node knows the client.
-fn holder(view: &View<'_>, key: &[u8], holder: Holder<'_>, now: UnixMillis) -> Reply {
+fn holder(view: &View<'_>, key: &[u8], holder: Holder<'_>, now: ClockMillis) -> Reply {
     let mut fields = vec![
         field("owner", Reply::bulk(holder.owner)),
         field("token", number(holder.token)),
@@ -53,7 +53,7 @@ fn holder(view: &View<'_>, key: &[u8], holder: Holder<'_>, now: UnixMillis) -> R
 }
 
 /// The fields of LOCK.INFO's reply.
-fn describe(view: &View<'_>, key: &[u8], lock: Lock<'_>, ends_at: UnixMillis) -> Fields {
+fn describe(view: &View<'_>, key: &[u8], lock: Lock<'_>, ends_at: ClockMillis) -> Fields {
     let now = view.now();
     let mut fields = vec![field("mode", Reply::bulk(lock.mode().name().as_bytes()))];
     if let Mode::Permits(limit) = lock.mode() {

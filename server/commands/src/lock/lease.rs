@@ -20,7 +20,7 @@ use holdfast_engine::host::{Grant, GrantKind, GrantTarget};
 use holdfast_engine::keyspace::{View, locks};
 use holdfast_engine::record::is_lock;
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 
 use super::{find, ttl_of};
 
@@ -42,7 +42,7 @@ pub(crate) fn id_of(arg: &[u8]) -> Result<u64, CommandError> {
 ///
 /// # Errors
 /// `ERR no such lease`, `NOPERM …`
-pub(super) fn times_for_tie(view: &View<'_>, id: u64) -> Result<(i64, UnixMillis), CommandError> {
+pub(super) fn times_for_tie(view: &View<'_>, id: u64) -> Result<(i64, ClockMillis), CommandError> {
     let times = view.lease_times(id).ok_or(NO_LEASE)?;
     view.locks().check_keys(id, |keys| view.host().may_use_lease(LeaseUse::Ties, keys))?;
     Ok(times)
@@ -56,7 +56,7 @@ pub(crate) fn tie_string(
     view: &View<'_>,
     key: &[u8],
     id: &[u8],
-) -> Result<UnixMillis, CommandError> {
+) -> Result<ClockMillis, CommandError> {
     let id = id_of(id)?;
     let (_, expires_at) = times_for_tie(view, id)?;
     if !view.locks().tie(id, view.db(), key) {
@@ -90,7 +90,7 @@ fn tied(
     view: &mut View<'_>,
     id: u64,
     keys: BTreeSet<(DbIndex, Box<[u8]>)>,
-    expires_at: UnixMillis,
+    expires_at: ClockMillis,
 ) -> BTreeSet<(DbIndex, Box<[u8]>)> {
     let selected = view.db();
     let now = view.now();
@@ -119,7 +119,7 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     let target = GrantTarget::Lease(id);
     let grant = Grant { kind: GrantKind::Native, target, lifetime_ms: lease.ttl_ms, token };
     view.ask_to_grant(grant)?;
-    let from_now = UnixMillis(now.0.saturating_add(lease.ttl_ms));
+    let from_now = ClockMillis(now.0.saturating_add(lease.ttl_ms));
     let expires_at = view.host().lease_floor().map_or(from_now, |floor| floor.max(from_now));
     let selected = view.db();
     for (db, key) in &keys {

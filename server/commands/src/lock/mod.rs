@@ -22,7 +22,7 @@ use holdfast_engine::handler::options::integer;
 use holdfast_engine::keyspace::{Edit, View, locks};
 use holdfast_engine::record::{Record, Value, is_lock};
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::lock::{self, Full, Lock};
 
 /// Longest owner in bytes. An owner is a name, not a message.
@@ -61,17 +61,17 @@ pub(crate) fn break_lock(view: &View<'_>, key: &[u8], effects: &mut Effects) {
 }
 
 /// The lock of a record, and the record's expiry.
-fn lock_in(record: &Record) -> Result<(Lock<'_>, UnixMillis), CommandError> {
+fn lock_in(record: &Record) -> Result<(Lock<'_>, ClockMillis), CommandError> {
     let Value::Object(object) = record.value() else { return Err(CommandError::WRONG_TYPE) };
     let lock = Lock::of(object).ok_or(CommandError::WRONG_TYPE)?;
-    Ok((lock, record.expires_at().unwrap_or(UnixMillis(i64::MAX))))
+    Ok((lock, record.expires_at().unwrap_or(ClockMillis(i64::MAX))))
 }
 
 /// Until when no new holder can have this lock, if the key does not change. The inner `None` means
 /// forever. The outer `None` means that the lock may be available, which only LOCK.ACQUIRE can find
 /// out.
 #[must_use]
-pub fn closed_until(record: &Record, now: UnixMillis) -> Option<Option<UnixMillis>> {
+pub fn closed_until(record: &Record, now: ClockMillis) -> Option<Option<ClockMillis>> {
     match lock_in(record) {
         // A key of another type counts as a lock that somebody else made.
         Err(_) => Some(record.expires_at()),
@@ -88,7 +88,7 @@ pub fn closed_until(record: &Record, now: UnixMillis) -> Option<Option<UnixMilli
 fn find<'v>(
     view: &'v View<'_>,
     key: &[u8],
-) -> Result<Option<(Lock<'v>, UnixMillis)>, CommandError> {
+) -> Result<Option<(Lock<'v>, ClockMillis)>, CommandError> {
     view.peek(key).map(lock_in).transpose()
 }
 
@@ -102,7 +102,7 @@ fn change<T>(
 ) -> Option<T> {
     let now = view.now();
     let (result, ends_at, over) = view.edit(key, effects, |record| {
-        let expires_at = record.expires_at().unwrap_or(UnixMillis(i64::MAX));
+        let expires_at = record.expires_at().unwrap_or(ClockMillis(i64::MAX));
         match record.object_mut().and_then(|object| lock::full_mut(object, expires_at)) {
             Some(full) => {
                 let result = work(full);
@@ -134,7 +134,7 @@ pub(crate) fn sweep(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> C
     let now = view.now();
     if !view.context().rules().sweep_purges_locks {
         if view.peek(key).is_some_and(|record| record.has_due_part(now)) {
-            view.defer_due(key, UnixMillis(now.0.saturating_add(RETRY_MS)));
+            view.defer_due(key, ClockMillis(now.0.saturating_add(RETRY_MS)));
         }
         return Err(CommandError::WRONG_TYPE);
     }
@@ -172,7 +172,7 @@ fn wake(view: &View<'_>, key: &[u8], effects: &mut Effects) {
 }
 
 /// Parses a lifetime in ms.
-fn ttl_of(arg: &[u8], now: UnixMillis, command: &str) -> Result<i64, CommandError> {
+fn ttl_of(arg: &[u8], now: ClockMillis, command: &str) -> Result<i64, CommandError> {
     let ttl_ms = integer(arg)?;
     if ttl_ms <= 0 || now.checked_add_ms(ttl_ms).is_none() {
         return Err(CommandError::invalid_expire(command));

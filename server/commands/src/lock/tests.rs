@@ -1,7 +1,7 @@
 //! Tests of the lock commands on a bare engine.
 
 use holdfast_engine::effects::Wait;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 
 use crate::testing::{Bench, START};
 
@@ -185,7 +185,7 @@ fn locks_and_plain_keys_exclude_one_another() {
 fn who_would_wait_says_until_when() {
     let mut bench = Bench::new();
     let wait =
-        |timeout_ms, at: i64| Some(Wait { timeout_ms, retry_at: Some(UnixMillis(START + at)) });
+        |timeout_ms, at: i64| Some(Wait { timeout_ms, retry_at: Some(ClockMillis(START + at)) });
     bench.line("LOCK.ACQUIRE k a 1000");
     bench.check(&[("LOCK.ACQUIRE k b 10 BLOCK 50", "nil")]);
     assert_eq!(bench.effects.wait, wait(Some(50), 1000));

@@ -8,7 +8,7 @@ use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, Told, View, Withheld};
 use holdfast_engine::limits::Limits;
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::{Date, DateOffset, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date, DateOffset};
 use holdfast_engine::value::Object;
 use holdfast_engine::value::stream::entries::BLOCK_LEN_MAX;
 use holdfast_engine::value::stream::{BlockLimits, Keep, Stream, StreamId, Trim};
@@ -56,9 +56,9 @@ impl Due {
     /// If the delay is negative, or the time after the year 9999.
     fn resolve(
         self,
-        now: UnixMillis,
+        now: ClockMillis,
         offset: DateOffset,
-    ) -> Result<Option<UnixMillis>, CommandError> {
+    ) -> Result<Option<ClockMillis>, CommandError> {
         /// The last millisecond of the year 9999.
         const LATEST: Date = Date(253_402_300_799_999);
         let at = match self {

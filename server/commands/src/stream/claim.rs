@@ -12,7 +12,7 @@ use holdfast_engine::handler::options::{integer, is};
 use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, LONG_STEPS, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::{Date, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date};
 use holdfast_engine::value::stream::group::one_more;
 use holdfast_engine::value::stream::{Delivery, Entries, Group as StreamGroup, StreamId};
 
@@ -91,7 +91,7 @@ pub(super) struct Claims<'a> {
     group: &'a mut StreamGroup,
     consumer: &'a [u8],
     min_idle_ms: i64,
-    now: UnixMillis,
+    now: ClockMillis,
     just_id: bool,
     replies: Vec<Reply>,
     changes: u64,
@@ -117,7 +117,7 @@ impl<'a> Claims<'a> {
         entries: &'a Entries,
         group: &'a mut StreamGroup,
         (consumer, min_idle_ms): (&'a [u8], i64),
-        now: UnixMillis,
+        now: ClockMillis,
     ) -> Self {
         let created = group.create_consumer(consumer, now);
         if let Some(consumer) = group.consumer_mut(consumer) {
@@ -143,7 +143,7 @@ impl<'a> Claims<'a> {
         &mut self,
         id: StreamId,
         force: bool,
-        delivered_at: UnixMillis,
+        delivered_at: ClockMillis,
         deliveries: Option<u64>,
     ) -> Claim {
         let Some(item) = self.entries.get(id) else {
@@ -188,7 +188,7 @@ impl<'a> Claims<'a> {
     /// Claims the entries that have been pending long enough, the longest first, at most `count`.
     /// The reply for each also has its idle time and how often it was delivered before. Returns
     /// when the next entry may be claimed, if there was room for it.
-    pub(super) fn claim_idle(&mut self, count: usize, budget: &mut Budget) -> Option<UnixMillis> {
+    pub(super) fn claim_idle(&mut self, count: usize, budget: &mut Budget) -> Option<ClockMillis> {
         // A claimed entry moves back in the order, where this loop can meet it again.
         let mut claimed = BTreeSet::new();
         let mut after = Bound::Unbounded;
@@ -237,7 +237,7 @@ pub(super) fn idle_steps(
     group: &StreamGroup,
     count: usize,
     min_idle_ms: i64,
-    now: UnixMillis,
+    now: ClockMillis,
 ) -> usize {
     let first_id = if entries.is_empty() { StreamId::MAX } else { entries.first_id() };
     let mut steps = 0;

@@ -2,7 +2,7 @@
 
 use holdfast_engine::keyspace::LONG_STEPS;
 use holdfast_engine::reply::Reply;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::stream::{BlockLimits, Entries, Group, StreamId};
 use proptest::prelude::*;
 
@@ -14,10 +14,10 @@ fn all_pending(len: u64) -> (Entries, Group) {
     let limits = BlockLimits::from(&holdfast_engine::limits::Limits::default());
     let mut entries = Entries::default();
     let mut group = Group::default();
-    group.create_consumer(b"c", UnixMillis(1000));
+    group.create_consumer(b"c", ClockMillis(1000));
     for id in (1..=len).map(|ms| StreamId::new(ms, 0)) {
         entries.add(id, &[b"f", b"v"], limits);
-        group.assign(id, b"c", UnixMillis(1000), 1);
+        group.assign(id, b"c", ClockMillis(1000), 1);
     }
     (entries, group)
 }
@@ -26,7 +26,7 @@ fn all_pending(len: u64) -> (Entries, Group) {
 fn the_steps_of_a_claim_do_not_grow_with_the_pending_list() {
     for len in [2_000, 20_000] {
         let (mut entries, group) = all_pending(len);
-        let now = UnixMillis(1100);
+        let now = ClockMillis(1100);
         assert_eq!(idle_steps(&entries, &group, 1, 101, now), 0);
         assert_eq!(group.indexed_len(), len as usize, "the next claim sorts nothing");
         assert_eq!(idle_steps(&entries, &group, usize::MAX, 101, now), 0);

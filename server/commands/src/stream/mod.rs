@@ -31,7 +31,7 @@ use holdfast_engine::handler::options::integer;
 use holdfast_engine::keyspace::{Edit, Newer, Told, View};
 use holdfast_engine::record::{Record, Value};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::value::Object;
 use holdfast_engine::value::stream::block::Item;
 use holdfast_engine::value::stream::group::NOBODY;
@@ -165,7 +165,7 @@ pub(crate) fn sweep(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> C
         && let Some(stream) = peek_stream(view, key)?
         && stream.first_sweep().is_some_and(|at| at <= now)
     {
-        let retry_at = UnixMillis(now.0.saturating_add(RETRY_MS));
+        let retry_at = ClockMillis(now.0.saturating_add(RETRY_MS));
         view.defer_due(key, stream.first_due().map_or(retry_at, |due| due.min(retry_at)));
     }
     Ok(Reply::Integer((effects.changes - before) as i64))
@@ -193,7 +193,7 @@ fn edit_group<T>(
 /// Gives a consumer's first poll in each second a record, even if it finds nothing. Otherwise it would look
 /// idle to the next leader, or after a restart. To be called before the poll sets the consumer's time.
 fn record_poll(view: &mut View<'_>, key: &[u8], group: &[u8], consumer: &[u8]) {
-    let second = |at: UnixMillis| at.0 / 1000;
+    let second = |at: ClockMillis| at.0 / 1000;
     let seen_at = || {
         Some(peek_stream(view, key).ok()??.groups.get(group)?.consumers().get(consumer)?.seen_at)
     };

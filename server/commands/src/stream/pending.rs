@@ -7,7 +7,7 @@ use holdfast_engine::handler::options::{integer, is};
 use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::stream::group::Pending;
 use holdfast_engine::value::stream::{Group as StreamGroup, StreamId};
 
@@ -58,7 +58,7 @@ impl<'a> Range<'a> {
 }
 
 /// Milliseconds since a point in time; negative if it is in the future.
-pub(super) fn idle_ms(since: UnixMillis, now: UnixMillis) -> i64 {
+pub(super) fn idle_ms(since: ClockMillis, now: ClockMillis) -> i64 {
     now.0.saturating_sub(since.0)
 }
 
@@ -83,7 +83,7 @@ fn summary(group: &StreamGroup) -> Reply {
 }
 
 /// The pending entries between two ids: id, consumer, idle time and number of deliveries.
-fn listed(group: &StreamGroup, range: &Range<'_>, now: UnixMillis) -> Vec<Reply> {
+fn listed(group: &StreamGroup, range: &Range<'_>, now: ClockMillis) -> Vec<Reply> {
     if range.from > range.to {
         return Vec::new();
     }
@@ -105,7 +105,7 @@ fn told<'a>(
     group: &StreamGroup,
     found: impl Iterator<Item = (&'a StreamId, &'a Pending)>,
     range: &Range<'_>,
-    now: UnixMillis,
+    now: ClockMillis,
 ) -> Vec<Reply> {
     found
         .map(|(id, pending)| (id, pending, idle_ms(pending.delivered_at, now)))

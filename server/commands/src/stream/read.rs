@@ -12,7 +12,7 @@ use holdfast_engine::handler::{Command, Retold, Spread, Stepper};
 use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::record::Record;
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::stream::entries::Counting;
 use holdfast_engine::value::stream::feed::is_lost;
 use holdfast_engine::value::stream::{Entries, Stream, StreamId};
@@ -63,7 +63,7 @@ struct Request<'a> {
 /// # Errors
 /// `ERR timeout is not an integer or out of range`, `ERR timeout is negative`,
 /// `ERR timeout is out of range`
-fn timeout(text: &[u8], now: UnixMillis) -> Result<Wait, CommandError> {
+fn timeout(text: &[u8], now: ClockMillis) -> Result<Wait, CommandError> {
     let ms = integer(text)
         .map_err(|_| CommandError::known("ERR timeout is not an integer or out of range"))?;
     let ms = u64::try_from(ms).map_err(|_| CommandError::known("ERR timeout is negative"))?;
@@ -224,7 +224,7 @@ pub fn may_find(args: Args<'_>, key: &[u8], record: &Record) -> bool {
 
 /// How long a reader waits if it finds nothing. `None` without a valid option BLOCK.
 #[must_use]
-pub fn wait_of_reader(args: Args<'_>, now: UnixMillis) -> Option<Wait> {
+pub fn wait_of_reader(args: Args<'_>, now: ClockMillis) -> Option<Wait> {
     timeout(block_value(args)?, now).ok()
 }
 
@@ -421,7 +421,7 @@ fn xreadgroup(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Com
         }
     }
     let mut found = Vec::new();
-    let mut retry_at: Option<UnixMillis> = None;
+    let mut retry_at: Option<ClockMillis> = None;
     let mut budget = request.budget;
     for (key, after) in request.keys.iter().zip(after) {
         if budget.is_spent() {
@@ -485,7 +485,7 @@ fn read_after_claims(
     group: &mut StreamGroup,
     member: Member<'_>,
     (claimed, (count, budget)): (Done, (usize, &mut Budget)),
-    now: UnixMillis,
+    now: ClockMillis,
 ) -> Given {
     let Done { replies: mut all, changes, dead, .. } = claimed;
     let most = (count.saturating_sub(all.len()), budget);
@@ -509,7 +509,7 @@ fn read_new(
     group: &mut StreamGroup,
     member: Member<'_>,
     (count, budget): (usize, &mut Budget),
-    now: UnixMillis,
+    now: ClockMillis,
 ) -> Vec<Reply> {
     let Some(from) = group.last_id.next() else { return Vec::new() };
     let mut replies = Vec::new();
@@ -543,7 +543,7 @@ fn read_again(
     group: &mut StreamGroup,
     member: Member<'_>,
     (after, count, budget): (StreamId, usize, &mut Budget),
-    now: UnixMillis,
+    now: ClockMillis,
 ) -> (Option<Reply>, u64) {
     let pending = group.consumers().get(member.consumer).map(|consumer| consumer.pending());
     let ids: Vec<StreamId> = match (pending, after.next()) {

@@ -8,7 +8,7 @@ use holdfast_engine::handler::options::integer;
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::record::{Record, StringValue, Value};
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::long_double::LongDouble;
 
 use super::basic::string_bytes;
@@ -17,7 +17,7 @@ use super::basic::string_bytes;
 enum Sum {
     Stored(i64),
     /// The record must be replaced by one with this expiry.
-    ToStore(i64, Option<UnixMillis>),
+    ToStore(i64, Option<ClockMillis>),
 }
 
 /// Adds to a record. An integer is changed in place.

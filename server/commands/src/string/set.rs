@@ -9,7 +9,7 @@ use holdfast_engine::host::{Grant, GrantKind, GrantTarget};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::StringValue;
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 use super::basic::{read_for_reply, string_bytes};
 use super::digest::Comparison;
@@ -134,7 +134,7 @@ fn holds(condition: Condition<'_>, view: &View<'_>, key: &[u8]) -> Result<bool, 
 fn assign(
     view: &mut View<'_>,
     (key, value): (&[u8], &[u8]),
-    expires_at: Option<UnixMillis>,
+    expires_at: Option<ClockMillis>,
     effects: &mut Effects,
 ) -> Result<(), CommandError> {
     let old = OldType::of(view, key, effects);
@@ -151,7 +151,7 @@ fn assign(
 fn assign_until(
     view: &mut View<'_>,
     (key, value): (&[u8], &[u8]),
-    expires_at: UnixMillis,
+    expires_at: ClockMillis,
     effects: &mut Effects,
 ) -> Result<(), CommandError> {
     if expires_at <= view.now() && view.context().rules().past_expiry_deletes {

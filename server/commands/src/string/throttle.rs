@@ -11,7 +11,7 @@ use holdfast_engine::handler::options::integer;
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::{Record, StringValue};
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::{DateOffset, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DateOffset};
 
 use super::basic::string_bytes;
 
@@ -101,7 +101,7 @@ fn throttle(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comma
     if !is_limited && limit.quantity > 0 {
         let next = i64::try_from(next_ns + i128::from(view.date_offset().0) * NS_PER_MS)
             .map_err(|_| TOO_LARGE)?;
-        let expires_at = UnixMillis(((next_ns + NS_PER_MS - 1) / NS_PER_MS) as i64);
+        let expires_at = ClockMillis(((next_ns + NS_PER_MS - 1) / NS_PER_MS) as i64);
         view.set_string(key, StringValue::Integer(next), Some(expires_at), effects);
         effects.changed(1);
         effects.event(EventClass::STRING, "set", view.db(), key);

@@ -1,7 +1,7 @@
 //! With an offset of dates, nothing that users give or get shows the clock by which keys expire.
 
 use holdfast_engine::keyspace::{ReplicaSink, Told};
-use holdfast_engine::time::{DateOffset, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DateOffset};
 use std::sync::{Arc, Mutex};
 
 use crate::testing::{Bench, START};
@@ -71,7 +71,7 @@ impl ReplicaSink for Replica {
 /// A bench whose date is that of any other, and whose clock is `ahead_ms` ahead of it.
 fn bench_ahead(ahead_ms: i64) -> Bench {
     let mut bench = Bench::new();
-    bench.now = UnixMillis(START + ahead_ms);
+    bench.now = ClockMillis(START + ahead_ms);
     bench.engine.keyspace().set_date_offset(DateOffset(-ahead_ms));
     bench
 }

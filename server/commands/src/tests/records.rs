@@ -15,7 +15,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::host::{Alone, Log, SimpleHost};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 
 use super::feeds::entries;
 use crate::table;
@@ -270,7 +270,7 @@ impl Members {
             return false;
         };
         let read = |member: &Bench, later_ms: i64| {
-            let context = Context::at(UnixMillis(self.leader.now.0 + later_ms), 1);
+            let context = Context::at(ClockMillis(self.leader.now.0 + later_ms), 1);
             let outcome =
                 member.engine.run(row, &args, context, &Alone, &mut Effects::new(EventClass::NONE));
             let mut reply = show(&outcome.reply);
@@ -315,7 +315,7 @@ impl Members {
 
 /// A digest of all data, including what has expired.
 fn stored(bench: &Bench) -> u64 {
-    bench.engine.keyspace().content_digest(UnixMillis(0))
+    bench.engine.keyspace().content_digest(ClockMillis(0))
 }
 
 /// What clients can read, in an order that no setting decides.

@@ -9,11 +9,11 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::reply::Reply;
 use holdfast_engine::slots::slot_of;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 use crate::table;
 
-const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
+const NOW: ClockMillis = ClockMillis(1_700_000_000_000);
 
 fn run(engine: &Engine, line: &str) -> Reply {
     let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
@@ -63,7 +63,7 @@ fn commands_see_the_old_state_or_the_new_one_whole() {
         "databases, expiries, locks and tokens are those of what was taken over"
     );
     // Every key expires in time, so the index of expiries was taken over too.
-    let late = UnixMillis(NOW.0 + 1_000_000);
+    let late = ClockMillis(NOW.0 + 1_000_000);
     let mut effects = Effects::new(EventClass::NONE);
     while engine.keyspace().has_due(late) {
         engine.keyspace().expire_due(late, 10_000, &mut effects);
@@ -89,7 +89,7 @@ fn both_halves_of_a_split_have_their_keys_before_they_are_sorted() {
     let staged = lower.stage();
     lower.keyspace().split_off(AT, staged.keyspace(), &Alone).unwrap();
     drop(upper.take_over(staged, Context::at(NOW, 7)).unwrap());
-    let late = UnixMillis(NOW.0 + 1_000_000);
+    let late = ClockMillis(NOW.0 + 1_000_000);
     let check = |half: &Engine, wanted: Engine| {
         let keyspace = half.keyspace();
         assert!(keyspace.has_due(late) && keyspace.has_due_fields(late) && !keyspace.has_due(NOW));

@@ -7,13 +7,13 @@ use holdfast_engine::dump::{Extras, Fit, Sink, Source};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Snapshot, SnapshotError};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 
 use crate::table;
 use crate::testing::Bench;
 
 /// Loads the chunks of a snapshot, each with its database.
-fn load(engine: &Engine, now: UnixMillis, chunks: &[(DbIndex, Vec<u8>)]) -> usize {
+fn load(engine: &Engine, now: ClockMillis, chunks: &[(DbIndex, Vec<u8>)]) -> usize {
     let mut keys = 0;
     for (db, bytes) in chunks {
         let mut source = Source::new(&bytes[..]);
@@ -28,7 +28,7 @@ fn load(engine: &Engine, now: UnixMillis, chunks: &[(DbIndex, Vec<u8>)]) -> usiz
                     }
                 }
                 opcode::EXPIRE_MS => {
-                    expiry = Some(UnixMillis(i64::from_le_bytes(array(&mut source))))
+                    expiry = Some(ClockMillis(i64::from_le_bytes(array(&mut source))))
                 }
                 kind => {
                     let key = source.string().unwrap();

@@ -6,7 +6,7 @@ use crate::command::{Args, Scope};
 use crate::handler::{Command, LeaseUse};
 use crate::keyspace::{Keyspace, View};
 use crate::record::{Record, Value};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 use crate::value::{Object, integer_text};
 
 impl Command {
@@ -32,7 +32,7 @@ impl Command {
 impl Keyspace {
     /// Whether a call ties its key to a lease of which this group needs a copy first.
     #[must_use]
-    pub fn lacks_lease(&self, row: &Command, args: Args<'_>, now: UnixMillis) -> bool {
+    pub fn lacks_lease(&self, row: &Command, args: Args<'_>, now: ClockMillis) -> bool {
         row.tied_lease(args).filter(|_| !self.slots().contains(0)).is_some_and(|id| {
             let slot = self.colocation().slot_of(args[1]);
             self.locks()

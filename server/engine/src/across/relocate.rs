@@ -15,7 +15,7 @@ use crate::keyspace::locks::Joining;
 use crate::keyspace::{LockMode, Locks, Plan, View};
 use crate::record::{Record, feed_of, is_lock};
 use crate::slots::SlotRange;
-use crate::time::{DateOffset, DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DateOffset, DbIndex};
 use crate::value::Object;
 
 impl Engine {
@@ -51,7 +51,7 @@ impl Engine {
 
     /// The token counter and the leases that go with the keys of these slots, encoded.
     #[must_use]
-    pub fn pack_locks(&self, slots: SlotRange, now: UnixMillis) -> Vec<u8> {
+    pub fn pack_locks(&self, slots: SlotRange, now: ClockMillis) -> Vec<u8> {
         let locks = Locks::default();
         locks.copy_from(self.keyspace().locks());
         locks.narrow(slots, &self.keyspace().colocation());
@@ -62,7 +62,7 @@ impl Engine {
 
     /// Whether a lease lists one of these keys.
     #[must_use]
-    pub fn leases_any(&self, loans: &[Loan], now: UnixMillis) -> bool {
+    pub fn leases_any(&self, loans: &[Loan], now: ClockMillis) -> bool {
         let keys: BTreeSet<_> = loans.iter().map(|loan| (loan.db, &loan.key[..])).collect();
         self.keyspace().locks().ties_any(now, |(db, key)| keys.contains(&(*db, &key[..])))
     }
@@ -90,7 +90,7 @@ impl Engine {
                 full.lengthen(later_ms);
             }
             if let Some(end) = record.expires_at() {
-                record.set_expiry(Some(UnixMillis(end.0.saturating_add(later_ms))));
+                record.set_expiry(Some(ClockMillis(end.0.saturating_add(later_ms))));
             }
         }
         let mut view = View::lock(self.keyspace(), &Plan::All, LockMode::Write, context, host)?;

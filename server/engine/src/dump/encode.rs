@@ -7,7 +7,7 @@ use super::compact::{self, ListpackWriter};
 use super::kind::{self, NODE_PACKED, NODE_PLAIN};
 use super::sink::{Drain, Sink};
 use crate::record::{Record, Value};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 use crate::value::Object;
 use crate::value::hash::Hash;
 use crate::value::list::List;
@@ -143,14 +143,14 @@ pub(super) fn encode_node(node: &Listpack, sink: &mut Sink<impl Drain>) {
 }
 
 /// How Redis 7.4 stores the expiry of a field; 0 means none.
-pub(super) fn expiry_distance(at: Option<UnixMillis>, earliest: UnixMillis) -> u64 {
+pub(super) fn expiry_distance(at: Option<ClockMillis>, earliest: ClockMillis) -> u64 {
     at.map_or(0, |at| at.0.abs_diff(earliest.0) + 1)
 }
 
 /// Encodes a hash with the expiries of its fields, as Redis 7.4 does.
 pub(super) fn encode_hash_with_expiries(
     hash: &Hash,
-    earliest: UnixMillis,
+    earliest: ClockMillis,
     sink: &mut Sink<impl Drain>,
 ) {
     sink.time(earliest);

@@ -14,7 +14,7 @@ use super::source::{DumpError, Source, capacity};
 use super::spool::Spool;
 use super::{kind, stream};
 use crate::limits::Limits;
-use crate::time::{DateOffset, UnixMillis};
+use crate::time::{ClockMillis, DateOffset};
 use crate::value::Object;
 use crate::value::mortal::Perishable;
 use crate::value::set::Set;
@@ -101,7 +101,7 @@ pub(super) fn complete(
         (AUX_FIELD_EXPIRIES, Decoded::Object(Object::Hash(hash))) => {
             for expiry in expiries(told, offset, BAD_FIELDS)? {
                 let (field, at) = expiry?;
-                hash.get(&field, UnixMillis(i64::MIN)).ok_or(BAD_FIELDS)?;
+                hash.get(&field, ClockMillis(i64::MIN)).ok_or(BAD_FIELDS)?;
                 hash.set_field_expiry(&field, Some(at));
             }
             Ok(())
@@ -144,7 +144,7 @@ fn set_feed(value: &mut Decoded, told: &[u8]) -> Result<(), DumpError> {
 }
 
 /// A field or member, and when it expires.
-type Expiry = Result<(Vec<u8>, UnixMillis), DumpError>;
+type Expiry = Result<(Vec<u8>, ClockMillis), DumpError>;
 
 /// The expiries in an AUX field. If anything follows them, the last item is `damaged`.
 fn expiries(

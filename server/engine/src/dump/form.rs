@@ -2,7 +2,7 @@
 
 use crate::limits::Limits;
 use crate::record::{INLINE_VALUE_LEN_MAX, Record, StringValue, Value};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 use crate::value::Object;
 use crate::value::list::ListForm;
 use crate::value::set::Set;
@@ -104,7 +104,7 @@ pub enum Decoded {
 impl Decoded {
     /// The record of this value under a key, with the key's own expiry.
     #[must_use]
-    pub fn into_record(self, key: &[u8], own_expiry: Option<UnixMillis>) -> Record {
+    pub fn into_record(self, key: &[u8], own_expiry: Option<ClockMillis>) -> Record {
         match self {
             Self::Object(Object::Hash(mut hash)) => {
                 let expires_at = hash.settle_expiry(own_expiry);

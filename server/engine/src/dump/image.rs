@@ -16,7 +16,7 @@ use super::sink::Streaming;
 use super::spool::Spool;
 use super::{kind, stream};
 use crate::record::{Record, Value};
-use crate::time::{DateOffset, UnixMillis};
+use crate::time::{ClockMillis, DateOffset};
 use crate::value::Object;
 use crate::value::hash::{Expiries, Pair};
 use crate::value::listpack::Listpack;
@@ -44,7 +44,7 @@ enum Content {
 
 enum Elements {
     List(Vec<Listpack>),
-    Hash { pairs: Vec<Pair>, expiries: Vec<(Arc<[u8]>, UnixMillis)> },
+    Hash { pairs: Vec<Pair>, expiries: Vec<(Arc<[u8]>, ClockMillis)> },
     Set(MembersImage<4>),
     SortedSet(MembersImage<8>),
     Stream(StreamImage),
@@ -129,7 +129,7 @@ impl Elements {
         let Self::Hash { pairs, mut expiries } = self else {
             unreachable!("Invariant: only a hash has expiring fields")
         };
-        let earliest = expiries.iter().map(|(_, at)| *at).min().unwrap_or(UnixMillis(0));
+        let earliest = expiries.iter().map(|(_, at)| *at).min().unwrap_or(ClockMillis(0));
         expiries.sort_unstable();
         out.time(earliest);
         out.len(pairs.len() as u64);

@@ -9,7 +9,7 @@
 
 use crate::command::Args;
 use crate::context::Touch;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 
 /// The call has a seed for its random numbers.
 const HAS_SEED: u8 = 1;
@@ -135,7 +135,7 @@ impl Changes {
 
     /// Gives `visit` each call: its conditions, its arguments without its choice, and its length in bytes.
     pub(crate) fn each<'a>(&'a self, mut visit: impl FnMut(&Facts, &[&'a [u8]], usize)) {
-        let mut reader = Reader { now: UnixMillis(0), left: self.count, rest: &self.bytes };
+        let mut reader = Reader { now: ClockMillis(0), left: self.count, rest: &self.bytes };
         let mut args = Vec::new();
         for _ in 0..self.count {
             let before = reader.rest;
@@ -195,7 +195,7 @@ impl Changes {
     }
 
     /// Appends the calls to `out` as one record.
-    pub fn write(&self, now: UnixMillis, out: &mut Vec<u8>) {
+    pub fn write(&self, now: ClockMillis, out: &mut Vec<u8>) {
         out.extend_from_slice(&now.0.to_le_bytes());
         write_number(self.count, out);
         if self.bytes.len() > LARGE_LEN {
@@ -207,7 +207,7 @@ impl Changes {
 }
 
 /// Appends a record with a single call to `out`.
-pub fn write_single(now: UnixMillis, call: &Call<'_>, out: &mut Vec<u8>) {
+pub fn write_single(now: ClockMillis, call: &Call<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(&now.0.to_le_bytes());
     write_number(1, out);
     write_call(call, 0, out);
@@ -272,7 +272,7 @@ pub struct Facts {
 /// Reads the calls of a record one by one.
 #[derive(Debug)]
 pub struct Reader<'a> {
-    now: UnixMillis,
+    now: ClockMillis,
     left: u64,
     rest: &'a [u8],
 }
@@ -283,12 +283,12 @@ impl<'a> Reader<'a> {
     pub fn new(record: &'a [u8]) -> Option<Self> {
         let (now, mut rest) = record.split_first_chunk::<8>()?;
         let left = read_number(&mut rest)?;
-        Some(Self { now: UnixMillis(i64::from_le_bytes(*now)), left, rest })
+        Some(Self { now: ClockMillis(i64::from_le_bytes(*now)), left, rest })
     }
 
     /// The time at which all its calls ran.
     #[must_use]
-    pub fn now(&self) -> UnixMillis {
+    pub fn now(&self) -> ClockMillis {
         self.now
     }
 
@@ -388,9 +388,9 @@ mod tests {
         changes.push(&first);
         changes.push(&second);
         let mut record = Vec::new();
-        changes.write(UnixMillis(-5), &mut record);
+        changes.write(ClockMillis(-5), &mut record);
         let mut reader = Reader::new(&record).expect("a record");
-        assert_eq!(reader.now(), UnixMillis(-5));
+        assert_eq!(reader.now(), ClockMillis(-5));
         let mut args = Vec::new();
         for call in [first, second] {
             let read = reader.next_call(&mut args).expect("it is whole").expect("it is there");

@@ -7,7 +7,7 @@ use super::record::{AUX_KEYS, AUX_LOCK, Beside, Chunk, Detail, opcode, read_lock
 use super::sink::Sink;
 use super::source::{DumpError, Source};
 use crate::record::Record;
-use crate::time::{DateOffset, DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DateOffset, DbIndex};
 
 /// Stands instead of a time for [`Expiry::Exact`].
 const EXACT: [u8; 8] = i64::MIN.to_le_bytes();
@@ -29,7 +29,7 @@ impl Expiry {
 }
 
 /// Encodes a record at the time `now`.
-pub(crate) fn pack(record: Option<&Record>, expiry: Expiry, now: UnixMillis) -> Vec<u8> {
+pub(crate) fn pack(record: Option<&Record>, expiry: Expiry, now: ClockMillis) -> Vec<u8> {
     let (record, head) = match (record, expiry) {
         (None, Expiry::Exact) => return EXACT.to_vec(),
         (None, Expiry::Remaining) => return Vec::new(),
@@ -45,7 +45,7 @@ pub(crate) fn pack(record: Option<&Record>, expiry: Expiry, now: UnixMillis) -> 
 }
 
 /// Decodes the result of [`pack`] for a group whose time is `now`.
-pub(crate) fn unpack(bytes: &[u8], now: UnixMillis) -> Result<Option<Record>, DumpError> {
+pub(crate) fn unpack(bytes: &[u8], now: ClockMillis) -> Result<Option<Record>, DumpError> {
     if bytes.is_empty() || bytes == EXACT {
         return Ok(None);
     }
@@ -54,7 +54,7 @@ pub(crate) fn unpack(bytes: &[u8], now: UnixMillis) -> Result<Option<Record>, Du
         EXACT => 0,
         then => now.0.saturating_sub(i64::from_le_bytes(then)),
     };
-    let shifted = |at: UnixMillis| UnixMillis(at.0.saturating_add(ahead_ms));
+    let shifted = |at: ClockMillis| ClockMillis(at.0.saturating_add(ahead_ms));
     let (mut form, mut expires_at) = (None, None);
     let mut extras = Extras::default();
     let kind = loop {

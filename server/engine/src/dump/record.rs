@@ -13,7 +13,7 @@ use super::source::{DumpError, Source};
 use super::{kind, stream};
 use crate::access::{SavedUse, Uses};
 use crate::record::{Record, Value, feed_of};
-use crate::time::{DateOffset, DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DateOffset, DbIndex};
 use crate::value::Object;
 use crate::value::hash::Hash;
 use crate::value::lock::{Lock, codec};
@@ -261,7 +261,7 @@ fn lock_of(record: &Record) -> Option<Lock<'_>> {
 }
 
 /// The value of a record if it is a hash with expiring fields, and the earliest of their expiries.
-pub(super) fn expiring_hash(record: &Record) -> Option<(&Hash, UnixMillis)> {
+pub(super) fn expiring_hash(record: &Record) -> Option<(&Hash, ClockMillis)> {
     let Value::Object(Object::Hash(hash)) = record.value() else { return None };
     Some((hash, hash.expiries()?.first()?))
 }
@@ -279,7 +279,7 @@ pub(super) fn write_record(
         told.extend_from_slice(record.key());
         codec::encode(
             lock,
-            record.expires_at().unwrap_or(UnixMillis(i64::MAX)),
+            record.expires_at().unwrap_or(ClockMillis(i64::MAX)),
             out.offset,
             &mut told,
         );
@@ -372,7 +372,7 @@ pub(super) fn push_expiries(
     name: &[u8],
     count: usize,
     out: &mut Sink<impl Drain>,
-    each: impl Fn(&mut dyn FnMut(&[u8], UnixMillis)),
+    each: impl Fn(&mut dyn FnMut(&[u8], ClockMillis)),
 ) {
     if count == 0 {
         return;

@@ -1,7 +1,7 @@
 //! Writing RDB's primitives: lengths, strings, fixed-width numbers.
 
 use super::lzf;
-use crate::time::{DateOffset, UnixMillis};
+use crate::time::{ClockMillis, DateOffset};
 
 /// Strings of at least this length may be compressed.
 const COMPRESS_FROM: usize = 21;
@@ -137,7 +137,7 @@ impl<D: Drain> Sink<D> {
 
     /// Writes a time, as a date of 8 bytes.
     #[inline]
-    pub(super) fn time(&mut self, time: UnixMillis) {
+    pub(super) fn time(&mut self, time: ClockMillis) {
         self.raw(&self.offset.date(time).0.to_le_bytes());
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::lzf;
 use super::spool::Spool;
-use crate::time::{Date, DateOffset, UnixMillis};
+use crate::time::{ClockMillis, Date, DateOffset};
 use crate::value::number::short_decimal;
 
 const WAY_AROUND: &str =
@@ -115,7 +115,7 @@ impl<R: Read> Source<R> {
     ///
     /// # Errors
     /// If the data ends.
-    pub fn time(&mut self) -> Result<UnixMillis, DumpError> {
+    pub fn time(&mut self) -> Result<ClockMillis, DumpError> {
         let date = Date(i64::from_le_bytes(self.array()?));
         Ok(self.offset.time(date))
     }

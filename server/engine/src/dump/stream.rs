@@ -13,7 +13,7 @@ use super::compact;
 use super::kind;
 use super::sink::{Drain, Sink, Streaming};
 use super::source::{DumpError, Source};
-use crate::time::{Date, DateOffset, UnixMillis};
+use crate::time::{ClockMillis, Date, DateOffset};
 use crate::value::stream::block::{Ascending, Block};
 use crate::value::stream::delayed::unpack;
 use crate::value::stream::group::{DeadLetters, Group};
@@ -37,7 +37,7 @@ fn read_id<R: Read>(source: &mut Source<R>) -> Result<StreamId, DumpError> {
 }
 
 /// A consumer that has never received an entry has the date -1.
-fn active_time(bytes: [u8; 8], offset: DateOffset) -> Option<UnixMillis> {
+fn active_time(bytes: [u8; 8], offset: DateOffset) -> Option<ClockMillis> {
     let date = Date(i64::from_le_bytes(bytes));
     (date.0 != -1).then(|| offset.time(date))
 }
@@ -305,7 +305,7 @@ pub(super) fn write_delayed<'a>(
 ) {
     told.len(messages.len() as u64);
     for (due_ms, id, packed) in messages {
-        told.time(UnixMillis(due_ms.cast_signed()));
+        told.time(ClockMillis(due_ms.cast_signed()));
         told.raw(&id.to_bytes());
         push_text(packed, told);
     }

@@ -6,7 +6,7 @@ use crate::effects::Effects;
 use crate::error::CommandError;
 use crate::host::{Alone, Host, Log, SimpleHost};
 use crate::keyspace::{LockMode, PER_LOCK, Plan, ShardId, View};
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 
 /// Waits for no shard.
 enum Sweeper<'a> {
@@ -40,7 +40,7 @@ impl Engine {
     pub fn expire_shard(
         &self,
         place: ShardId,
-        until: UnixMillis,
+        until: ClockMillis,
         log: &dyn Log,
         effects: &mut Effects,
     ) -> usize {
@@ -147,7 +147,7 @@ impl Engine {
 
     /// Whether a key, or a part of its value, is due at `now`.
     #[must_use]
-    pub fn is_due(&self, db: DbIndex, key: &[u8], now: UnixMillis) -> bool {
+    pub fn is_due(&self, db: DbIndex, key: &[u8], now: ClockMillis) -> bool {
         let (plan, context) = (Plan::One(self.place(db, key)), Context::in_db(db, now));
         View::lock(&self.keyspace, &plan, LockMode::Read, context, &Alone).is_ok_and(|view| {
             let _ = view.peek(key);

@@ -6,7 +6,7 @@
 
 use crate::command::Args;
 use crate::error::CommandError;
-use crate::time::{Date, DateOffset, DbIndex, UnixMillis};
+use crate::time::{ClockMillis, Date, DateOffset, DbIndex};
 use crate::value::integer_text;
 
 /// Milliseconds in a second.
@@ -124,7 +124,7 @@ impl ExpiryForm {
 
     /// The point in time for `number`; `None` if it overflows.
     #[must_use]
-    pub fn instant(self, number: i64, now: UnixMillis, offset: DateOffset) -> Option<UnixMillis> {
+    pub fn instant(self, number: i64, now: ClockMillis, offset: DateOffset) -> Option<ClockMillis> {
         let ms = match self {
             Self::InSeconds | Self::AtSecond => number.checked_mul(SECOND_MS)?,
             Self::InMillis | Self::AtMilli => number,
@@ -150,10 +150,10 @@ impl ExpiryArg<'_> {
     /// positive or too large.
     pub fn resolve(
         self,
-        now: UnixMillis,
+        now: ClockMillis,
         offset: DateOffset,
         command: &str,
-    ) -> Result<UnixMillis, CommandError> {
+    ) -> Result<ClockMillis, CommandError> {
         let number = integer(self.text)?;
         Some(number)
             .filter(|number| *number > 0)
@@ -168,13 +168,13 @@ mod tests {
 
     #[test]
     fn expiries_are_bounded_on_both_sides() {
-        let now = UnixMillis(1_000);
+        let now = ClockMillis(1_000);
         let resolve = |form, text: &'static str| {
             let text = text.as_bytes();
             ExpiryArg { form, text }.resolve(now, DateOffset::NONE, "set")
         };
-        assert_eq!(resolve(ExpiryForm::InSeconds, "1"), Ok(UnixMillis(2_000)));
-        assert_eq!(resolve(ExpiryForm::AtMilli, "1"), Ok(UnixMillis(1)));
+        assert_eq!(resolve(ExpiryForm::InSeconds, "1"), Ok(ClockMillis(2_000)));
+        assert_eq!(resolve(ExpiryForm::AtMilli, "1"), Ok(ClockMillis(1)));
         for (form, text) in [
             (ExpiryForm::InSeconds, "0"),
             (ExpiryForm::InMillis, "-1"),

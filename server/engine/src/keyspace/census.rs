@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::place::{SHARDS, ShardSet};
 use super::side::{Inner, Side, Uncounted};
 use crate::record::{Record, Table};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// If writers are still ahead after so many rounds, it is cheaper to lock them out.
 const ROUNDS_MAX: usize = 4;
@@ -71,7 +71,7 @@ pub(super) struct Summary {
 
 impl Summary {
     /// Adds what has expired in a shard.
-    pub(super) fn add_due(&mut self, side: &Side, now: UnixMillis) {
+    pub(super) fn add_due(&mut self, side: &Side, now: ClockMillis) {
         self.expired += side.due_count(now);
         self.has_due_fields |= side.has_due_fields(now);
     }
@@ -112,7 +112,7 @@ impl Census {
     pub(super) fn take<T>(
         &self,
         shards: &Shards<'_>,
-        now: UnixMillis,
+        now: ClockMillis,
         read: impl FnOnce(Summary, &Tally) -> T,
     ) -> Option<T> {
         let mut tally = self.0.lock();
@@ -166,7 +166,7 @@ impl Tally {
     }
 
     /// `None` if a shard in which something has expired is locked.
-    fn summary(&mut self, shards: &Shards<'_>, now: UnixMillis) -> Option<Summary> {
+    fn summary(&mut self, shards: &Shards<'_>, now: ClockMillis) -> Option<Summary> {
         let mut summary = Summary { counts: self.total, ..Summary::default() };
         if self.earliest_ms <= now.0 {
             self.earliest_ms = self.first_expiries_ms.iter().copied().fold(i64::MAX, i64::min);

@@ -30,7 +30,7 @@ use super::unconfirmed::Unconfirmed;
 use crate::limits::Limits;
 use crate::record::{Lines, Record, Table};
 use crate::slots::{Colocation, SLOTS};
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 use crate::value::search::SearchStep;
 use crate::value::stream::StreamId;
 use crate::value::stream::feed::Rule;
@@ -105,7 +105,7 @@ impl Db {
     }
 
     /// Whether a key or a field has expired at `now` and is still stored.
-    pub(super) fn has_any_due(&self, now: UnixMillis) -> bool {
+    pub(super) fn has_any_due(&self, now: ClockMillis) -> bool {
         self.earliest.has_come(&self.sides, now)
     }
 
@@ -147,7 +147,7 @@ impl Db {
     /// See [`Census::take`].
     pub(super) fn take_census<T>(
         &self,
-        now: UnixMillis,
+        now: ClockMillis,
         read: impl FnOnce(Summary, &Tally) -> T,
     ) -> Option<T> {
         let shards = Shards { map: &self.map, sides: &self.sides, uncounted: &self.uncounted };
@@ -160,7 +160,7 @@ impl Db {
     }
 
     /// Counts one shard after the other, and waits for those that are locked.
-    fn count_each_shard(&self, now: UnixMillis) -> Summary {
+    fn count_each_shard(&self, now: ClockMillis) -> Summary {
         let mut summary = Summary::default();
         for (shard, side) in self.sides.iter().enumerate() {
             let size = self.measure(shard);
@@ -387,7 +387,7 @@ impl Keyspace {
 
     /// Sizes of the databases that have keys.
     #[must_use]
-    pub fn sizes(&self, now: UnixMillis) -> Vec<(DbIndex, DbSize)> {
+    pub fn sizes(&self, now: ClockMillis) -> Vec<(DbIndex, DbSize)> {
         let mut sizes = Vec::new();
         for (index, db) in self.dbs.iter().enumerate() {
             let Some(db) = db.get() else { continue };
@@ -404,7 +404,7 @@ impl Keyspace {
                     avg_ttl_ms: (remaining_ms / expires.max(1) as i128).max(0) as i64,
                     expired,
                     table_bytes: table_bytes + SHARDS * size_of::<Side>(),
-                    expiry_bytes: expires * size_of::<(UnixMillis, u64)>(),
+                    expiry_bytes: expires * size_of::<(ClockMillis, u64)>(),
                 };
                 sizes.push((DbIndex(index as u16), size));
             }

@@ -10,7 +10,7 @@ use crate::effects::Effects;
 use crate::error::CommandError;
 use crate::host::{GrantKind, Host};
 use crate::record::{is_lock, iterate};
-use crate::time::{DateOffset, SetBack, UnixMillis};
+use crate::time::{ClockMillis, DateOffset, SetBack};
 use crate::value::{Object, lock};
 
 impl Keyspace {
@@ -86,7 +86,7 @@ impl Keyspace {
                 if let Some(Object::Lock(full)) = record.object_mut() {
                     full.lengthen(by_ms);
                 }
-                let end = record.expires_at().map(|end| UnixMillis(end.0.saturating_add(by_ms)));
+                let end = record.expires_at().map(|end| ClockMillis(end.0.saturating_add(by_ms)));
                 view.set_expiry(&key, end, effects);
             }
         });
@@ -100,7 +100,7 @@ impl Keyspace {
     /// It waits for each shard in turn, so it sees the grants of commands that are already running.
     pub fn each_lock(
         &self,
-        now: UnixMillis,
+        now: ClockMillis,
         scope: GrantKind,
         mut found: impl FnMut(&[u8], GrantKind, i64),
     ) {

@@ -8,7 +8,7 @@ use super::{Keyspace, ShardId, View};
 use crate::error::CommandError;
 use crate::record::digest::{feed_value, size_of_value, value_digest};
 use crate::record::{Record, iterate};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// Of a value with more elements, or as many hundred bytes, members compare only the length, because
 /// its shard is locked meanwhile.
@@ -20,7 +20,7 @@ impl Keyspace {
     /// does not matter. Expired keys are left out, because no client can see whether they are still
     /// stored.
     #[must_use]
-    pub fn digest(&self, now: UnixMillis) -> u64 {
+    pub fn digest(&self, now: ClockMillis) -> u64 {
         let jobs = self.unconfirmed().save();
         let of_jobs = if jobs.is_empty() { 0 } else { FixedState::with_seed(0).hash_one(jobs) };
         of_jobs
@@ -34,11 +34,11 @@ impl Keyspace {
 
     /// [`Keyspace::digest`] without the versions, so that it covers only what clients can see.
     #[must_use]
-    pub fn content_digest(&self, now: UnixMillis) -> u64 {
+    pub fn content_digest(&self, now: ClockMillis) -> u64 {
         self.sum_up(now, content_digest)
     }
 
-    fn sum_up(&self, now: UnixMillis, digest: impl Fn(u64, &Record) -> u64) -> u64 {
+    fn sum_up(&self, now: ClockMillis, digest: impl Fn(u64, &Record) -> u64) -> u64 {
         let mut hasher = FixedState::with_seed(0).build_hasher();
         self.locks.digest(now, &mut hasher);
         for library in self.libraries().iter() {

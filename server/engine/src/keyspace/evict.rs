@@ -15,7 +15,7 @@ use crate::access::{self, Rates};
 use crate::context::ACCESS_CLOCK_MASK;
 use crate::random::next;
 use crate::record::{Record, Table, is_lock, is_pinned, iterate_from};
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 
 /// Shards tried at random before a draw uses the index of evictable keys.
 const SHARDS_TRIED: usize = 16;
@@ -70,7 +70,7 @@ pub struct Candidate {
 pub struct Pool {
     kept: Vec<Candidate>,
     /// Since when draws have found nothing but locked shards.
-    locked_since: Option<UnixMillis>,
+    locked_since: Option<ClockMillis>,
 }
 
 /// What a draw among the matching keys has found, from the least to the most.
@@ -126,7 +126,7 @@ impl Keyspace {
         (among, first): (Among, First),
         evictable: &Evictable,
         samples: usize,
-        now: UnixMillis,
+        now: ClockMillis,
         mut random: u64,
         pool: &mut Pool,
     ) -> bool {
@@ -186,7 +186,7 @@ impl Keyspace {
         &self,
         (rule, first): (Rule<'_>, First),
         samples: usize,
-        now: UnixMillis,
+        now: ClockMillis,
         mut random: u64,
         pool: &mut Pool,
     ) -> bool {
@@ -289,7 +289,7 @@ fn candidate(
     db: DbIndex,
     record: &Record,
     first: First,
-    (now, rates): (UnixMillis, Rates),
+    (now, rates): (ClockMillis, Rates),
     random: u64,
 ) -> Candidate {
     let access = record.access();

@@ -13,7 +13,7 @@ use super::scan_index::SCAN_INDEX_IDLE_MS;
 use super::view::drop_expired;
 use crate::effects::Effects;
 use crate::record::is_stream;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 
 /// Maximum number of keys removed from one shard per lock, which takes a few microseconds.
 pub(crate) const PER_LOCK: usize = 64;
@@ -27,7 +27,7 @@ impl Keyspace {
 
     /// Removes about `limit` keys, at most, that have expired at `now`. Returns whether there are
     /// more, except in shards that a snapshot still needs. Busy shards are skipped.
-    pub fn expire_due(&self, now: UnixMillis, limit: usize, effects: &mut Effects) -> bool {
+    pub fn expire_due(&self, now: ClockMillis, limit: usize, effects: &mut Effects) -> bool {
         let mut left = limit;
         let mut more = false;
         for (index, db) in self.dbs.iter().enumerate() {
@@ -78,7 +78,7 @@ impl Keyspace {
 
     /// The shards that have keys which have expired at `now`, except busy ones.
     #[must_use]
-    pub fn due_shards(&self, now: UnixMillis) -> Vec<ShardId> {
+    pub fn due_shards(&self, now: ClockMillis) -> Vec<ShardId> {
         let mut due = Vec::new();
         for (index, db) in self.dbs.iter().enumerate() {
             let Some(db) = db.get().filter(|db| db.has_any_due(now)) else { continue };
@@ -91,7 +91,7 @@ impl Keyspace {
     }
 
     /// Drops the indexes of abandoned scans.
-    pub fn drop_idle_scans(&self, now: UnixMillis) {
+    pub fn drop_idle_scans(&self, now: ClockMillis) {
         for db in self.dbs.iter().filter_map(std::sync::OnceLock::get) {
             for (shard, side) in db.map.shards().iter().zip(&db.sides) {
                 if !side.is_scanning() {
@@ -114,7 +114,7 @@ impl Keyspace {
     }
 
     /// Removes one key if it has expired at `now`. Called after a read has found it expired.
-    pub fn expire_key(&self, db: DbIndex, key: &[u8], now: UnixMillis, effects: &mut Effects) {
+    pub fn expire_key(&self, db: DbIndex, key: &[u8], now: ClockMillis, effects: &mut Effects) {
         let hash = self.hash(key);
         let Some(found) = self.existing(db) else {
             return;
@@ -137,7 +137,7 @@ impl Keyspace {
 
     /// The expiry of a key that is still stored, even if it has passed.
     #[must_use]
-    pub fn stored_expiry(&self, db: DbIndex, key: &[u8]) -> Option<UnixMillis> {
+    pub fn stored_expiry(&self, db: DbIndex, key: &[u8]) -> Option<ClockMillis> {
         let hash = self.hash(key);
         let db = self.dbs.get(db.index())?.get()?;
         let table = db.read(usize::from(Self::shard_of(hash)));
@@ -146,7 +146,7 @@ impl Keyspace {
 
     /// The first expiry of a field or member of a key that is still stored, even if it has passed.
     #[must_use]
-    pub fn stored_field_expiry(&self, db: DbIndex, key: &[u8]) -> Option<UnixMillis> {
+    pub fn stored_field_expiry(&self, db: DbIndex, key: &[u8]) -> Option<ClockMillis> {
         let hash = self.hash(key);
         let db = self.dbs.get(db.index())?.get()?;
         let table = db.read(usize::from(Self::shard_of(hash)));
@@ -156,7 +156,7 @@ impl Keyspace {
 
     /// Whether any key that has expired at `now` is not removed yet.
     #[must_use]
-    pub fn has_due(&self, now: UnixMillis) -> bool {
+    pub fn has_due(&self, now: ClockMillis) -> bool {
         self.dbs
             .iter()
             .filter_map(std::sync::OnceLock::get)
@@ -167,7 +167,7 @@ impl Keyspace {
 impl Keyspace {
     /// Whether any field that has expired at `now` is still stored.
     #[must_use]
-    pub fn has_due_fields(&self, now: UnixMillis) -> bool {
+    pub fn has_due_fields(&self, now: ClockMillis) -> bool {
         self.dbs
             .iter()
             .filter_map(std::sync::OnceLock::get)
@@ -177,7 +177,7 @@ impl Keyspace {
     /// At most `limit` hashes with fields that have expired at `now` and are still stored. Busy
     /// shards are skipped.
     #[must_use]
-    pub fn hashes_to_sweep(&self, now: UnixMillis, limit: usize) -> Vec<(DbIndex, Vec<u8>)> {
+    pub fn hashes_to_sweep(&self, now: ClockMillis, limit: usize) -> Vec<(DbIndex, Vec<u8>)> {
         let mut found = Vec::new();
         for (index, db) in self.dbs.iter().enumerate() {
             let Some(db) = db.get().filter(|db| db.has_any_due(now)) else { continue };

@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// An expiry, and the hash of its key.
-type Entry = (UnixMillis, u64);
+type Entry = (ClockMillis, u64);
 
 /// A change moves up to this many entries, which is 1 KiB.
 const RUN_LEN_MAX: usize = 64;
@@ -59,7 +59,7 @@ impl ExpiryIndex {
     }
 
     /// How many have expired at `now`.
-    pub(super) fn due_count(&self, now: UnixMillis) -> usize {
+    pub(super) fn due_count(&self, now: ClockMillis) -> usize {
         let counts = self.runs.iter().map(|run| run.entries.partition_point(|(at, _)| *at <= now));
         counts.take_while(|count| *count > 0).sum()
     }
@@ -120,7 +120,7 @@ mod tests {
             let (mut index, mut model, mut seed) = (ExpiryIndex::default(), BTreeSet::new(), 7);
             for step in 0..20_000 {
                 let mut below = |bound| crate::random::next(&mut seed) % bound;
-                let entry = (UnixMillis(slope * step / 8 + below(200) as i64), below(16));
+                let entry = (ClockMillis(slope * step / 8 + below(200) as i64), below(16));
                 let next = model.range(entry..).next().copied();
                 assert_eq!(index.at_or_after(entry), next);
                 assert_eq!(index.due_count(entry.0), model.range(..=(entry.0, u64::MAX)).count());

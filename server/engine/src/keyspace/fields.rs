@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::record::{Record, Value};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 use crate::value::Object;
 
 /// When the server must look into a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Due {
-    pub(super) at: UnixMillis,
+    pub(super) at: ClockMillis,
     /// Sets, streams and locks have such times too, but INFO counts only hashes.
     pub(super) is_hash: bool,
 }
@@ -30,9 +30,9 @@ impl Due {
 #[derive(Debug, Default)]
 pub(super) struct FieldExpiries {
     /// By the hash of the key. Two maps, because a flag in each entry would cost 18 bytes for each key.
-    of_hashes: BTreeMap<u64, UnixMillis>,
-    of_others: BTreeMap<u64, UnixMillis>,
-    by_time: BTreeSet<(UnixMillis, u64)>,
+    of_hashes: BTreeMap<u64, ClockMillis>,
+    of_others: BTreeMap<u64, ClockMillis>,
+    by_time: BTreeSet<(ClockMillis, u64)>,
 }
 
 impl FieldExpiries {
@@ -64,12 +64,12 @@ impl FieldExpiries {
         self.of_hashes.len()
     }
 
-    pub(super) fn first(&self) -> Option<UnixMillis> {
+    pub(super) fn first(&self) -> Option<ClockMillis> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
     /// The hashes of keys with a field that has expired at `now`.
-    pub(super) fn due(&self, now: UnixMillis) -> impl Iterator<Item = u64> {
+    pub(super) fn due(&self, now: ClockMillis) -> impl Iterator<Item = u64> {
         self.by_time.range(..=(now, u64::MAX)).map(|(_, hash)| *hash)
     }
 }

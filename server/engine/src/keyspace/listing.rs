@@ -16,7 +16,7 @@ use super::view::View;
 use crate::collections::FixedMap;
 use crate::error::CommandError;
 use crate::record::{Record, Table, iterate, iterate_keys};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// This many keys take about as long to list as all shards take to lock, so they are listed at once.
 const LISTED_AT_ONCE: usize = 1024;
@@ -35,7 +35,7 @@ pub(super) fn save_before_change(keyspace: &Keyspace, held: &HeldShard<'_>, hash
     }
 }
 
-fn is_listed(record: &Record, now: UnixMillis) -> bool {
+fn is_listed(record: &Record, now: ClockMillis) -> bool {
     !record.is_expired(now) && !record.is_emptied(now)
 }
 
@@ -44,12 +44,12 @@ struct Listing<'k> {
     keyspace: &'k Keyspace,
     db: &'k Db,
     id: u64,
-    now: UnixMillis,
+    now: ClockMillis,
 }
 
 impl<'k> Listing<'k> {
     /// All shards of `db` must be locked.
-    fn begin(keyspace: &'k Keyspace, db: &'k Db, now: UnixMillis) -> Self {
+    fn begin(keyspace: &'k Keyspace, db: &'k Db, now: ClockMillis) -> Self {
         let mut listings = keyspace.listings.lock();
         listings.running += 1;
         listings.last_id += 1;

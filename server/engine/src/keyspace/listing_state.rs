@@ -1,7 +1,7 @@
 //! What a keyspace and its shards keep for the listings of KEYS that are running.
 
 use crate::collections::FixedMap;
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// The listings of a keyspace.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub(super) struct Listings {
 #[derive(Debug)]
 pub(super) struct Changed {
     pub(super) listing: u64,
-    pub(super) now: UnixMillis,
+    pub(super) now: ClockMillis,
     pub(super) hashes: FixedMap<u64, ()>,
     /// The live keys that had these hashes when the listing began.
     pub(super) keys: Vec<Box<[u8]>>,

@@ -14,7 +14,7 @@ use crate::effects::{Audience, Effects, EventClass, Notice};
 use crate::error::CommandError;
 use crate::host::{Alone, Host};
 use crate::record::{Record, feed_of, is_lock};
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 use crate::value::stream::feed::History;
 
 impl Keyspace {
@@ -152,7 +152,7 @@ impl Keyspace {
         record: Record,
         version: u64,
         access: Option<u32>,
-        now: UnixMillis,
+        now: ClockMillis,
     ) -> bool {
         let place = ShardId { db, shard: Self::shard_of(self.hash(record.key())) };
         let context = Context { db, touch: Touch::No, ..Context::at(now, version) };
@@ -248,7 +248,7 @@ impl Keyspace {
         for feed in self.feeds().iter() {
             let (plan, db) = (Plan::One(feed.place), feed.place.db);
             // Keys that have expired count, because the source may still renew them.
-            let context = Context::in_db(db, UnixMillis(0));
+            let context = Context::in_db(db, ClockMillis(0));
             if View::lock(staged, &plan, LockMode::Read, context, &Alone)?.peek(&feed.key).is_some()
             {
                 displaced.push(feed.key.clone());
@@ -264,7 +264,7 @@ impl Keyspace {
 
     /// Whether there are no keys, leases or libraries, and no token was ever issued.
     #[must_use]
-    pub fn is_pristine(&self, now: UnixMillis) -> bool {
+    pub fn is_pristine(&self, now: ClockMillis) -> bool {
         let locks = self.locks();
         self.sizes(now).iter().all(|(_, size)| size.keys == 0)
             && locks.token() == 0

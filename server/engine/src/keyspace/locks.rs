@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::host::LeasedKeys;
 use crate::slots::SlotRange;
-use crate::time::{Date, DateOffset, DbIndex, UnixMillis};
+use crate::time::{ClockMillis, Date, DateOffset, DbIndex};
 
 pub(crate) use copies::Joining;
 pub use copies::Terms;
@@ -38,7 +38,7 @@ pub struct Lease {
     /// Lifetime from each renewal, ms.
     pub ttl_ms: i64,
     /// When it ends.
-    pub expires_at: UnixMillis,
+    pub expires_at: ClockMillis,
     /// The keys that end with the lease. Keys that have since left it may still be here: strings
     /// with another expiry, and locks without a holder that depends on this lease.
     pub keys: BTreeSet<LeasedKey>,
@@ -50,17 +50,17 @@ pub struct Lease {
 #[derive(Debug, Default)]
 struct Leases {
     by_id: BTreeMap<u64, Lease>,
-    by_end: BTreeSet<(UnixMillis, u64)>,
+    by_end: BTreeSet<(ClockMillis, u64)>,
     lost: Lost,
 }
 
 impl Leases {
-    fn pop_expired(&mut self, now: UnixMillis) -> Option<(u64, Lease)> {
+    fn pop_expired(&mut self, now: ClockMillis) -> Option<(u64, Lease)> {
         self.by_end.first().filter(|(end, _)| *end <= now)?;
         self.by_id.remove_entry(&self.by_end.pop_first()?.1)
     }
 
-    fn remove_expired(&mut self, now: UnixMillis) {
+    fn remove_expired(&mut self, now: ClockMillis) {
         while self.pop_expired(now).is_some() {}
     }
 
@@ -148,13 +148,13 @@ impl Locks {
     }
 
     /// Adds a lease; `false` if there are too many. Expired leases are removed first.
-    pub fn add_lease(&self, id: u64, ttl_ms: i64, now: UnixMillis) -> bool {
+    pub fn add_lease(&self, id: u64, ttl_ms: i64, now: ClockMillis) -> bool {
         let mut leases = self.leases();
         leases.remove_expired(now);
         if leases.by_id.len() >= LEASES_MAX {
             return false;
         }
-        let expires_at = UnixMillis(now.0.saturating_add(ttl_ms));
+        let expires_at = ClockMillis(now.0.saturating_add(ttl_ms));
         leases.insert(
             id,
             Lease { ttl_ms, expires_at, keys: BTreeSet::new(), ranges: vec![SlotRange::ALL] },
@@ -164,12 +164,12 @@ impl Locks {
 
     /// The lease, if it has not expired at `now`.
     #[must_use]
-    pub fn lease(&self, id: u64, now: UnixMillis) -> Option<Lease> {
+    pub fn lease(&self, id: u64, now: ClockMillis) -> Option<Lease> {
         self.leases().by_id.get(&id).filter(|lease| lease.expires_at > now).cloned()
     }
 
     /// Lifetime from each renewal, and expiry, of a lease that has not expired at `now`.
-    pub fn lease_times(&self, id: u64, now: UnixMillis) -> Option<(i64, UnixMillis)> {
+    pub fn lease_times(&self, id: u64, now: ClockMillis) -> Option<(i64, ClockMillis)> {
         let leases = self.leases();
         let lease = leases.by_id.get(&id).filter(|lease| lease.expires_at > now)?;
         Some((lease.ttl_ms, lease.expires_at))
@@ -207,7 +207,7 @@ impl Locks {
     }
 
     /// Sets a later expiry of a lease and replaces its keys.
-    pub fn renew_lease(&self, id: u64, expires_at: UnixMillis, keys: BTreeSet<LeasedKey>) {
+    pub fn renew_lease(&self, id: u64, expires_at: ClockMillis, keys: BTreeSet<LeasedKey>) {
         let mut leases = self.leases();
         let Some(lease) = leases.by_id.get_mut(&id) else { return };
         let before = std::mem::replace(&mut lease.expires_at, expires_at);
@@ -217,7 +217,7 @@ impl Locks {
     }
 
     /// Lets all leases end later. Returns their keys, each with the expiry that its lease had.
-    pub(crate) fn lengthen_leases(&self, by_ms: i64) -> Vec<(LeasedKey, UnixMillis)> {
+    pub(crate) fn lengthen_leases(&self, by_ms: i64) -> Vec<(LeasedKey, ClockMillis)> {
         let (mut leases, mut keys) = (self.leases(), Vec::new());
         for lease in leases.by_id.values_mut() {
             keys.extend(lease.keys.iter().map(|key| (key.clone(), lease.expires_at)));
@@ -240,7 +240,7 @@ impl Locks {
     }
 
     /// Feeds the counter, the lost leases and those that have not expired at `now` to `hasher`.
-    pub(super) fn digest(&self, now: UnixMillis, hasher: &mut impl Hasher) {
+    pub(super) fn digest(&self, now: ClockMillis, hasher: &mut impl Hasher) {
         hasher.write_u64(self.token());
         self.leases().lost.ids().iter().for_each(|id| hasher.write_u64(*id));
         for (id, lease) in self.leases().by_id.iter().filter(|(_, lease)| lease.expires_at > now) {
@@ -361,7 +361,7 @@ mod tests {
 
     #[test]
     fn what_is_saved_is_restored_and_the_counter_never_falls() {
-        let now = UnixMillis(1_000);
+        let now = ClockMillis(1_000);
         let locks = Locks::default();
         let id = locks.next_token();
         assert!(locks.add_lease(id, 50, now) && locks.tie(id, DbIndex(3), b"key"));
@@ -371,7 +371,7 @@ mod tests {
         other.restore(&bytes, DateOffset::NONE).unwrap();
         assert_eq!((other.token(), other.next_token()), (9, 10));
         assert_eq!(other.lease(id, now), locks.lease(id, now));
-        assert_eq!(other.lease(id, UnixMillis(1_050)), None);
+        assert_eq!(other.lease(id, ClockMillis(1_050)), None);
         for len in 0..bytes.len() {
             assert!(other.restore(&bytes[..len], DateOffset::NONE).is_none());
         }
@@ -382,8 +382,8 @@ mod tests {
     #[test]
     fn leases_that_are_over_make_room() {
         let locks = Locks::default();
-        assert!(locks.add_lease(1, 10, UnixMillis(0)));
-        assert!(locks.add_lease(2, 10, UnixMillis(10)));
+        assert!(locks.add_lease(1, 10, ClockMillis(0)));
+        assert!(locks.add_lease(2, 10, ClockMillis(10)));
         assert_eq!(locks.lease_count(), 1);
         locks.remove_lease(2);
         assert_eq!(locks.lease_count(), 0);

@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::unconfirmed::EXPIRED;
 use crate::collections::FixedMap;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 
 /// With this many mutexes, the commands of different keys seldom meet at one.
 const PARTS: usize = 64;
@@ -20,7 +20,7 @@ const PARTS: usize = 64;
 const PART_KEYS_MIN: usize = 64;
 
 /// The deadlines of keys, by their database and their hash, which clients cannot choose.
-type Notes = FixedMap<(u16, u64), Option<UnixMillis>>;
+type Notes = FixedMap<(u16, u64), Option<ClockMillis>>;
 
 #[derive(Debug, Default)]
 struct Part {
@@ -29,7 +29,7 @@ struct Part {
 }
 
 impl Part {
-    fn find(&mut self, db: DbIndex, hash: u64) -> Option<&mut Option<UnixMillis>> {
+    fn find(&mut self, db: DbIndex, hash: u64) -> Option<&mut Option<ClockMillis>> {
         self.newer.get_mut(&(db.0, hash)).or_else(|| self.older.get_mut(&(db.0, hash)))
     }
 }
@@ -45,7 +45,7 @@ impl RecentPops {
     }
 
     /// Notes the expiry that a key has before a pop. That replaces the note of an earlier pop.
-    pub(super) fn note(&self, db: DbIndex, hash: u64, deadline: Option<UnixMillis>) {
+    pub(super) fn note(&self, db: DbIndex, hash: u64, deadline: Option<ClockMillis>) {
         let parts = self.0.get_or_init(|| (0..PARTS).map(|_| Mutex::default()).collect());
         let mut part = parts[hash as usize % PARTS].lock();
         part.newer.insert((db.0, hash), deadline);
@@ -56,13 +56,19 @@ impl RecentPops {
         }
     }
 
-    pub(crate) fn deadline(&self, db: DbIndex, hash: u64) -> Option<UnixMillis> {
+    pub(crate) fn deadline(&self, db: DbIndex, hash: u64) -> Option<ClockMillis> {
         *self.part(hash)?.find(db, hash)?
     }
 
     /// Changes the deadline of a key, unless that has passed: the elements were then in an earlier key of that name.
     #[inline]
-    pub(super) fn retime(&self, db: DbIndex, hash: u64, new: Option<UnixMillis>, now: UnixMillis) {
+    pub(super) fn retime(
+        &self,
+        db: DbIndex,
+        hash: u64,
+        new: Option<ClockMillis>,
+        now: ClockMillis,
+    ) {
         if let Some(mut part) = self.part(hash)
             && let Some(deadline) = part.find(db, hash)
             && deadline.is_none_or(|at| at > now)

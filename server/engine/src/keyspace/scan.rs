@@ -13,7 +13,7 @@ use super::side::Side;
 use super::view::View;
 use crate::error::CommandError;
 use crate::record::{Record, Table, iterate_keys};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// A shard with fewer keys has no index: its hashes are sorted again at every call.
 const INDEX_FROM: usize = 64;
@@ -24,7 +24,7 @@ type ShardStep = fn(
     &Table,
     &Side,
     (ScanCursor, usize),
-    UnixMillis,
+    ClockMillis,
     &mut dyn FnMut(&Record),
 ) -> Option<u64>;
 
@@ -102,7 +102,7 @@ fn scan_shard_locks(
     table: &Table,
     side: &Side,
     (cursor, count): (ScanCursor, usize),
-    _: UnixMillis,
+    _: ClockMillis,
     found: &mut dyn FnMut(&Record),
 ) -> Option<u64> {
     let (hashes, next) = side.inner().locks.step(cursor, count);
@@ -117,7 +117,7 @@ fn scan_shard(
     table: &Table,
     side: &Side,
     (cursor, count): (ScanCursor, usize),
-    now: UnixMillis,
+    now: ClockMillis,
     found: &mut dyn FnMut(&Record),
 ) -> Option<u64> {
     if table.is_empty() {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::place::{SHARD_BITS, SHARDS};
 use crate::record::{Table, iterate_keys};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// Bits of a cursor. Clients may store cursors as doubles, which are exact up to 2^53.
 pub const SCAN_CURSOR_BITS: u32 = 53;
@@ -42,11 +42,11 @@ pub(super) fn position(hash: u64) -> u64 {
 pub(super) struct ScanIndex {
     /// Sorted by position.
     pub(super) hashes: Vec<u64>,
-    pub(super) last_used: UnixMillis,
+    pub(super) last_used: ClockMillis,
 }
 
 impl ScanIndex {
-    pub(super) fn build(hash_of: impl Fn(&[u8]) -> u64, table: &Table, now: UnixMillis) -> Self {
+    pub(super) fn build(hash_of: impl Fn(&[u8]) -> u64, table: &Table, now: ClockMillis) -> Self {
         let mut hashes: Vec<u64> =
             iterate_keys(table).map(|record| hash_of(record.key())).collect();
         hashes.sort_unstable_by_key(|hash| position(*hash));

@@ -13,7 +13,7 @@ use super::place::{SHARDS, ShardSet};
 use super::recent::RecentChanges;
 use super::scan_index::LockIndex;
 use crate::record::{Record, Table, is_lock};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// Length of the result of [`Side::marks`]: the deletion marks and the last SWAPDB.
 pub(super) const MARKS: usize = SHARED_MARKS + 1;
@@ -84,7 +84,7 @@ pub(super) struct Earliest {
 
 impl Earliest {
     /// Whether a key or a field in one of the database's `sides` has expired at `now`.
-    pub(super) fn has_come(&self, sides: &[Side], now: UnixMillis) -> bool {
+    pub(super) fn has_come(&self, sides: &[Side], now: ClockMillis) -> bool {
         let _reading = self.reading.lock();
         if self.ms.0.load(Ordering::Acquire) > now.0 {
             return false;
@@ -133,14 +133,14 @@ pub(super) struct Inner {
 /// The keys of a shard, while they are still mixed with those of another keyspace. See `split`.
 pub(super) trait Uncut: std::fmt::Debug + Send {
     /// No key expires before the first of these times, and no field before the second.
-    fn first_expiries(&self) -> [Option<UnixMillis>; 2];
+    fn first_expiries(&self) -> [Option<ClockMillis>; 2];
 
     /// The keys, and the index of their expiries.
     fn cut(self: Box<Self>) -> (Table, Inner);
 }
 
 impl Inner {
-    fn add_expiry(&mut self, at: UnixMillis, hash: u64) {
+    fn add_expiry(&mut self, at: ClockMillis, hash: u64) {
         if self.expiries.insert((at, hash)) {
             self.sum_ms += i128::from(at.0);
         }
@@ -160,14 +160,14 @@ impl Inner {
     }
 
     /// The earliest expiry of a key, and that of a field.
-    pub(super) fn first_expiries(&self) -> [Option<UnixMillis>; 2] {
+    pub(super) fn first_expiries(&self) -> [Option<ClockMillis>; 2] {
         match &self.uncut {
             Some(uncut) => uncut.first_expiries(),
             None => [self.expiries.first().map(|(at, _)| at), self.fields.first()],
         }
     }
 
-    pub(super) fn remove_expiry(&mut self, at: UnixMillis, hash: u64) {
+    pub(super) fn remove_expiry(&mut self, at: ClockMillis, hash: u64) {
         if self.expiries.remove((at, hash)) {
             self.sum_ms -= i128::from(at.0);
         }
@@ -179,15 +179,15 @@ impl Inner {
     }
 
     /// The earliest expiry and the hash of its key.
-    pub(super) fn first_expiry(&self) -> Option<(UnixMillis, u64)> {
+    pub(super) fn first_expiry(&self) -> Option<(ClockMillis, u64)> {
         self.expiries.first()
     }
 
     /// The expiry next to a random time between the first and the last expiry.
-    pub(super) fn expiry_near(&self, random: u64) -> Option<(UnixMillis, u64)> {
+    pub(super) fn expiry_near(&self, random: u64) -> Option<(ClockMillis, u64)> {
         let (first, last) = (self.expiries.first()?.0, self.expiries.last()?.0);
         let span = last.0.abs_diff(first.0).saturating_add(1);
-        let at = UnixMillis(first.0.saturating_add_unsigned(random % span));
+        let at = ClockMillis(first.0.saturating_add_unsigned(random % span));
         self.expiries.at_or_after((at, random)).or(self.expiries.first())
     }
 
@@ -254,24 +254,24 @@ impl Side {
 
     /// Whether a key here expires at or before `now`.
     #[inline]
-    pub(super) fn is_due(&self, now: UnixMillis) -> bool {
+    pub(super) fn is_due(&self, now: ClockMillis) -> bool {
         self.next_expiry_ms.0.load(Ordering::Relaxed) <= now.0
     }
 
     /// Whether no key here expires before `at`.
     #[inline]
-    fn is_first(&self, at: UnixMillis) -> bool {
+    fn is_first(&self, at: ClockMillis) -> bool {
         at.0 <= self.next_expiry_ms.0.load(Ordering::Relaxed)
     }
 
     /// Whether fields of a hash here have expired at `now` and are still stored.
     #[inline]
-    pub(super) fn has_due_fields(&self, now: UnixMillis) -> bool {
+    pub(super) fn has_due_fields(&self, now: ClockMillis) -> bool {
         self.next_field_ms.0.load(Ordering::Relaxed) <= now.0
     }
 
     /// Number of keys that have expired at `now` but are still stored.
-    pub(super) fn due_count(&self, now: UnixMillis) -> usize {
+    pub(super) fn due_count(&self, now: ClockMillis) -> usize {
         if !self.is_due(now) {
             return 0;
         }
@@ -280,7 +280,12 @@ impl Side {
 
     /// Updates the index after the key with this hash was stored or removed, or its expiry has changed.
     #[inline]
-    pub(super) fn move_expiry(&self, hash: u64, from: Option<UnixMillis>, to: Option<UnixMillis>) {
+    pub(super) fn move_expiry(
+        &self,
+        hash: u64,
+        from: Option<ClockMillis>,
+        to: Option<ClockMillis>,
+    ) {
         self.note_uncounted();
         if from == to {
             return;
@@ -354,7 +359,7 @@ impl Side {
     pub(super) fn set_expiry(
         &self,
         hash: u64,
-        (from, to): (Option<UnixMillis>, Option<UnixMillis>),
+        (from, to): (Option<ClockMillis>, Option<ClockMillis>),
         sequence: u64,
     ) {
         if to.is_some() {
@@ -391,7 +396,7 @@ impl Side {
     /// Updates the earliest expiries after the index has changed.
     pub(super) fn note_next(&self, inner: &Inner) {
         self.note_uncounted();
-        let set = |next: &NextExpiry, at: Option<UnixMillis>| {
+        let set = |next: &NextExpiry, at: Option<ClockMillis>| {
             let (ms, before_ms) = (at.map_or(i64::MAX, |at| at.0), next.0.load(Ordering::Relaxed));
             next.0.store(ms, Ordering::Relaxed);
             if ms < before_ms {

@@ -22,7 +22,7 @@ use crate::error::CommandError;
 use crate::host::Host;
 use crate::record::{Record, Table, extract, iterate};
 use crate::slots::{Colocation, SlotRange};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 impl Keyspace {
     /// The slots that it owns.
@@ -197,7 +197,7 @@ impl Halves {
 struct Share {
     both: Arc<Mutex<Halves>>,
     half: usize,
-    first_expiries: [Option<UnixMillis>; 2],
+    first_expiries: [Option<ClockMillis>; 2],
 }
 
 impl std::fmt::Debug for Share {
@@ -207,7 +207,7 @@ impl std::fmt::Debug for Share {
 }
 
 impl Uncut for Share {
-    fn first_expiries(&self) -> [Option<UnixMillis>; 2] {
+    fn first_expiries(&self) -> [Option<ClockMillis>; 2] {
         self.first_expiries
     }
 

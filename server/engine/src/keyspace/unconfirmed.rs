@@ -15,7 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::context::Touch;
 use crate::dump::journal::{Call, Changes, Reader};
 use crate::popped::Popped;
-use crate::time::{Date, DateOffset, DbIndex, UnixMillis};
+use crate::time::{ClockMillis, Date, DateOffset, DbIndex};
 
 /// The first byte of what [`Unconfirmed::save`] writes.
 const VERSION: u8 = 1;
@@ -23,7 +23,7 @@ const VERSION: u8 = 1;
 const DEADLINES_VERSION: u8 = 1;
 
 /// A deadline that has passed, whatever the time is.
-pub(super) const EXPIRED: UnixMillis = UnixMillis(0);
+pub(super) const EXPIRED: ClockMillis = ClockMillis(0);
 
 /// Names what one pop has taken. It is the sequence number of the pop, which no other committed command has.
 pub type DeliveryId = u64;
@@ -36,11 +36,11 @@ pub struct Jobs {
     /// The elements and their key.
     pub popped: Arc<Popped>,
     /// When they would have expired with their key.
-    pub deadline: Option<UnixMillis>,
+    pub deadline: Option<ClockMillis>,
 }
 
 impl Jobs {
-    pub(crate) fn has_expired(&self, now: UnixMillis) -> bool {
+    pub(crate) fn has_expired(&self, now: ClockMillis) -> bool {
         self.deadline.is_some_and(|at| at <= now)
     }
 }
@@ -49,7 +49,7 @@ impl Jobs {
 #[derive(Debug)]
 struct Cohort {
     db: DbIndex,
-    deadline: Option<UnixMillis>,
+    deadline: Option<ClockMillis>,
     ids: BTreeSet<DeliveryId>,
 }
 
@@ -161,8 +161,8 @@ impl Unconfirmed {
         &self,
         db: DbIndex,
         key: &[u8],
-        deadline: Option<UnixMillis>,
-        now: UnixMillis,
+        deadline: Option<ClockMillis>,
+        now: ClockMillis,
     ) {
         if self.is_used.load(Relaxed)
             && let Some(cohorts) = self.state().by_key.get_mut(key)
@@ -246,7 +246,7 @@ impl Unconfirmed {
             });
         }
         let mut bytes = [&[VERSION][..], &state.returned.to_le_bytes()].concat();
-        calls.write(UnixMillis(0), &mut bytes);
+        calls.write(ClockMillis(0), &mut bytes);
         bytes
     }
 
@@ -312,13 +312,13 @@ mod tests {
         let unconfirmed = Unconfirmed::default();
         let popped = Popped::from_args(["rpush", "q", "job"].map(Vec::from).into());
         let popped = Arc::new(popped.expect("a push"));
-        let at = |ms| Some(UnixMillis(ms));
+        let at = |ms| Some(ClockMillis(ms));
         for id in 1..=100 {
             let popped = Arc::clone(&popped);
             unconfirmed.keep(id, Jobs { db: DbIndex(0), popped, deadline: at(id as i64) });
         }
-        unconfirmed.retime(DbIndex(0), b"q", at(500), UnixMillis(50));
-        unconfirmed.retime(DbIndex(1), b"q", None, UnixMillis(50));
+        unconfirmed.retime(DbIndex(0), b"q", at(500), ClockMillis(50));
+        unconfirmed.retime(DbIndex(1), b"q", None, ClockMillis(50));
         assert_eq!(unconfirmed.state().cohorts().count(), 2);
         let deadlines = [1, 50, 51, 100].map(|id| unconfirmed.get(id).expect("a job").deadline);
         assert_eq!(deadlines, [Some(EXPIRED), Some(EXPIRED), at(500), at(500)]);
@@ -348,7 +348,7 @@ mod tests {
         };
         assert!((2..deadlines.len()).all(is_refused));
         assert_eq!(unconfirmed.restore_deadlines(deadlines, DateOffset::NONE), Some(()));
-        assert_eq!(unconfirmed.get(7).and_then(|jobs| jobs.deadline), Some(UnixMillis(0x0102)));
+        assert_eq!(unconfirmed.get(7).and_then(|jobs| jobs.deadline), Some(ClockMillis(0x0102)));
         assert_eq!(unconfirmed.save_deadlines(DateOffset::NONE), deadlines);
         assert_eq!(unconfirmed.save(), bytes);
     }

@@ -41,7 +41,7 @@ use crate::dump::journal::Changes;
 use crate::error::CommandError;
 use crate::host::Host;
 use crate::limits::Limits;
-use crate::time::{Date, DateOffset, DbIndex, UnixMillis};
+use crate::time::{ClockMillis, Date, DateOffset, DbIndex};
 use crate::value::Object;
 
 pub(super) use garbage::drop_expired;
@@ -322,7 +322,7 @@ impl<'k> View<'k> {
     /// The current time, which decides expiry.
     #[inline]
     #[must_use]
-    pub fn now(&self) -> UnixMillis {
+    pub fn now(&self) -> ClockMillis {
         self.context.now
     }
 
@@ -336,7 +336,7 @@ impl<'k> View<'k> {
     /// The date of a stored time.
     #[inline]
     #[must_use]
-    pub fn date_of(&self, time: UnixMillis) -> Date {
+    pub fn date_of(&self, time: ClockMillis) -> Date {
         self.date_offset().date(time)
     }
 

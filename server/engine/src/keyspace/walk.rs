@@ -4,7 +4,7 @@ use super::databases::Keyspace;
 use super::newer::Newer;
 use super::told::Told;
 use crate::record::iterate;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 
 /// How far [`Keyspace::tell_newer`] has come. The default is the beginning.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -17,7 +17,7 @@ impl Keyspace {
     /// Tells the feed what a snapshot for replicas lacks of the keys of one shard that live at `now`.
     /// Returns where to go on; `None` after the last shard.
     #[must_use]
-    pub fn tell_newer(&self, Walk { db: index, shard }: Walk, now: UnixMillis) -> Option<Walk> {
+    pub fn tell_newer(&self, Walk { db: index, shard }: Walk, now: ClockMillis) -> Option<Walk> {
         let db = self.dbs.get(index)?.get();
         let Some(db) = db.filter(|db| shard < db.sides.len()) else {
             return Some(Walk { db: index + 1, shard: 0 });

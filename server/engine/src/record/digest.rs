@@ -5,11 +5,11 @@ use std::hash::{BuildHasher, Hasher};
 use foldhash::fast::FixedState;
 
 use super::layout::{Record, Value};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 use crate::value::Object;
 
 /// The length of a value, and the number of elements that take as long to read.
-pub(crate) fn size_of_value(record: &Record, now: UnixMillis) -> (usize, usize) {
+pub(crate) fn size_of_value(record: &Record, now: ClockMillis) -> (usize, usize) {
     let count = match record.value() {
         Value::String(bytes) => return (bytes.len(), bytes.len() / 100),
         Value::Object(Object::Hash(hash)) => hash.len(now),
@@ -23,7 +23,7 @@ pub(crate) fn size_of_value(record: &Record, now: UnixMillis) -> (usize, usize) 
 }
 
 /// [`value_digest`] if that is quick, and else the length.
-pub(crate) fn small_value_digest(record: &Record, now: UnixMillis) -> u64 {
+pub(crate) fn small_value_digest(record: &Record, now: ClockMillis) -> u64 {
     const COUNT_MAX: usize = 32;
     match size_of_value(record, now) {
         (len, weight) if weight.max(record.free_effort()) > COUNT_MAX => len as u64,

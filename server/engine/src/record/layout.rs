@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use holdfast_alloc::defrag::{Defrag, Mover};
 
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 use crate::value::mortal::Perishable;
 use crate::value::{Object, copy};
 
@@ -100,7 +100,7 @@ const _: () = {
 impl Record {
     /// A record that holds a string.
     #[must_use]
-    pub fn string(key: &[u8], value: StringValue<'_>, expires_at: Option<UnixMillis>) -> Self {
+    pub fn string(key: &[u8], value: StringValue<'_>, expires_at: Option<ClockMillis>) -> Self {
         match value {
             StringValue::Integer(number) => Self::integer(key, number, expires_at),
             StringValue::Bytes(bytes) => match crate::value::integer_text(bytes) {
@@ -112,7 +112,7 @@ impl Record {
         }
     }
 
-    fn bytes(key: &[u8], bytes: &[u8], flags: u8, expires_at: Option<UnixMillis>) -> Self {
+    fn bytes(key: &[u8], bytes: &[u8], flags: u8, expires_at: Option<ClockMillis>) -> Self {
         if bytes.len() <= INLINE_VALUE_LEN_MAX {
             Self::with_parts(key, KIND_STRING, flags, bytes, expires_at)
         } else {
@@ -120,13 +120,13 @@ impl Record {
         }
     }
 
-    fn integer(key: &[u8], number: i64, expires_at: Option<UnixMillis>) -> Self {
+    fn integer(key: &[u8], number: i64, expires_at: Option<ClockMillis>) -> Self {
         Self::with_parts(key, KIND_INTEGER, 0, &number.to_ne_bytes(), expires_at)
     }
 
     /// A record that holds an object.
     #[must_use]
-    pub fn object(key: &[u8], object: Object, expires_at: Option<UnixMillis>) -> Self {
+    pub fn object(key: &[u8], object: Object, expires_at: Option<ClockMillis>) -> Self {
         let record = Self::with_parts(key, KIND_OBJECT, 0, &[], expires_at);
         // SAFETY: a record of this kind has aligned room for an object at this place, which is not
         // initialised yet. No code between the two lines can panic.
@@ -140,7 +140,7 @@ impl Record {
         kind: u8,
         flags: u8,
         value: &[u8],
-        expires_at: Option<UnixMillis>,
+        expires_at: Option<ClockMillis>,
     ) -> Self {
         let mut flags = flags & RAW_STRING;
         if expires_at.is_some() {
@@ -166,7 +166,7 @@ impl Record {
                 value_len: value.len() as u16,
             });
             let mut at = memory.add(fixed_len(kind));
-            if let Some(UnixMillis(ms)) = expires_at {
+            if let Some(ClockMillis(ms)) = expires_at {
                 at.cast::<i64>().write_unaligned(ms);
                 at = at.add(8);
             }
@@ -305,20 +305,20 @@ impl Record {
     /// When it expires.
     #[inline]
     #[must_use]
-    pub fn expires_at(&self) -> Option<UnixMillis> {
+    pub fn expires_at(&self) -> Option<ClockMillis> {
         if self.flags() & HAS_EXPIRY == 0 {
             return None;
         }
         let at = fixed_len(self.kind());
         // SAFETY: the flag says that the expiry directly follows the fixed part.
-        Some(UnixMillis(unsafe { self.address().add(at).cast::<i64>().read_unaligned() }))
+        Some(ClockMillis(unsafe { self.address().add(at).cast::<i64>().read_unaligned() }))
     }
 
     /// The key's own expiry, which TTL returns and PERSIST removes. It is the record's, except for
     /// a hash all of whose fields expire: its record expires with the last field at the latest.
     #[inline]
     #[must_use]
-    pub fn own_expiry(&self) -> Option<UnixMillis> {
+    pub fn own_expiry(&self) -> Option<ClockMillis> {
         match self.value() {
             Value::Object(Object::Hash(hash)) => hash.own_expiry(self.expires_at()),
             _ => self.expires_at(),
@@ -329,7 +329,7 @@ impl Record {
     /// expires, a stream has a delayed message to add or a producer to forget, or a lock outlives a holder.
     #[inline]
     #[must_use]
-    pub fn first_field_expiry(&self) -> Option<UnixMillis> {
+    pub fn first_field_expiry(&self) -> Option<ClockMillis> {
         match self.value() {
             Value::Object(Object::Hash(hash)) => hash.expiries()?.first(),
             Value::Object(Object::Stream(stream)) => stream.first_sweep(),
@@ -343,13 +343,13 @@ impl Record {
     /// Whether [`Record::first_field_expiry`] has come.
     #[inline]
     #[must_use]
-    pub fn has_due_part(&self, now: UnixMillis) -> bool {
+    pub fn has_due_part(&self, now: ClockMillis) -> bool {
         self.first_field_expiry().is_some_and(|at| at <= now)
     }
 
     /// Whether it is a set or sorted set with members that have expired at `now`.
     #[must_use]
-    pub fn has_expired_members(&self, now: UnixMillis) -> bool {
+    pub fn has_expired_members(&self, now: ClockMillis) -> bool {
         match self.value() {
             Value::Object(Object::Set(set)) => set.expired_len(now) > 0,
             Value::Object(Object::SortedSet(set)) => set.expired_len(now) > 0,
@@ -360,7 +360,7 @@ impl Record {
     /// Whether it is a set or sorted set all of whose members have expired at `now`.
     #[inline]
     #[must_use]
-    pub fn is_emptied(&self, now: UnixMillis) -> bool {
+    pub fn is_emptied(&self, now: ClockMillis) -> bool {
         match self.value() {
             Value::Object(Object::Set(set)) => set.is_emptied(now),
             Value::Object(Object::SortedSet(set)) => set.is_emptied(now),
@@ -371,7 +371,7 @@ impl Record {
     /// When the last of its fields that have expired at `now` did, if any are still stored.
     #[inline]
     #[must_use]
-    pub fn last_expired_field(&self, now: UnixMillis) -> Option<UnixMillis> {
+    pub fn last_expired_field(&self, now: ClockMillis) -> Option<ClockMillis> {
         match self.value() {
             Value::Object(Object::Hash(hash)) => hash.expiries()?.last_due(now),
             // Expired members of sets are removed soon, which changes the version.
@@ -382,17 +382,17 @@ impl Record {
     /// Whether it has expired at `now`.
     #[inline]
     #[must_use]
-    pub fn is_expired(&self, now: UnixMillis) -> bool {
+    pub fn is_expired(&self, now: ClockMillis) -> bool {
         self.expires_at().is_some_and(|at| at <= now)
     }
 
     /// Changes the expiry. The record is reallocated if it gains or loses one.
-    pub fn set_expiry(&mut self, expires_at: Option<UnixMillis>) {
+    pub fn set_expiry(&mut self, expires_at: Option<ClockMillis>) {
         match (self.flags() & HAS_EXPIRY != 0, expires_at) {
             (false, None) => {}
             // SAFETY: the flag says that the expiry directly follows the fixed part; `&mut self`
             // makes the write exclusive.
-            (true, Some(UnixMillis(ms))) => unsafe {
+            (true, Some(ClockMillis(ms))) => unsafe {
                 let at = fixed_len(self.kind());
                 self.0.as_ptr().cast::<u8>().add(at).cast::<i64>().write_unaligned(ms);
             },
@@ -422,7 +422,7 @@ impl Record {
     }
 
     /// Moves the value into a new allocation.
-    fn rebuild(&mut self, key: Option<&[u8]>, expires_at: Option<UnixMillis>) {
+    fn rebuild(&mut self, key: Option<&[u8]>, expires_at: Option<ClockMillis>) {
         let mut next = Self::with_parts(
             key.unwrap_or_else(|| self.key()),
             self.kind(),
@@ -612,7 +612,7 @@ impl Defrag for Record {
 mod tests {
     use super::*;
 
-    const AT: Option<UnixMillis> = Some(UnixMillis(1_700_000_000_123));
+    const AT: Option<ClockMillis> = Some(ClockMillis(1_700_000_000_123));
 
     #[test]
     fn short_strings_and_integers_are_stored_in_the_record() {

@@ -4,7 +4,7 @@
 //! entries is due, so that a search for what is due skips most blocks. A change can leave that time
 //! too early; the next search corrects it.
 
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// Most entries of a block.
 const BLOCK_LEN_MAX: usize = 128;
@@ -78,7 +78,7 @@ impl Default for Deadlines {
     }
 }
 
-fn ms(at: UnixMillis) -> u64 {
+fn ms(at: ClockMillis) -> u64 {
     u64::try_from(at.0).unwrap_or(0).min(LATEST_MS)
 }
 
@@ -94,14 +94,14 @@ impl Deadlines {
     }
 
     /// The time of a number.
-    pub(super) fn get(&self, number: u32) -> Option<UnixMillis> {
+    pub(super) fn get(&self, number: u32) -> Option<ClockMillis> {
         let block = self.blocks.get(self.block_of(number))?;
         let at = block.find(number).ok()?;
-        Some(UnixMillis(block.entries[at].at_ms() as i64))
+        Some(ClockMillis(block.entries[at].at_ms() as i64))
     }
 
     /// Sets the time of a number.
-    pub(super) fn set(&mut self, number: u32, at: UnixMillis) {
+    pub(super) fn set(&mut self, number: u32, at: ClockMillis) {
         let at_ms = ms(at);
         if self.blocks.is_empty() {
             // Not `push`, which reserves room for four blocks. Most sets need one.
@@ -167,32 +167,32 @@ impl Deadlines {
 
     /// A time before which nothing is due; `None` if there are no entries.
     #[inline]
-    pub(super) fn first(&self) -> Option<UnixMillis> {
-        (self.len > 0).then_some(UnixMillis(self.earliest_ms as i64))
+    pub(super) fn first(&self) -> Option<ClockMillis> {
+        (self.len > 0).then_some(ClockMillis(self.earliest_ms as i64))
     }
 
     /// The entries whose times have passed at `now`.
-    fn due(&self, now: UnixMillis) -> impl Iterator<Item = &Entry> {
+    fn due(&self, now: ClockMillis) -> impl Iterator<Item = &Entry> {
         let now_ms = ms(now);
         let blocks = self.blocks.iter().filter(move |block| block.earliest_ms <= now_ms);
         blocks.flat_map(|block| &block.entries).filter(move |entry| entry.at_ms() <= now_ms)
     }
 
     /// The numbers that are due at `now`.
-    pub(super) fn due_numbers(&self, now: UnixMillis) -> impl Iterator<Item = u32> {
+    pub(super) fn due_numbers(&self, now: ClockMillis) -> impl Iterator<Item = u32> {
         self.due(now).map(|entry| entry.number())
     }
 
     /// Number of entries that are due at `now`.
     #[inline]
-    pub(super) fn due_len(&self, now: UnixMillis) -> usize {
+    pub(super) fn due_len(&self, now: ClockMillis) -> usize {
         if self.earliest_ms > ms(now) { 0 } else { self.due(now).count() }
     }
 
     /// Removes the entries that are due at `now` and returns their numbers. If there are more than
     /// `most`, only the earliest: at least `most`, and all with the same time as the last of them,
     /// so that the choice depends on the times alone.
-    pub(super) fn take_due(&mut self, now: UnixMillis, most: usize) -> Vec<u32> {
+    pub(super) fn take_due(&mut self, now: ClockMillis, most: usize) -> Vec<u32> {
         let mut times: Vec<u64> = self.due(now).map(|entry| entry.at_ms()).collect();
         let until_ms = match most.checked_sub(1) {
             Some(last) if times.len() > most => *times.select_nth_unstable(last).1,
@@ -271,7 +271,7 @@ mod tests {
             for op in ops {
                 match op {
                     Op::Set(number, at) => {
-                        deadlines.set(number, UnixMillis(at));
+                        deadlines.set(number, ClockMillis(at));
                         model.insert(number, at);
                     }
                     Op::Remove(number) => {
@@ -279,8 +279,8 @@ mod tests {
                     }
                     Op::TakeDue(now, most) => {
                         let due = model.values().filter(|at| **at <= now).count();
-                        prop_assert_eq!(deadlines.due_len(UnixMillis(now)), due);
-                        let taken = deadlines.take_due(UnixMillis(now), most);
+                        prop_assert_eq!(deadlines.due_len(ClockMillis(now)), due);
+                        let taken = deadlines.take_due(ClockMillis(now), most);
                         prop_assert!(taken.len() >= due.min(most));
                         let times = taken.iter().map(|number| model.remove(number).unwrap());
                         let last = times.max().unwrap_or(0);
@@ -306,7 +306,7 @@ mod tests {
         for step in [1u32, 0x9e37_79b1] {
             let mut deadlines = Deadlines::default();
             for nth in 0..COUNT {
-                deadlines.set(nth.wrapping_mul(step), UnixMillis(i64::from(nth)));
+                deadlines.set(nth.wrapping_mul(step), ClockMillis(i64::from(nth)));
             }
             assert!(deadlines.memory_len() < 14 * COUNT as usize, "{}", deadlines.memory_len());
         }
@@ -315,11 +315,11 @@ mod tests {
     #[test]
     fn times_out_of_range_are_moved_into_it() {
         let mut deadlines = Deadlines::default();
-        deadlines.set(1, UnixMillis(i64::MAX));
-        deadlines.set(2, UnixMillis(-5));
-        assert_eq!(deadlines.get(1), Some(UnixMillis(LATEST_MS as i64)));
-        assert_eq!(deadlines.get(2), Some(UnixMillis(0)));
-        assert_eq!(deadlines.take_due(UnixMillis(i64::MAX), 10).len(), 2);
+        deadlines.set(1, ClockMillis(i64::MAX));
+        deadlines.set(2, ClockMillis(-5));
+        assert_eq!(deadlines.get(1), Some(ClockMillis(LATEST_MS as i64)));
+        assert_eq!(deadlines.get(2), Some(ClockMillis(0)));
+        assert_eq!(deadlines.take_due(ClockMillis(i64::MAX), 10).len(), 2);
         assert_eq!(deadlines.first(), None);
     }
 }

@@ -23,7 +23,7 @@ pub use table::Table;
 use holdfast_alloc::defrag::{Defrag, Mover};
 
 use crate::limits::Limits;
-use crate::time::{Date, UnixMillis};
+use crate::time::{ClockMillis, Date};
 use crate::value::listpack::{Entry, LISTPACK_ENTRIES_MAX, Listpack, Packed};
 use crate::value::search::SearchStep;
 use crate::value::seen::Seen;
@@ -238,25 +238,25 @@ impl Hash {
     /// Number of fields that have not expired.
     #[inline]
     #[must_use]
-    pub fn len(&self, now: UnixMillis) -> usize {
+    pub fn len(&self, now: ClockMillis) -> usize {
         let expired = self.expiries().map_or(0, |expiries| expiries.due_count(now));
         self.stored_len() - expired
     }
 
     /// Whether all fields have expired.
     #[must_use]
-    pub fn is_empty(&self, now: UnixMillis) -> bool {
+    pub fn is_empty(&self, now: ClockMillis) -> bool {
         self.len(now) == 0
     }
 
     /// When a live field expires; `None` if it does not expire or does not exist.
     #[must_use]
-    pub fn field_expiry(&self, field: &[u8]) -> Option<UnixMillis> {
+    pub fn field_expiry(&self, field: &[u8]) -> Option<ClockMillis> {
         self.expiries()?.of(field)
     }
 
     #[inline]
-    fn is_field_expired(&self, field: &[u8], now: UnixMillis) -> bool {
+    fn is_field_expired(&self, field: &[u8], now: ClockMillis) -> bool {
         let due = self.expiries().filter(|expiries| expiries.is_due(now));
         due.is_some_and(|expiries| expiries.of(field).is_some_and(|at| at <= now))
     }
@@ -264,7 +264,7 @@ impl Hash {
     /// The value of a live field.
     #[inline]
     #[must_use]
-    pub fn get(&self, field: &[u8], now: UnixMillis) -> Option<Entry<'_>> {
+    pub fn get(&self, field: &[u8], now: ClockMillis) -> Option<Entry<'_>> {
         if self.is_field_expired(field, now) {
             return None;
         }
@@ -276,7 +276,7 @@ impl Hash {
     }
 
     /// Calls `found` with every live field and its value, in order.
-    pub fn each(&self, now: UnixMillis, mut found: impl FnMut(Entry<'_>, Entry<'_>)) {
+    pub fn each(&self, now: ClockMillis, mut found: impl FnMut(Entry<'_>, Entry<'_>)) {
         let expired = self.expiries().filter(|expiries| expiries.due_count(now) > 0);
         let is_live = |field: Entry<'_>| match expired {
             None => true,
@@ -330,7 +330,7 @@ impl Hash {
         &self,
         cursor: u64,
         count: usize,
-        now: UnixMillis,
+        now: ClockMillis,
         mut found: impl FnMut(Entry<'_>, Entry<'_>),
     ) -> u64 {
         let FieldsRef::Table(table) = self.fields() else {
@@ -354,7 +354,7 @@ impl Hash {
 
     /// The field and value at a place below [`Hash::stored_len`], if it is live.
     #[must_use]
-    pub fn at(&self, place: usize, now: UnixMillis) -> Option<(Entry<'_>, Entry<'_>)> {
+    pub fn at(&self, place: usize, now: ClockMillis) -> Option<(Entry<'_>, Entry<'_>)> {
         let (field, value) = match self.fields() {
             FieldsRef::Compact(pack) => {
                 let mut entries = pack.iter_from(place * 2);
@@ -401,14 +401,14 @@ impl Hash {
 
     /// Removes the fields that have expired at `now`. Returns their number.
     #[inline]
-    pub fn remove_expired(&mut self, now: UnixMillis) -> usize {
+    pub fn remove_expired(&mut self, now: ClockMillis) -> usize {
         self.remove_some_expired(now, usize::MAX)
     }
 
     /// Removes at most `limit` fields that have expired at `now`, the earliest first. Returns their
     /// number.
     #[inline]
-    pub fn remove_some_expired(&mut self, now: UnixMillis, limit: usize) -> usize {
+    pub fn remove_some_expired(&mut self, now: ClockMillis, limit: usize) -> usize {
         if self.expiries().is_none_or(|expiries| !expiries.is_due(now)) {
             return 0;
         }
@@ -423,7 +423,7 @@ impl Hash {
     }
 
     /// Sets or clears the expiry of a field, which must exist.
-    pub fn set_field_expiry(&mut self, field: &[u8], at: Option<UnixMillis>) {
+    pub fn set_field_expiry(&mut self, field: &[u8], at: Option<ClockMillis>) {
         if at.is_none() && self.expiries().is_none() {
             return;
         }
@@ -436,7 +436,7 @@ impl Hash {
     /// the last field. So a hash without live fields is an expired key, and no caller has to look
     /// inside.
     #[must_use]
-    pub fn own_expiry(&self, in_record: Option<UnixMillis>) -> Option<UnixMillis> {
+    pub fn own_expiry(&self, in_record: Option<ClockMillis>) -> Option<ClockMillis> {
         match &self.0 {
             Form::Compact(_) | Form::Boxed(Boxed::Shaped(_)) => in_record,
             Form::Boxed(Boxed::Rich(rich)) => rich.expiries.own_expiry(in_record),
@@ -447,7 +447,7 @@ impl Hash {
     /// whenever the expiry of the key or of a field has changed, and after fields were added or
     /// removed.
     #[must_use]
-    pub fn settle_expiry(&mut self, own: Option<UnixMillis>) -> Option<UnixMillis> {
+    pub fn settle_expiry(&mut self, own: Option<ClockMillis>) -> Option<ClockMillis> {
         let stored = self.stored_len();
         match &mut self.0 {
             Form::Compact(_) | Form::Boxed(Boxed::Shaped(_)) => own,
@@ -467,7 +467,7 @@ impl Hash {
     pub fn digest(&self, hasher: &mut impl std::hash::Hasher) {
         use std::hash::{BuildHasher, Hasher};
         let mut sum = 0u64;
-        self.each(UnixMillis(i64::MIN), |field, value| {
+        self.each(ClockMillis(i64::MIN), |field, value| {
             let mut pair = foldhash::fast::FixedState::default().build_hasher();
             let mut room = itoa::Buffer::new();
             let field = field.text(&mut room);
@@ -510,7 +510,7 @@ impl Hash {
 
 impl PartialEq for Hash {
     fn eq(&self, other: &Self) -> bool {
-        let always = UnixMillis(i64::MIN);
+        let always = ClockMillis(i64::MIN);
         let mut equal = self.stored_len() == other.stored_len();
         self.each(always, |field, value| {
             let (mut room, mut value_room) = (itoa::Buffer::new(), itoa::Buffer::new());

@@ -22,7 +22,7 @@ pub use holder::{Data, Hold, Holder, Mode};
 pub use holds::Totals;
 pub use object::{confirm, exclusive, full_mut, with_hold};
 
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// Longest owner in bytes that needs no allocation of its own.
 pub const OWNER_INLINE_MAX: usize = 22;
@@ -110,8 +110,8 @@ impl<'a> Lock<'a> {
     /// The holders at `now`; `expires_at` is the record's expiry.
     pub fn holders(
         self,
-        expires_at: UnixMillis,
-        now: UnixMillis,
+        expires_at: ClockMillis,
+        now: ClockMillis,
     ) -> impl Iterator<Item = Holder<'a>> {
         let (short, full) = match self {
             Self::Short(short) => (Some(short), None),
@@ -133,7 +133,12 @@ impl<'a> Lock<'a> {
 
     /// The hold of `owner` at `now`; `expires_at` is the record's expiry.
     #[must_use]
-    pub fn find(self, owner: &[u8], expires_at: UnixMillis, now: UnixMillis) -> Option<Holder<'a>> {
+    pub fn find(
+        self,
+        owner: &[u8],
+        expires_at: ClockMillis,
+        now: ClockMillis,
+    ) -> Option<Holder<'a>> {
         match self {
             Self::Short(short) if short.owner() == owner => self.holders(expires_at, now).next(),
             Self::Short(_) => None,
@@ -145,7 +150,7 @@ impl<'a> Lock<'a> {
 
     /// Whether a holder at `now` has this token; `expires_at` is the record's expiry.
     #[must_use]
-    pub fn has_token(self, token: u64, expires_at: UnixMillis, now: UnixMillis) -> bool {
+    pub fn has_token(self, token: u64, expires_at: ClockMillis, now: ClockMillis) -> bool {
         match self {
             Self::Short(short) => short.token() == token && expires_at > now,
             Self::Full(full) => full.has_token(token, now),
@@ -154,13 +159,13 @@ impl<'a> Lock<'a> {
 
     /// Whether a holder at `now` depends on this lease.
     #[must_use]
-    pub fn has_lease(self, lease: u64, now: UnixMillis) -> bool {
+    pub fn has_lease(self, lease: u64, now: ClockMillis) -> bool {
         matches!(self, Self::Full(full) if full.has_lease(lease, now))
     }
 
     /// The holders at `now` that depend on a lease, by owner.
     #[must_use]
-    pub fn tied(self, lease: u64, now: UnixMillis) -> Vec<Holder<'a>> {
+    pub fn tied(self, lease: u64, now: ClockMillis) -> Vec<Holder<'a>> {
         let Self::Full(full) = self else { return Vec::new() };
         let live = full.tied(lease).into_iter().filter(|hold| hold.expires_at > now);
         live.map(Hold::holder).collect()

@@ -10,7 +10,7 @@ use holdfast_alloc::defrag::{Defrag, Mover};
 
 use super::deadlines::Deadlines;
 use super::members::{content_digest, hash_of};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 static IS_USED: AtomicBool = AtomicBool::new(false);
 
@@ -90,7 +90,7 @@ impl<T: Perishable> Mortal<T> {
         self.has_handles = true;
     }
 
-    fn set(&mut self, member: &[u8], at: Option<UnixMillis>) {
+    fn set(&mut self, member: &[u8], at: Option<ClockMillis>) {
         let Some(at) = at else { return self.forget(member) };
         let Some(mut number) = self.members.number_of(member) else { return };
         if !self.has_handles {
@@ -105,7 +105,7 @@ impl<T: Perishable> Mortal<T> {
     }
 
     /// Calls `found` with each member that expires.
-    fn each_expiry(&self, mut found: impl FnMut(&[u8], UnixMillis)) {
+    fn each_expiry(&self, mut found: impl FnMut(&[u8], ClockMillis)) {
         self.members.each_numbered(|number, member| {
             if let Some(at) = self.deadlines.get(number) {
                 found(member, at);
@@ -113,7 +113,7 @@ impl<T: Perishable> Mortal<T> {
         });
     }
 
-    fn remove_expired(&mut self, now: UnixMillis, most: usize) -> usize {
+    fn remove_expired(&mut self, now: ClockMillis, most: usize) -> usize {
         let mut numbers = self.deadlines.take_due(now, most);
         let count = numbers.len();
         if self.has_handles {
@@ -192,7 +192,7 @@ pub trait Perishable: Sized + Default + Clone {
     fn index_of(&self, number: u32) -> usize;
 
     /// The indices of the members that have expired at `now`, ascending. The encoding must be the large one.
-    fn expired_indices(&self, now: UnixMillis) -> Vec<usize> {
+    fn expired_indices(&self, now: ClockMillis) -> Vec<usize> {
         let Some(Mortal { members, deadlines, .. }) = self.mortal() else { return Vec::new() };
         let mut indices: Vec<_> =
             deadlines.due_numbers(now).map(|number| members.index_of(number)).collect();
@@ -206,21 +206,21 @@ pub trait Perishable: Sized + Default + Clone {
     }
 
     /// Whether every member has expired at `now`.
-    fn is_emptied(&self, now: UnixMillis) -> bool {
+    fn is_emptied(&self, now: ClockMillis) -> bool {
         self.mortal().is_some()
             && self.expiring_len() == self.count()
             && self.expired_len(now) == self.count()
     }
 
     /// When `member` expires.
-    fn expiry_of(&self, member: &[u8]) -> Option<UnixMillis> {
+    fn expiry_of(&self, member: &[u8]) -> Option<ClockMillis> {
         let mortal = self.mortal()?;
         mortal.deadlines.get(mortal.members.number_of(member)?)
     }
 
     /// Whether `member` has expired at `now` and is still stored.
     #[inline]
-    fn has_expired(&self, member: &[u8], now: UnixMillis) -> bool {
+    fn has_expired(&self, member: &[u8], now: ClockMillis) -> bool {
         self.mortal().is_some() && self.expiry_of(member).is_some_and(|at| at <= now)
     }
 
@@ -230,7 +230,7 @@ pub trait Perishable: Sized + Default + Clone {
     }
 
     /// Calls `found` with each member that expires.
-    fn each_expiry(&self, found: impl FnMut(&[u8], UnixMillis)) {
+    fn each_expiry(&self, found: impl FnMut(&[u8], ClockMillis)) {
         if let Some(mortal) = self.mortal() {
             mortal.each_expiry(found);
         }
@@ -238,18 +238,18 @@ pub trait Perishable: Sized + Default + Clone {
 
     /// A time before which no member expires; `None` if none does.
     #[inline]
-    fn first_expiry(&self) -> Option<UnixMillis> {
+    fn first_expiry(&self) -> Option<ClockMillis> {
         self.mortal()?.deadlines.first()
     }
 
     /// Number of members that have expired at `now` and are still stored.
     #[inline]
-    fn expired_len(&self, now: UnixMillis) -> usize {
+    fn expired_len(&self, now: ClockMillis) -> usize {
         self.mortal().map_or(0, |mortal| mortal.deadlines.due_len(now))
     }
 
     /// Sets or clears the expiry of a member, which must exist.
-    fn set_expiry(&mut self, member: &[u8], at: Option<UnixMillis>) {
+    fn set_expiry(&mut self, member: &[u8], at: Option<ClockMillis>) {
         if at.is_some() && self.mortal().is_none() {
             *self = Self::from_mortal(Mortal::new(std::mem::take(self), Deadlines::default()));
         }
@@ -261,7 +261,7 @@ pub trait Perishable: Sized + Default + Clone {
 
     /// Removes members that have expired at `now`: all, or about `most` of the earliest. Returns
     /// their number.
-    fn remove_expired(&mut self, now: UnixMillis, most: usize) -> usize {
+    fn remove_expired(&mut self, now: ClockMillis, most: usize) -> usize {
         let removed = self.mortal_mut().map_or(0, |mortal| mortal.remove_expired(now, most));
         self.forget_expiries();
         removed

@@ -23,7 +23,7 @@ use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::host::Host;
 use holdfast_engine::keyspace::{Candidate, Lookups};
 use holdfast_engine::script::Sha;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use parking_lot::Mutex;
 
 use super::{forwarded, shared};
@@ -181,7 +181,7 @@ impl holdfast_cluster::host::Host for Member {
         engine: &Engine,
         row: &'static Command,
         decoder: &Decoder<'_>,
-        now: UnixMillis,
+        now: ClockMillis,
     ) -> (Outcome, Lookups) {
         let (node, args) = (&self.node, &decoder.args[..]);
         let Some(raft) = node.replica.raft() else {

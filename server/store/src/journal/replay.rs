@@ -12,7 +12,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::host::Alone;
-use holdfast_engine::time::{DateOffset, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DateOffset};
 
 use super::frame::{Fault, FrameReader, records};
 use super::log_file::LogFile;
@@ -25,7 +25,7 @@ use crate::rdb::{self, Loaded, ReadOptions, WritersDates};
 /// A record with this time contains settings, each as `name value`, instead of changes. They are
 /// the size limits of compact encodings from here on, because the order of a set's members depends
 /// on them.
-pub const SETTINGS_RECORD: UnixMillis = UnixMillis(i64::MIN);
+pub const SETTINGS_RECORD: ClockMillis = ClockMillis(i64::MIN);
 
 /// In such a record, this name has the offset of dates from here on.
 pub const DATE_OFFSET: &str = "date-offset";
@@ -74,7 +74,7 @@ pub struct Replayed {
     /// Number of calls in the logs.
     pub calls: u64,
     /// The latest time of a record since the clock was last set.
-    pub last: UnixMillis,
+    pub last: ClockMillis,
 }
 
 /// The end of a replayed journal.
@@ -196,7 +196,7 @@ pub fn replay(
         let path = location.dir.join(location.names.base(number));
         let file = open(&path)?;
         base_len = file.metadata()?.len();
-        let options = ReadOptions::before_records(UnixMillis(i64::MIN));
+        let options = ReadOptions::before_records(ClockMillis(i64::MIN));
         let loaded = rdb::read(engine.keyspace(), file, options, |done, loaded| {
             progress(Replaying::of_file(done, loaded));
         });
@@ -329,14 +329,14 @@ pub struct Player<'e> {
     engine: &'e Engine,
     sequence: u64,
     calls: u64,
-    last: UnixMillis,
+    last: ClockMillis,
 }
 
 impl<'e> Player<'e> {
     /// A player that continues from the engine's current state.
     #[must_use]
     pub fn new(engine: &'e Engine) -> Self {
-        Self { engine, sequence: 0, calls: 0, last: UnixMillis(0) }
+        Self { engine, sequence: 0, calls: 0, last: ClockMillis(0) }
     }
 
     /// Runs the calls of one record.
@@ -415,10 +415,10 @@ impl<'e> Player<'e> {
         {
             match name {
                 DATE_OFFSET => self.engine.keyspace().set_date_offset(DateOffset(value)),
-                CLOCK => self.last = self.last.max(UnixMillis(value)),
+                CLOCK => self.last = self.last.max(ClockMillis(value)),
                 CLOCK_WAS_SET => {
                     self.expire_everything();
-                    self.last = UnixMillis(value);
+                    self.last = ClockMillis(value);
                 }
                 _ => _ = self.engine.keyspace().limits().set(name, value),
             }
@@ -427,7 +427,7 @@ impl<'e> Player<'e> {
 
     /// Removes every key that has an expiry.
     fn expire_everything(&self) {
-        const END_OF_TIME: UnixMillis = UnixMillis(i64::MAX - 1);
+        const END_OF_TIME: ClockMillis = ClockMillis(i64::MAX - 1);
         let mut effects = Effects::new(EventClass::NONE);
         while self.engine.keyspace().expire_due(END_OF_TIME, usize::MAX, &mut effects) {}
     }
@@ -448,7 +448,7 @@ mod tests {
 
     use super::*;
 
-    fn record(now: UnixMillis, args: &[&[u8]]) -> Vec<u8> {
+    fn record(now: ClockMillis, args: &[&[u8]]) -> Vec<u8> {
         let (db, touch) = (DbIndex(0), Touch::Counts);
         let mut changes = Changes::default();
         changes.push(&Call { db, seed: None, token: None, touch, args });
@@ -459,12 +459,12 @@ mod tests {
 
     #[test]
     fn a_key_that_a_source_has_renewed_after_its_expiry_here_stays() {
-        const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
+        const NOW: ClockMillis = ClockMillis(1_700_000_000_000);
         let engine = Engine::new(table(), 16, 7);
         let mut player = Player::new(&engine);
         let mut play = |now, args: &[&[u8]]| player.play(&record(now, args)).expect("a record");
         play(NOW, &[b"SET", b"k", b"v", b"PXAT", b"1000"]);
-        play(UnixMillis(999), &[b"PERSIST", b"k"]);
+        play(ClockMillis(999), &[b"PERSIST", b"k"]);
         play(NOW, &[b"SET", b"gone", b"v"]);
         play(NOW, &[b"SET", b"gone", b"v", b"PXAT", b"1000"]);
         play(NOW, &[b"RENAMENX", b"k", b"gone"]);
@@ -474,8 +474,8 @@ mod tests {
 
     #[test]
     fn what_had_expired_when_the_clock_was_set_back_stays_gone() {
-        const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
-        const AHEAD: UnixMillis = UnixMillis(NOW.0 + 3_600_000);
+        const NOW: ClockMillis = ClockMillis(1_700_000_000_000);
+        const AHEAD: ClockMillis = ClockMillis(NOW.0 + 3_600_000);
         let engine = Engine::new(table(), 16, 7);
         let mut player = Player::new(&engine);
         let mut play = |now, args: &[&[u8]]| player.play(&record(now, args)).expect("a record");

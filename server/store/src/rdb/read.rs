@@ -16,7 +16,7 @@ use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Keyspace, Locks, Marks};
 use holdfast_engine::record::Record;
 use holdfast_engine::script::{Collision, add_library};
-use holdfast_engine::time::{Date, DateOffset, DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date, DateOffset, DbIndex};
 use holdfast_engine::value::{Object, integer_text};
 
 use super::dates::WritersDates;
@@ -39,7 +39,7 @@ pub enum Expired {
 #[derive(Debug, Clone, Copy)]
 pub struct ReadOptions {
     /// The current time, which decides whether a key has expired.
-    pub now: UnixMillis,
+    pub now: ClockMillis,
     /// What to do with keys that have expired.
     pub expired: Expired,
     /// Whether to replace existing keys and function libraries. Otherwise they are an error.
@@ -58,7 +58,7 @@ pub struct ReadOptions {
 impl ReadOptions {
     /// Reads everything into an empty keyspace.
     #[must_use]
-    pub fn new(now: UnixMillis, expired: Expired) -> Self {
+    pub fn new(now: ClockMillis, expired: Expired) -> Self {
         Self {
             now,
             expired,
@@ -72,7 +72,7 @@ impl ReadOptions {
 
     /// Reads the snapshot with which a journal or a Raft log begins, whose records have the writer's times.
     #[must_use]
-    pub fn before_records(now: UnixMillis) -> Self {
+    pub fn before_records(now: ClockMillis) -> Self {
         Self { continues_clock: true, ..Self::new(now, Expired::Kept) }
     }
 }
@@ -128,7 +128,7 @@ impl Loaded {
     ///
     /// # Errors
     /// If they are damaged.
-    pub fn join_leases(&self, engine: &Engine, now: UnixMillis) -> std::io::Result<()> {
+    pub fn join_leases(&self, engine: &Engine, now: ClockMillis) -> std::io::Result<()> {
         let mut groups =
             self.aux.iter().filter(|(name, _)| name == AUX_GROUP_LOCKS).map(|(_, locks)| locks);
         let (locks, damaged) = (engine.keyspace().locks(), || {
@@ -155,7 +155,7 @@ impl Loaded {
     }
 
     /// Puts the file's unconfirmed jobs back into their keys, in the engine into which it was read.
-    pub fn return_jobs(&mut self, engine: &Engine, now: UnixMillis) {
+    pub fn return_jobs(&mut self, engine: &Engine, now: ClockMillis) {
         let effects = &mut Effects::new(EventClass::NONE);
         self.lost.extend(engine.return_all_jobs(Context::at(now, 0), &Alone, effects));
     }
@@ -537,7 +537,7 @@ impl<R: Read> Reader<'_, R> {
         Ok(())
     }
 
-    fn read_key(&mut self, kind: u8, expires_at: Option<UnixMillis>) -> Result<(), Failure> {
+    fn read_key(&mut self, kind: u8, expires_at: Option<ClockMillis>) -> Result<(), Failure> {
         /// Maximum number of corrections listed, because a file may need any number.
         const LISTED_MAX: usize = 1000;
         known(kind, self.source.writer())?;
@@ -610,12 +610,12 @@ impl<R: Read> Reader<'_, R> {
     }
 
     /// The time from which idle times count back. The keys that later records write must look more recent.
-    fn saved_at(&self) -> UnixMillis {
+    fn saved_at(&self) -> ClockMillis {
         /// The writer's clock may have been behind wall time, and a use in the future would count as very old.
         const MARGIN_MS: i64 = 2000;
         match self.saved_on {
             Some(date) if self.options.continues_clock => {
-                UnixMillis(self.offset.time(date).0.saturating_sub(MARGIN_MS))
+                ClockMillis(self.offset.time(date).0.saturating_sub(MARGIN_MS))
             }
             _ => self.options.now,
         }

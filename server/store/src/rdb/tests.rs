@@ -6,11 +6,11 @@ use holdfast_engine::dump::record::Detail;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 
 use super::*;
 
-const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
+const NOW: ClockMillis = ClockMillis(1_700_000_000_000);
 
 fn run(engine: &Engine, sequence: u64, args: Args<'_>) {
     let mut row = table().find(args[0]).expect("a known command");
@@ -78,7 +78,7 @@ fn a_file_comes_back_as_it_was() {
         let again = read(other.keyspace(), &bytes[..], options(Expired::Kept), |_, _| {});
         assert!(again.is_err_and(|error| error.to_string().contains("occurs twice")));
     }
-    let later = ReadOptions::new(UnixMillis(NOW.0 + 5000), Expired::Dropped);
+    let later = ReadOptions::new(ClockMillis(NOW.0 + 5000), Expired::Dropped);
     let bytes = written(&engine, Detail::Plain, true);
     let loaded = read(Engine::new(table(), 16, 7).keyspace(), &bytes[..], later, |_, _| {});
     assert_eq!(loaded.expect("it is good").expired, 250);

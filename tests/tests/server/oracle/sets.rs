@@ -18,7 +18,7 @@ use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass, Notice};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_resp::{Protocol, encode_into};
 use holdfast_tests::server::Server;
 
@@ -211,7 +211,7 @@ impl Ours {
         }
         assert!(row.accepts(args.len()), "the generator minds arities");
         self.sequence += 1;
-        let context = Context::at(UnixMillis(1_700_000_000_000), self.sequence);
+        let context = Context::at(ClockMillis(1_700_000_000_000), self.sequence);
         let mut effects = Effects::new(EventClass(u32::MAX));
         let outcome = self.engine.run(row, &args, context, &Alone, &mut effects);
         let mut bytes = Vec::new();

@@ -4,7 +4,7 @@ use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
 use holdfast_engine::handler::CommandTable;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{Date, DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date, DbIndex};
 use holdfast_engine::transaction::{Step, Watch};
 use holdfast_raft::wire::Malformed;
 use smallvec::SmallVec;
@@ -155,7 +155,7 @@ impl<'a> Decoder<'a> {
         };
         let header = Header {
             protocol: head[0],
-            stamp: UnixMillis(word(1) as i64),
+            stamp: ClockMillis(word(1) as i64),
             lag_ms,
             seed: word(9),
             instruction_limit: word(17),

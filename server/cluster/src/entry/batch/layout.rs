@@ -1,7 +1,7 @@
 //! The header of an entry, and the kinds and flags of its proposals.
 
 use holdfast_engine::context::rules::Rules;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 
 pub(super) const HEADER_LEN: usize = 1 + 8 + 8 + 8;
 
@@ -27,7 +27,7 @@ pub struct Header {
     /// The version of the protocol by which every member reads and applies the entry.
     pub protocol: u8,
     /// The leader's clock when it proposed the entry.
-    pub stamp: UnixMillis,
+    pub stamp: ClockMillis,
     /// How far that clock was behind wall time, if the leader knew.
     pub lag_ms: Option<u16>,
     /// Seed of the random numbers that commands draw.
@@ -39,7 +39,7 @@ pub struct Header {
 
 impl Header {
     /// For work that needs only a time.
-    pub(crate) fn at(stamp: UnixMillis) -> Self {
+    pub(crate) fn at(stamp: ClockMillis) -> Self {
         let protocol = holdfast_engine::context::PROTOCOL;
         Self { protocol, stamp, lag_ms: None, seed: 0, instruction_limit: 0 }
     }

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use holdfast_engine::context::Touch;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::transaction::Watch;
 
 use super::*;
 
 const HEADER: Header = Header {
     protocol: 1,
-    stamp: UnixMillis(1_234),
+    stamp: ClockMillis(1_234),
     lag_ms: None,
     seed: 99,
     instruction_limit: 1_000_000,

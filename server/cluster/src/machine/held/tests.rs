@@ -15,7 +15,7 @@ use crate::state::applied::Applied;
 use crate::state::snapshot::Store;
 use crate::tests::bare;
 use holdfast_engine::context::Touch;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 
 fn entry(index: u64, fill: impl FnOnce(&mut Items)) -> Entry {
     entry_of(OURS.newest, index, fill)
@@ -25,7 +25,7 @@ fn entry(index: u64, fill: impl FnOnce(&mut Items)) -> Entry {
 fn entry_of(protocol: u8, index: u64, fill: impl FnOnce(&mut Items)) -> Entry {
     let mut items = Items::default();
     fill(&mut items);
-    let stamp = UnixMillis(1_000);
+    let stamp = ClockMillis(1_000);
     let header = Header { protocol, stamp, lag_ms: None, seed: index, instruction_limit: 0 };
     let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
     let batch = Batch(encode(header, [&items].into_iter()));
@@ -73,7 +73,7 @@ fn held_at(machine: &StateMachine) -> Option<u64> {
 }
 
 fn digest(machine: &StateMachine) -> u64 {
-    machine.node.engine().keyspace().content_digest(UnixMillis(1_000))
+    machine.node.engine().keyspace().content_digest(ClockMillis(1_000))
 }
 
 /// Applies entries. Returns for each whether it was applied.

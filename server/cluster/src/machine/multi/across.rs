@@ -14,7 +14,7 @@ use holdfast_engine::command::Args;
 use holdfast_engine::context::Context;
 use holdfast_engine::keyspace::{LockMode, View};
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::transaction::{Step, Watch};
 use holdfast_engine::value::stream::group::has_dead_letters;
 use holdfast_raft::wire::Malformed;
@@ -89,7 +89,7 @@ impl Run<'_> {
     }
 
     /// The streams in other slots to which a command may send dead letters.
-    fn far_dead_letters(&self, &Step { row, args, db }: &Step<'_>, now: UnixMillis) -> Vec<Bytes> {
+    fn far_dead_letters(&self, &Step { row, args, db }: &Step<'_>, now: ClockMillis) -> Vec<Bytes> {
         if !row.may_bury(args) || !has_dead_letters() {
             return Vec::new();
         }

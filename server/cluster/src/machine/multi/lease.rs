@@ -5,7 +5,7 @@ use holdfast_engine::context::Context;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::LeaseUse;
 use holdfast_engine::keyspace::{LockMode, Plan, View};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::transaction::Step;
 
 use crate::entry::codec::Wire;
@@ -120,9 +120,9 @@ pub(super) fn step_lease(
 
 /// The date that a renewal must give a copy at least. This group's clock may lag behind that of the original, and
 /// catch up within the TTL. Running the command as of the later time would end other holds of a shared lock early.
-fn floor_of(engine: &Engine, step: &LeaseStep, now: UnixMillis) -> Option<UnixMillis> {
+fn floor_of(engine: &Engine, step: &LeaseStep, now: ClockMillis) -> Option<ClockMillis> {
     let LeaseStep::Copy { id, terms } = step else { return None };
-    let original = UnixMillis(terms.at.0.saturating_add(terms.ttl_ms));
+    let original = ClockMillis(terms.at.0.saturating_add(terms.ttl_ms));
     // A later renewal may have overtaken this one.
     let present = engine.keyspace().locks().lease_times(*id, now);
     Some(present.map_or(original, |(_, expires_at)| original.max(expires_at)))
@@ -139,7 +139,7 @@ fn shards_of(engine: &Engine, step: &LeaseStep) -> Plan {
     let keys = engine
         .keyspace()
         .locks()
-        .lease(*id, UnixMillis(0))
+        .lease(*id, ClockMillis(0))
         .map(|lease| lease.keys)
         .unwrap_or_default();
     let plans = keys.iter().map(|(db, key)| {

@@ -9,7 +9,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Spread;
 use holdfast_engine::record::{Record, Value};
 use holdfast_engine::slots::{Colocation, SlotRange};
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::transaction::{Step, Watch};
 use holdfast_engine::value::Object;
 use holdfast_engine::{CommandError, Reply};
@@ -208,7 +208,7 @@ fn do_work(
         Work::Replay {} => context,
         // Every key that is stored was alive at the source.
         Work::Check { .. } | Work::Return { .. } if run.source.is_some() => {
-            Context { now: UnixMillis(0), ..context }
+            Context { now: ClockMillis(0), ..context }
         }
         _ => run.context_for(steps, context),
     };
@@ -318,7 +318,11 @@ fn unlock_staying(hold: &mut Hold, work: &Work, slots: SlotRange) {
 }
 
 /// The streams to which a command may send dead letters, from those of its keys that are here.
-fn dead_letters(engine: &Engine, Step { row, args, db }: &Step<'_>, now: UnixMillis) -> Vec<Bytes> {
+fn dead_letters(
+    engine: &Engine,
+    Step { row, args, db }: &Step<'_>,
+    now: ClockMillis,
+) -> Vec<Bytes> {
     let mut all = Vec::new();
     row.each_named_key(args, |key| {
         engine.look_at(*db, key, now, |record| {

@@ -13,7 +13,7 @@ use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{LockMode, Plan, View};
 use holdfast_engine::scripts::Scripts;
 use holdfast_engine::slots::Colocation;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::transaction::{Replies, is_refusal};
 use holdfast_engine::{CommandError, CommandResult, Reply};
 
@@ -266,7 +266,7 @@ impl Runner for Interpreter<'_> {
 struct Steps<'c, 'a> {
     calls: &'c mut Calls<'a>,
     db: DbIndex,
-    now: UnixMillis,
+    now: ClockMillis,
     /// The wait of those that have found nothing.
     wait: Option<Wait>,
     halt: Option<Halt>,
@@ -279,7 +279,7 @@ impl Steps<'_, '_> {
 
     fn reply_of(&mut self, kept: Kept) -> Reply {
         let waits = self.wait.into_iter().chain(kept.wait);
-        self.wait = waits.min_by_key(|wait| wait.retry_at.unwrap_or(UnixMillis(i64::MAX)));
+        self.wait = waits.min_by_key(|wait| wait.retry_at.unwrap_or(ClockMillis(i64::MAX)));
         kept.reply
     }
 }

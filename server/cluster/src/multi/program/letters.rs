@@ -9,7 +9,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::record::Value;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::transaction::Watch;
 use holdfast_engine::value::Object;
 use holdfast_engine::value::stream::StreamId;
@@ -62,7 +62,7 @@ impl Calls<'_> {
 
 /// One XADD for each entry of these streams.
 fn additions(engine: &Engine, loans: &[Loan]) -> Result<Vec<Vec<Vec<u8>>>, CommandError> {
-    let (staged, context, mut all) = (engine.stage(), Context::at(UnixMillis(0), 0), Vec::new());
+    let (staged, context, mut all) = (engine.stage(), Context::at(ClockMillis(0), 0), Vec::new());
     let part = Part { steps: &[], watches: &[], loans, context, host: &Alone };
     staged.finish_part(part, &mut Effects::new(EventClass::NONE))?;
     for Loan { db, key, .. } in loans {

@@ -13,7 +13,7 @@ use holdfast_engine::handler::Handler;
 use holdfast_engine::host::Alone;
 use holdfast_engine::record::{Record, Value};
 use holdfast_engine::slots::Colocation;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::transaction::Watch;
 use holdfast_engine::value::Object;
 
@@ -28,7 +28,7 @@ use crate::host::Environment;
 use crate::request::job::{Call, Form, Job};
 
 /// A key with its version, and the time of its group.
-pub(super) type Copied = (Loan, u64, UnixMillis);
+pub(super) type Copied = (Loan, u64, ClockMillis);
 
 /// A call that a rehearsal has made.
 pub(super) struct Made {
@@ -97,7 +97,7 @@ struct Stage<'a> {
     home: &'a Engine,
     program: &'a Program,
     copy: &'a dyn Fn(DbIndex, &[u8]) -> Option<Copied>,
-    copied: BTreeMap<(DbIndex, Vec<u8>), (u64, UnixMillis)>,
+    copied: BTreeMap<(DbIndex, Vec<u8>), (u64, ClockMillis)>,
     calls: Vec<Made>,
     unwatchable: BTreeSet<Vec<u8>>,
     room: usize,
@@ -127,7 +127,7 @@ impl Stage<'_> {
     }
 
     /// Copies a key, unless that was done before. Returns its version and the time of the copy.
-    fn provide(&mut self, db: DbIndex, key: &[u8]) -> Option<(u64, UnixMillis)> {
+    fn provide(&mut self, db: DbIndex, key: &[u8]) -> Option<(u64, ClockMillis)> {
         let place = (db, key.to_vec());
         if let Some(known) = self.copied.get(&place) {
             return Some(*known);

@@ -16,7 +16,7 @@ use holdfast_blocking::{Key, Queues, Waiter, WaiterOrigin};
 use holdfast_engine::Reply;
 use holdfast_engine::command::Group;
 use holdfast_engine::effects::Wait;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::runtime::tasks;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
@@ -51,7 +51,7 @@ enum Turn {
 }
 
 /// How a waiter goes on whose slot a transaction has locked. It keeps its place.
-pub(crate) fn wait_for_slot(now: UnixMillis) -> Wait {
+pub(crate) fn wait_for_slot(now: ClockMillis) -> Wait {
     const DELAY_MS: i64 = 3;
     Wait { timeout_ms: None, retry_at: now.checked_add_ms(DELAY_MS) }
 }

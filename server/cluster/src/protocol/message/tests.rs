@@ -27,7 +27,7 @@ fn requests() -> Vec<Request> {
         Request::Parked(None),
         Request::Parked(Some(PaddedWait(Wait {
             timeout_ms: None,
-            retry_at: Some(UnixMillis(-5)),
+            retry_at: Some(ClockMillis(-5)),
         }))),
         Request::Acked(77),
         Request::Members(3, own()),
@@ -73,7 +73,7 @@ fn answers() -> Vec<Response> {
                 ))),
             ],
         ),
-        Response::ReadAt(4, UnixMillis(1_700_000_000_000)),
+        Response::ReadAt(4, ClockMillis(1_700_000_000_000)),
         Response::Placed,
         Response::Turn,
         Response::Acked(8, 2),
@@ -97,7 +97,7 @@ fn answers() -> Vec<Response> {
                 holder: LockHolder {
                     addr: "10.0.0.1:1".to_owned(),
                     name: b"n".to_vec(),
-                    since: UnixMillis(4),
+                    since: ClockMillis(4),
                 },
             }],
         ),

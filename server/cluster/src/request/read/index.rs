@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::REQUEST_TARGET;
@@ -33,7 +33,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadLocation {
     /// On this node, at this time.
-    Here(UnixMillis),
+    Here(ClockMillis),
     /// On the leader: this node is too far behind.
     AtLeader,
 }

@@ -3,7 +3,7 @@
 use holdfast_engine::context::Context;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::Lookups;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::transaction::Watch;
 use holdfast_engine::watched::WatchedKeys;
 use holdfast_raft::runtime::tasks;
@@ -42,7 +42,7 @@ impl Reader {
     async fn watch_at(
         &self,
         keys: &[Watch],
-        now: UnixMillis,
+        now: ClockMillis,
     ) -> Result<Option<(WatchedKeys, Lookups)>, Refusal> {
         let applied = self.replica.applied();
         self.wait_for_shards(ask_for_versions(keys).bytes()).await;
@@ -63,7 +63,7 @@ impl Reader {
         }
     }
 
-    fn begin_watch(&self, keys: Vec<Watch>, now: UnixMillis) -> Option<(WatchedKeys, Lookups)> {
+    fn begin_watch(&self, keys: Vec<Watch>, now: ClockMillis) -> Option<(WatchedKeys, Lookups)> {
         let now = now.max(self.replica.applied().now());
         let context = Context { seed: tasks::random(), ..Context::at(now, 0) };
         let watched = WatchedKeys::new(&self.replica.env().engine, keys, context, &Alone).ok()?;
@@ -71,7 +71,7 @@ impl Reader {
     }
 
     /// Watches the keys whose versions another member asks for, so that these still hold when its EXEC arrives.
-    pub(super) fn watch_for_member(&self, reads: &[u8], now: UnixMillis) {
+    pub(super) fn watch_for_member(&self, reads: &[u8], now: ClockMillis) {
         let mut decoder = Decoder::over(reads);
         let mut keys = Vec::new();
         while let Ok(Some(read)) = decoder.next()

@@ -10,7 +10,7 @@ use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{LockMode, Plan, View};
-use holdfast_engine::time::{Date, UnixMillis};
+use holdfast_engine::time::{ClockMillis, Date};
 use holdfast_raft::sim::executor::{self, OUTSIDE, below, on, sleep_below};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
@@ -114,7 +114,7 @@ fn assert_whole(groups: &[Arc<Environment>]) {
     let read = |command: &str, key: &str| -> usize {
         let args = [command.as_bytes(), key.as_bytes()];
         let (row, context) =
-            (table().row_of(&args).expect("a command"), Context::at(UnixMillis(1), 0));
+            (table().row_of(&args).expect("a command"), Context::at(ClockMillis(1), 0));
         groups
             .iter()
             .flat_map(|group| {
@@ -135,7 +135,7 @@ fn assert_whole(groups: &[Arc<Environment>]) {
     );
 }
 
-fn digest(groups: &[Arc<Environment>], now: UnixMillis) -> u64 {
+fn digest(groups: &[Arc<Environment>], now: ClockMillis) -> u64 {
     let views = groups.iter().map(|group| {
         View::lock(
             group.engine().keyspace(),
@@ -191,7 +191,7 @@ fn run(seed: u64) -> Counts {
                 )
             })
             .collect();
-        let now = UnixMillis(cluster.node(1).home().clock().0 + 60_000);
+        let now = ClockMillis(cluster.node(1).home().clock().0 + 60_000);
         assert_eq!(
             digest(&restore(last, last.segments.len(), Date(i64::MAX)), now),
             digest(&live, now)

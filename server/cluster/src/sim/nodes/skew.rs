@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::Reply;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::ClockMillis;
 use holdfast_raft::sim::executor::{self, on};
 use holdfast_raft::sim::network;
 use holdfast_raft::types::LeaderId;
@@ -25,7 +25,7 @@ async fn with_one_ahead(nth: usize) -> (Arc<Nodes>, Vec<GroupView>) {
     let views = cluster.settle().await;
     let GroupView { id, leader: node_id, term, .. } = views[nth];
     let raft = cluster.node(node_id).groups.replica(id).expect("a replica");
-    let (ahead, now_us) = (UnixMillis(raft.clock().0 + SKEW_MS), raft.env().monotonic_us());
+    let (ahead, now_us) = (ClockMillis(raft.clock().0 + SKEW_MS), raft.env().monotonic_us());
     raft.applied().clock.take_over(LeaderId { term, node_id }, ahead, now_us);
     (cluster, views)
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::lost::Lost;
 use super::{Lease, LeasedKey, Leases, Locks};
 use crate::slots::{Colocation, SlotRange};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// Allows for a renewal that is on its way, and for the time that the clock of the original loses meanwhile.
 const GRACE_MS: i64 = 60_000;
@@ -19,11 +19,11 @@ pub struct Terms {
     /// Lifetime from each renewal.
     pub ttl_ms: i64,
     /// When it ends.
-    pub expires_at: UnixMillis,
+    pub expires_at: ClockMillis,
     /// The slots whose groups have a copy.
     pub ranges: Vec<SlotRange>,
     /// When they were read, by the same clock.
-    pub at: UnixMillis,
+    pub at: ClockMillis,
 }
 
 /// A key that comes from another group to a lease which is here already.
@@ -31,9 +31,9 @@ pub(crate) struct Joining {
     pub(crate) key: LeasedKey,
     pub(crate) lease: u64,
     /// The expiry of the lease there.
-    pub(crate) before: UnixMillis,
+    pub(crate) before: ClockMillis,
     /// Its expiry here.
-    pub(crate) after: UnixMillis,
+    pub(crate) after: ClockMillis,
 }
 
 impl Lease {
@@ -48,12 +48,12 @@ impl Leases {
     /// Removes expired copies, and notes those with keys as lost.
     ///
     /// Only for steps in which group 0 takes part. Its clock runs then, so an original has at most its TTL left.
-    fn remove_expired_copies(&mut self, now: UnixMillis) {
+    fn remove_expired_copies(&mut self, now: ClockMillis) {
         self.lost.forget(now);
         while let Some((id, copy)) = self.pop_expired(now) {
             if !copy.keys.is_empty() {
                 let until = now.0.saturating_add(copy.ttl_ms).saturating_add(GRACE_MS);
-                self.lost.insert(id, UnixMillis(until));
+                self.lost.insert(id, ClockMillis(until));
             }
         }
     }
@@ -62,7 +62,7 @@ impl Leases {
 impl Locks {
     /// The terms of a lease that has not expired at `now`.
     #[must_use]
-    pub fn terms(&self, id: u64, now: UnixMillis) -> Option<Terms> {
+    pub fn terms(&self, id: u64, now: ClockMillis) -> Option<Terms> {
         let leases = self.leases();
         let lease = leases.by_id.get(&id).filter(|lease| lease.expires_at > now)?;
         Some(Terms {
@@ -85,7 +85,7 @@ impl Locks {
 
     /// Makes sure that there is a copy with these ranges. Returns `false` if it has expired.
     #[must_use]
-    pub fn copy(&self, id: u64, terms: &Terms, now: UnixMillis) -> bool {
+    pub fn copy(&self, id: u64, terms: &Terms, now: ClockMillis) -> bool {
         let mut leases = self.leases();
         if leases.lost.ids().contains(&id) {
             return false;
@@ -96,7 +96,7 @@ impl Locks {
         }
         let Terms { ttl_ms, expires_at, ranges, at } = terms.clone();
         // This group's clock may be ahead, and nothing tells that from the time on the way.
-        let expires_at = UnixMillis(expires_at.0.saturating_add(now.ms_since(at).max(0)));
+        let expires_at = ClockMillis(expires_at.0.saturating_add(now.ms_since(at).max(0)));
         leases.insert(id, Lease { ttl_ms, expires_at, keys: BTreeSet::new(), ranges });
         leases.remove_expired_copies(now);
         expires_at > now
@@ -108,7 +108,7 @@ impl Locks {
     }
 
     /// Whether a lease that has not expired lists one of these keys.
-    pub(crate) fn ties_any(&self, now: UnixMillis, is_one: impl Fn(&LeasedKey) -> bool) -> bool {
+    pub(crate) fn ties_any(&self, now: ClockMillis, is_one: impl Fn(&LeasedKey) -> bool) -> bool {
         self.leases()
             .by_id
             .values()
@@ -140,7 +140,7 @@ impl Locks {
     }
 
     /// Drops the copies that have no key at `now`.
-    pub(crate) fn drop_keyless(&self, now: UnixMillis) {
+    pub(crate) fn drop_keyless(&self, now: ClockMillis) {
         let leases = &mut *self.leases();
         leases.remove_expired_copies(now);
         leases.by_id.retain(|_, lease| !lease.keys.is_empty());
@@ -153,7 +153,7 @@ impl Locks {
         &self,
         other: &Self,
         has_originals: bool,
-        now: UnixMillis,
+        now: ClockMillis,
     ) -> (Vec<Joining>, Vec<u64>) {
         self.raise_token(other.token());
         let mut arriving = std::mem::take(&mut *other.leases());
@@ -198,12 +198,12 @@ mod tests {
     #[test]
     fn the_bytes_of_a_lease_with_ranges_are_frozen() {
         let locks = Locks::default();
-        assert!(locks.add_lease(7, 5, UnixMillis(1)));
+        assert!(locks.add_lease(7, 5, ClockMillis(1)));
         let lease = b"\0\0\0\0\0\0\0\0\x01\0\0\0\x07\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\0\0\0\0";
         let assert_read = |parts: &[&[u8]]| {
             let read = Locks::default();
             assert_eq!(read.restore(&parts.concat(), DateOffset::NONE), Some(()));
-            assert_eq!(read.lease(7, UnixMillis(1)), locks.lease(7, UnixMillis(1)));
+            assert_eq!(read.lease(7, ClockMillis(1)), locks.lease(7, ClockMillis(1)));
         };
         assert_read(&[b"\x01", lease]);
         locks.clear_ranges(7);
@@ -216,7 +216,7 @@ mod tests {
     }
 
     fn copy(locks: &Locks, id: u64, now_ms: i64) -> bool {
-        let (at, expires_at) = (UnixMillis(now_ms), UnixMillis(now_ms + 5));
+        let (at, expires_at) = (ClockMillis(now_ms), ClockMillis(now_ms + 5));
         locks.copy(id, &Terms { ttl_ms: 5, expires_at, ranges: vec![SlotRange::ALL], at }, at)
     }
 

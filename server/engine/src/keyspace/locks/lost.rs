@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// Their ids, each until its original must have ended.
 #[derive(Debug, Default)]
 pub(super) struct Lost {
     ids: BTreeSet<u64>,
-    by_end: BTreeSet<(UnixMillis, u64)>,
+    by_end: BTreeSet<(ClockMillis, u64)>,
 }
 
 impl Lost {
@@ -19,13 +19,13 @@ impl Lost {
         &self.ids
     }
 
-    pub(super) fn insert(&mut self, id: u64, until: UnixMillis) {
+    pub(super) fn insert(&mut self, id: u64, until: ClockMillis) {
         if self.ids.insert(id) {
             self.by_end.insert((until, id));
         }
     }
 
-    pub(super) fn forget(&mut self, now: UnixMillis) {
+    pub(super) fn forget(&mut self, now: ClockMillis) {
         while let Some((_, id)) = self.by_end.first().filter(|(until, _)| *until <= now) {
             self.ids.remove(id);
             self.by_end.pop_first();
@@ -38,11 +38,11 @@ impl Lost {
 
     pub(super) fn lengthen(&mut self, by_ms: i64) {
         let later =
-            |(until, id): &(UnixMillis, u64)| (UnixMillis(until.0.saturating_add(by_ms)), *id);
+            |(until, id): &(ClockMillis, u64)| (ClockMillis(until.0.saturating_add(by_ms)), *id);
         self.by_end = self.by_end.iter().map(later).collect();
     }
 
-    pub(super) fn by_end(&self) -> &BTreeSet<(UnixMillis, u64)> {
+    pub(super) fn by_end(&self) -> &BTreeSet<(ClockMillis, u64)> {
         &self.by_end
     }
 }

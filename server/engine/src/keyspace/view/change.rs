@@ -13,7 +13,7 @@ use crate::keyspace::fields::Due;
 use crate::keyspace::hooks;
 use crate::record::digest::small_value_digest;
 use crate::record::{Record, StringValue, Value, grow_if_full, is_lock, is_stream};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 use crate::value::{Object, equal};
 
 impl View<'_> {
@@ -92,7 +92,7 @@ impl View<'_> {
     }
 
     /// Makes the server look into the stream or lock at `key` at this time, whatever is due in it before.
-    pub fn defer_due(&mut self, key: &[u8], until: UnixMillis) {
+    pub fn defer_due(&mut self, key: &[u8], until: ClockMillis) {
         let hash = self.hash(key);
         let shard = self.shard_mut(hash);
         shard.db.sides[usize::from(shard.place.shard)]
@@ -140,7 +140,7 @@ impl View<'_> {
         &mut self,
         key: &[u8],
         value: StringValue<'_>,
-        expires_at: Option<UnixMillis>,
+        expires_at: Option<ClockMillis>,
         effects: &mut Effects,
     ) {
         let set = self.try_set_string(key, value, expires_at, effects);
@@ -152,7 +152,7 @@ impl View<'_> {
         &mut self,
         key: &[u8],
         value: StringValue<'_>,
-        expires_at: Option<UnixMillis>,
+        expires_at: Option<ClockMillis>,
         effects: &mut Effects,
     ) -> bool {
         let hash = self.hash(key);
@@ -197,7 +197,7 @@ impl View<'_> {
         &mut self,
         key: &[u8],
         object: Object,
-        expires_at: Option<UnixMillis>,
+        expires_at: Option<ClockMillis>,
         effects: &mut Effects,
     ) {
         self.put_at(self.hash(key), Record::object(key, object, expires_at), effects);
@@ -311,7 +311,7 @@ impl View<'_> {
     pub fn set_expiry(
         &mut self,
         key: &[u8],
-        expires_at: Option<UnixMillis>,
+        expires_at: Option<ClockMillis>,
         effects: &mut Effects,
     ) -> bool {
         let hash = self.hash(key);

@@ -9,7 +9,7 @@ use crate::keyspace::locks::Lease;
 use crate::keyspace::place::ShardId;
 use crate::keyspace::side::Side;
 use crate::record::{Record, is_lock};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 impl View<'_> {
     /// Whether a record has not expired. Notes what is due in it.
@@ -38,9 +38,9 @@ impl View<'_> {
 
     /// The lifetime and the expiry of a lease that has not expired.
     #[must_use]
-    pub fn lease_times(&self, id: u64) -> Option<(i64, UnixMillis)> {
+    pub fn lease_times(&self, id: u64) -> Option<(i64, ClockMillis)> {
         self.note_seen(ANY_RECORD);
-        let times @ (_, expires_at) = self.locks().lease_times(id, UnixMillis(i64::MIN))?;
+        let times @ (_, expires_at) = self.locks().lease_times(id, ClockMillis(i64::MIN))?;
         if expires_at <= self.context.now {
             self.overdue.set(true);
             return None;
@@ -67,7 +67,7 @@ impl View<'_> {
     pub(crate) fn expire_next(
         &mut self,
         place: ShardId,
-        until: UnixMillis,
+        until: ClockMillis,
         effects: &mut Effects,
     ) -> bool {
         let Some(index) = self.position(place) else { return false };

@@ -4,7 +4,7 @@ use crate::effects::{Effects, EventClass, Notice};
 use crate::keyspace::{Keyspace, locks};
 use crate::record::{Garbage, Record, Value, is_stream};
 use crate::reply::Blob;
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 use crate::value::Object;
 use crate::value::lock::Lock;
 
@@ -37,7 +37,7 @@ pub(in crate::keyspace) fn drop_expired(
     {
         // Only the remaining holders: the expiry of earlier ones was reported when they were
         // removed.
-        for holder in lock.holders(UnixMillis(i64::MAX), UnixMillis(i64::MIN)) {
+        for holder in lock.holders(ClockMillis(i64::MAX), ClockMillis(i64::MIN)) {
             locks::count(&keyspace.locks().counts.expired, 1);
             effects.lock_event("lock.expired", db, record.key(), (holder.owner, holder.token));
         }

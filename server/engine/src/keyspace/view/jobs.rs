@@ -8,12 +8,16 @@ use crate::context::Context;
 use crate::keyspace::hooks;
 use crate::keyspace::unconfirmed::{DeliveryId, EXPIRED, Jobs};
 use crate::popped::Popped;
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 impl View<'_> {
     /// Keeps what a pop has just taken until its delivery is settled. Returns the id of that. `deadline` is the expiry
     /// that the key had before the pop.
-    pub(crate) fn keep_jobs(&mut self, popped: Popped, deadline: Option<UnixMillis>) -> DeliveryId {
+    pub(crate) fn keep_jobs(
+        &mut self,
+        popped: Popped,
+        deadline: Option<ClockMillis>,
+    ) -> DeliveryId {
         let Context { db, sequence, .. } = self.context;
         if self.hooks & hooks::LOG != 0 {
             self.changes.push_keeping(db, popped.key());
@@ -58,7 +62,7 @@ impl View<'_> {
 
     /// Gives the unconfirmed jobs of a key the expiry that a client has just given the key.
     #[inline]
-    pub fn retime_jobs(&self, key: &[u8], deadline: Option<UnixMillis>) {
+    pub fn retime_jobs(&self, key: &[u8], deadline: Option<ClockMillis>) {
         let Context { db, now, .. } = self.context;
         self.keyspace.recent_pops.retime(db, self.hash(key), deadline, now);
         self.keyspace.unconfirmed().retime(db, key, deadline, now);

@@ -16,7 +16,7 @@ use crate::host::{Grant, Log};
 use crate::keyspace::hooks;
 use crate::keyspace::told::Told;
 use crate::keyspace::withheld::Withheld;
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 impl<'k> View<'k> {
     /// The log that takes this view's changes.
@@ -201,7 +201,7 @@ impl<'k> View<'k> {
     /// Those of [`Host::may_grant`](crate::host::Host::may_grant).
     pub fn ask_to_grant(&mut self, grant: Grant<'_>) -> Result<(), CommandError> {
         self.host.may_grant(grant)?;
-        let end = UnixMillis(self.now().0.saturating_add(grant.lifetime_ms));
+        let end = ClockMillis(self.now().0.saturating_add(grant.lifetime_ms));
         self.withhold(Withheld::Lock(self.date_of(end)));
         Ok(())
     }

@@ -15,7 +15,7 @@ use crate::keyspace::libraries::Libraries;
 use crate::keyspace::place::Plan;
 use crate::keyspace::priority::Priority;
 use crate::record::{Value, is_lock, record_at};
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 use crate::value::lock::Lock;
 
 impl<'k> View<'k> {
@@ -155,7 +155,7 @@ impl<'k> View<'k> {
                 && let Some(lock) = Lock::of(object)
             {
                 // A release has taken the key out of its lease.
-                let holders = lock.holders(UnixMillis(i64::MAX), UnixMillis(i64::MIN));
+                let holders = lock.holders(ClockMillis(i64::MAX), ClockMillis(i64::MIN));
                 holders
                     .filter_map(|of| of.lease)
                     .for_each(|id| _ = keyspace.locks().tie(id, db, old.key()));

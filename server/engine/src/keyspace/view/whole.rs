@@ -10,7 +10,7 @@ use crate::keyspace::lock::HeldShard;
 use crate::keyspace::place::SHARDS;
 use crate::keyspace::side::{MARKS, Side};
 use crate::record::{FlushedTable, Garbage, GarbageTable, Table, iterate_keys};
-use crate::time::{DbIndex, UnixMillis};
+use crate::time::{ClockMillis, DbIndex};
 
 impl View<'_> {
     /// Removes all keys of the current database. All its shards must be locked. Returns the number
@@ -109,7 +109,7 @@ fn note_gone(
     keyspace: &Keyspace,
     (table, live): (&Table, usize),
     sides: &[&Side],
-    (now, sequence): (UnixMillis, u64),
+    (now, sequence): (ClockMillis, u64),
 ) {
     /// With more keys than this, nearly every mark would be updated anyway.
     const EXACT_UP_TO: usize = 64;
@@ -131,7 +131,7 @@ fn swap_shards(
     keyspace: &Keyspace,
     one: &mut HeldShard<'_>,
     other: &mut HeldShard<'_>,
-    at: (UnixMillis, u64),
+    at: (ClockMillis, u64),
 ) {
     let shard = usize::from(one.place.shard);
     let (one_side, other_side) = (&one.db.sides[shard], &other.db.sides[shard]);

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 use crate::value::estimate::estimated_sum;
 
 /// Fields with their expiries, by name and by time. The maps are ordered, so that the order of
 /// removals depends only on the content.
 #[derive(Debug, Clone, Default)]
 pub struct Expiries {
-    by_field: BTreeMap<Arc<[u8]>, UnixMillis>,
-    by_time: BTreeSet<(UnixMillis, Arc<[u8]>)>,
+    by_field: BTreeMap<Arc<[u8]>, ClockMillis>,
+    by_time: BTreeSet<(ClockMillis, Arc<[u8]>)>,
     key: KeyExpiry,
 }
 
@@ -19,13 +19,13 @@ pub struct Expiries {
 ///
 /// Two times that no stored key has stand for the other cases, because an enum would take twice the memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct KeyExpiry(UnixMillis);
+struct KeyExpiry(ClockMillis);
 
 impl KeyExpiry {
     /// The key's record has it, as for every other type.
-    const IN_RECORD: Self = Self(UnixMillis(i64::MIN));
+    const IN_RECORD: Self = Self(ClockMillis(i64::MIN));
     /// Only the fields expire.
-    const NEVER: Self = Self(UnixMillis(i64::MIN + 1));
+    const NEVER: Self = Self(ClockMillis(i64::MIN + 1));
 }
 
 impl Default for KeyExpiry {
@@ -52,56 +52,56 @@ impl Expiries {
     /// When `field` expires.
     #[inline]
     #[must_use]
-    pub fn of(&self, field: &[u8]) -> Option<UnixMillis> {
+    pub fn of(&self, field: &[u8]) -> Option<ClockMillis> {
         self.by_field.get(field).copied()
     }
 
     /// The fields with an expiry, by name.
-    pub fn iter(&self) -> impl Iterator<Item = (&[u8], UnixMillis)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], ClockMillis)> {
         self.by_field.iter().map(|(field, at)| (&**field, *at))
     }
 
     /// Keeps the result of [`Self::iter`] for a snapshot.
-    pub(crate) fn image(&self) -> Vec<(Arc<[u8]>, UnixMillis)> {
+    pub(crate) fn image(&self) -> Vec<(Arc<[u8]>, ClockMillis)> {
         self.by_field.iter().map(|(field, at)| (Arc::clone(field), *at)).collect()
     }
 
     /// The earliest expiry.
     #[inline]
     #[must_use]
-    pub fn first(&self) -> Option<UnixMillis> {
+    pub fn first(&self) -> Option<ClockMillis> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
     /// Whether any field has expired at `now`.
     #[inline]
     #[must_use]
-    pub fn is_due(&self, now: UnixMillis) -> bool {
+    pub fn is_due(&self, now: ClockMillis) -> bool {
         self.first().is_some_and(|at| at <= now)
     }
 
     /// The latest expiry that has passed at `now`.
     #[must_use]
-    pub fn last_due(&self, now: UnixMillis) -> Option<UnixMillis> {
+    pub fn last_due(&self, now: ClockMillis) -> Option<ClockMillis> {
         self.first().filter(|at| *at <= now)?;
-        let next = (UnixMillis(now.0.saturating_add(1)), Arc::from([]));
+        let next = (ClockMillis(now.0.saturating_add(1)), Arc::from([]));
         self.by_time.range(..next).next_back().map(|(at, _)| *at)
     }
 
     /// Number of fields that have expired at `now`.
     #[must_use]
-    pub fn due_count(&self, now: UnixMillis) -> usize {
+    pub fn due_count(&self, now: ClockMillis) -> usize {
         self.by_time.iter().take_while(|(at, _)| *at <= now).count()
     }
 
     /// The field with the earliest expiry, if it has expired at `now`.
     #[must_use]
-    pub(super) fn first_due(&self, now: UnixMillis) -> Option<Arc<[u8]>> {
+    pub(super) fn first_due(&self, now: ClockMillis) -> Option<Arc<[u8]>> {
         self.by_time.first().filter(|(at, _)| *at <= now).map(|(_, field)| Arc::clone(field))
     }
 
     /// Sets or clears the expiry of a field.
-    pub(super) fn set(&mut self, field: &[u8], at: Option<UnixMillis>) {
+    pub(super) fn set(&mut self, field: &[u8], at: Option<ClockMillis>) {
         let before = self.by_field.get_key_value(field).map(|(field, at)| (*at, Arc::clone(field)));
         if before.as_ref().map(|(before, _)| *before) == at {
             return;
@@ -118,7 +118,7 @@ impl Expiries {
         self.by_time.insert((at, field));
     }
 
-    pub(super) fn own_expiry(&self, in_record: Option<UnixMillis>) -> Option<UnixMillis> {
+    pub(super) fn own_expiry(&self, in_record: Option<ClockMillis>) -> Option<ClockMillis> {
         match self.key {
             KeyExpiry::IN_RECORD => in_record,
             KeyExpiry::NEVER => None,
@@ -132,7 +132,11 @@ impl Expiries {
     }
 
     /// See [`super::Hash::settle_expiry`]. `fields` is the number of stored fields.
-    pub(super) fn settle(&mut self, own: Option<UnixMillis>, fields: usize) -> Option<UnixMillis> {
+    pub(super) fn settle(
+        &mut self,
+        own: Option<ClockMillis>,
+        fields: usize,
+    ) -> Option<ClockMillis> {
         match self.by_time.last() {
             Some((last, _)) if self.len() == fields => {
                 self.key = own.map_or(KeyExpiry::NEVER, KeyExpiry);

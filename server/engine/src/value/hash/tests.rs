@@ -7,7 +7,7 @@ use super::*;
 
 const LIMITS: HashLimits = HashLimits { entries: 8, value_len: 12 };
 
-fn contents(hash: &Hash, now: UnixMillis) -> BTreeMap<Vec<u8>, Vec<u8>> {
+fn contents(hash: &Hash, now: ClockMillis) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut found = BTreeMap::new();
     hash.each(now, |field, value| {
         assert!(found.insert(field.to_vec(), value.to_vec()).is_none());
@@ -53,7 +53,7 @@ proptest! {
     #[test]
     fn behaves_as_a_map_across_encodings(first in 0usize..10, ops in vec(op(), 1..150)) {
         let (mut hash, mut model) = (Hash::default(), BTreeMap::new());
-        let mut now = UnixMillis(0);
+        let mut now = ClockMillis(0);
         // Fields that other hashes had, too.
         let first: Vec<Vec<u8>> = (0..first * 2).map(|at| name(at as u8 / 2)).collect();
         let pairs: Vec<&[u8]> = first.iter().map(Vec::as_slice).collect();
@@ -66,7 +66,7 @@ proptest! {
             match op {
                 Op::Set(field, value, keep) => {
                     hash.remove_expired(now);
-                    model.retain(|_, (_, at): &mut (Vec<u8>, Option<UnixMillis>)| at.is_none_or(|at| at > now));
+                    model.retain(|_, (_, at): &mut (Vec<u8>, Option<ClockMillis>)| at.is_none_or(|at| at > now));
                     let expiry = if keep { FieldExpiry::Kept } else { FieldExpiry::Dropped };
                     let set = hash.set(&name(field), &value, expiry, LIMITS);
                     let before = model.get(&name(field)).map(|(_, at)| *at);
@@ -80,7 +80,7 @@ proptest! {
                     prop_assert_eq!(hash.remove(&name(field)), model.remove(&name(field)).is_some());
                 }
                 Op::Expire(field, at) => if hash.get(&name(field), now).is_some() {
-                    let at = at.map(|ms| UnixMillis(now.0 + ms));
+                    let at = at.map(|ms| ClockMillis(now.0 + ms));
                     hash.set_field_expiry(&name(field), at);
                     model.get_mut(&name(field)).unwrap().1 = at;
                 },
@@ -113,7 +113,7 @@ proptest! {
         let (mut met, mut cursor, mut removals) = (Vec::new(), 0, removals.into_iter());
         let mut removed = Vec::new();
         loop {
-            cursor = hash.scan(cursor, count, UnixMillis(0), |field, _| met.push(field.to_vec()));
+            cursor = hash.scan(cursor, count, ClockMillis(0), |field, _| met.push(field.to_vec()));
             if cursor == 0 {
                 break;
             }
@@ -156,7 +156,7 @@ fn conversions_happen_at_the_limits_and_never_back() {
 
 #[test]
 fn a_hash_whose_fields_all_expire_gives_its_record_the_last_expiry() {
-    let at = |ms| Some(UnixMillis(ms));
+    let at = |ms| Some(ClockMillis(ms));
     let mut hash = Hash::default();
     hash.set(b"a", b"1", FieldExpiry::Dropped, LIMITS);
     hash.set(b"b", b"2", FieldExpiry::Dropped, LIMITS);
@@ -194,7 +194,7 @@ fn hashes_with_the_same_fields_store_the_names_once() {
     let (alone, shared) = (hashes[0].memory_len(), hashes[2].memory_len());
     assert!(shared + 40 <= alone, "{shared} bytes, and {alone} with names");
     assert_eq!(hashes[2].encoding(), "listpack");
-    let (now, limits) = (UnixMillis(0), HashLimits { entries: 128, value_len: 64 });
+    let (now, limits) = (ClockMillis(0), HashLimits { entries: 128, value_len: 64 });
     for (number, hash) in hashes.into_iter().enumerate() {
         let value = hash.get(b"name:7", now).map(Entry::to_vec);
         assert_eq!(value, Some(format!("{number}:7").into_bytes()));
@@ -240,7 +240,7 @@ proptest! {
             let is_new = model.insert(pair[0].to_vec(), pair[1].to_vec()).is_none();
             prop_assert_eq!(short.set_all(&pair, limits), usize::from(is_new));
             general.set_any(&pair, limits);
-            prop_assert_eq!(&contents(&short, UnixMillis(0)), &model);
+            prop_assert_eq!(&contents(&short, ClockMillis(0)), &model);
             prop_assert_eq!(digest(&short), digest(&general));
             prop_assert_eq!(short.encoding(), general.encoding());
             prop_assert_eq!(short.memory_len(), general.memory_len());

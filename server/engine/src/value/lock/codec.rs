@@ -10,7 +10,7 @@
 
 use super::holder::{UNCONFIRMED, marked};
 use super::{Full, Hold, Holder, Lock, Mode, with_hold};
-use crate::time::{Date, DateOffset, UnixMillis};
+use crate::time::{ClockMillis, Date, DateOffset};
 use crate::value::Object;
 
 const VERSION: u8 = 2;
@@ -21,18 +21,18 @@ const SHARED: u8 = 1;
 const PERMITS: u8 = 2;
 
 /// Appends a lock whose record expires at `expires_at`.
-pub fn encode(lock: Lock<'_>, expires_at: UnixMillis, offset: DateOffset, out: &mut Vec<u8>) {
+pub fn encode(lock: Lock<'_>, expires_at: ClockMillis, offset: DateOffset, out: &mut Vec<u8>) {
     let (mode, limit) = match lock.mode() {
         Mode::Exclusive => (EXCLUSIVE, 0),
         Mode::Shared => (SHARED, 0),
         Mode::Permits(limit) => (PERMITS, limit),
     };
     let delay_until = match lock {
-        Lock::Short(_) => UnixMillis(0),
+        Lock::Short(_) => ClockMillis(0),
         Lock::Full(full) => full.delay_end(),
     };
     // Expired holds are included, because their lock-delays have yet to begin.
-    let holders: Vec<Holder<'_>> = lock.holders(expires_at, UnixMillis(i64::MIN)).collect();
+    let holders: Vec<Holder<'_>> = lock.holders(expires_at, ClockMillis(i64::MIN)).collect();
     out.extend_from_slice(&[VERSION, mode]);
     out.extend_from_slice(&limit.to_le_bytes());
     out.extend_from_slice(&offset.date(delay_until).0.to_le_bytes());
@@ -53,7 +53,7 @@ pub fn encode(lock: Lock<'_>, expires_at: UnixMillis, offset: DateOffset, out: &
 
 /// Decodes a lock and the expiry that its record must have; `None` if the bytes are invalid.
 #[must_use]
-pub fn decode(bytes: &[u8], offset: DateOffset) -> Option<(Object, UnixMillis)> {
+pub fn decode(bytes: &[u8], offset: DateOffset) -> Option<(Object, ClockMillis)> {
     let mut rest = bytes;
     if !matches!(byte(&mut rest)?, VERSION | ALL_CONFIRMED) {
         return None;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::filter::Probe;
 use super::holder::{COUNT, Hold, Mode, marked};
 use super::holds::{Holds, Totals};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// A lock of any mode with any number of holders.
 #[derive(Debug, PartialEq)]
@@ -14,18 +14,18 @@ pub struct Full {
     mode: Mode,
     holds: Holds,
     /// The end of the lock-delay after expired holds; 0 if there was none.
-    delay_until: UnixMillis,
+    delay_until: ClockMillis,
 }
 
 impl Full {
     /// A lock with one holder.
     #[must_use]
     pub fn new(mode: Mode, hold: Hold) -> Self {
-        Self::from_parts(mode, vec![hold], UnixMillis(0))
+        Self::from_parts(mode, vec![hold], ClockMillis(0))
     }
 
     /// A lock with these holders, which must be sorted by owner.
-    pub(super) fn from_parts(mode: Mode, holds: Vec<Hold>, delay_until: UnixMillis) -> Self {
+    pub(super) fn from_parts(mode: Mode, holds: Vec<Hold>, delay_until: ClockMillis) -> Self {
         COUNT.fetch_add(1, Relaxed);
         Self { mode, holds: Holds::from_sorted(holds), delay_until }
     }
@@ -49,7 +49,7 @@ impl Full {
 
     /// Whether the lock has no holder and no lock-delay at `now`.
     #[must_use]
-    pub fn is_over(&self, now: UnixMillis) -> bool {
+    pub fn is_over(&self, now: ClockMillis) -> bool {
         self.is_empty() && self.delay_until <= now
     }
 
@@ -61,13 +61,13 @@ impl Full {
 
     /// The end of the lock-delay if it is not over at `now`.
     #[must_use]
-    pub fn delayed_until(&self, now: UnixMillis) -> Option<UnixMillis> {
+    pub fn delayed_until(&self, now: ClockMillis) -> Option<ClockMillis> {
         let mut until = self.delay_until;
         self.holds.each_expired(now, &mut |hold| until = until.max(hold.closes_until()));
         (until > now).then_some(until)
     }
 
-    pub(super) fn delay_end(&self) -> UnixMillis {
+    pub(super) fn delay_end(&self) -> ClockMillis {
         self.delay_until
     }
 
@@ -94,12 +94,12 @@ impl Full {
         self.holds.remove(owner)
     }
 
-    pub(super) fn has_token(&self, token: u64, now: UnixMillis) -> bool {
+    pub(super) fn has_token(&self, token: u64, now: ClockMillis) -> bool {
         self.holds
             .any_with(Probe::of(token), &mut |hold| hold.token == token && hold.expires_at > now)
     }
 
-    pub(super) fn has_lease(&self, lease: u64, now: UnixMillis) -> bool {
+    pub(super) fn has_lease(&self, lease: u64, now: ClockMillis) -> bool {
         self.holds
             .any_with(Probe::of(lease), &mut |hold| hold.lease == lease && hold.expires_at > now)
     }
@@ -117,13 +117,13 @@ impl Full {
     }
 
     /// Sets the expiry of all holds that depend on a lease.
-    pub fn prolong(&mut self, lease: u64, expires_at: UnixMillis) {
+    pub fn prolong(&mut self, lease: u64, expires_at: ClockMillis) {
         self.holds.prolong(lease, Probe::of(lease), expires_at);
     }
 
     /// Lets all holds, and the lock-delay, end later.
     pub fn lengthen(&mut self, by_ms: i64) {
-        let lengthen = |end: &mut UnixMillis| end.0 = end.0.saturating_add(by_ms);
+        let lengthen = |end: &mut ClockMillis| end.0 = end.0.saturating_add(by_ms);
         self.holds.update_all(&mut |hold| lengthen(&mut hold.expires_at));
         if self.delay_until.0 != 0 {
             lengthen(&mut self.delay_until);
@@ -140,7 +140,7 @@ impl Full {
 
     /// Removes the holds that have expired at `now`, which begins their lock-delays. Returns them in
     /// the order of their owners.
-    pub fn purge(&mut self, now: UnixMillis) -> Vec<Hold> {
+    pub fn purge(&mut self, now: ClockMillis) -> Vec<Hold> {
         let mut expired = Vec::new();
         self.holds.each_expired(now, &mut |hold| expired.push(hold.clone()));
         for hold in &expired {
@@ -154,30 +154,30 @@ impl Full {
 
     /// What the holds that have not expired at `now` add up to.
     #[must_use]
-    pub fn live_totals(&self, now: UnixMillis) -> Totals {
+    pub fn live_totals(&self, now: ClockMillis) -> Totals {
         self.holds.live_totals(now)
     }
 
     /// When the first hold or the lock-delay ends.
     #[must_use]
-    pub fn next_change(&self, now: UnixMillis) -> Option<UnixMillis> {
+    pub fn next_change(&self, now: ClockMillis) -> Option<ClockMillis> {
         self.holds.totals().first_expiry.into_iter().chain(self.delayed_until(now)).min()
     }
 
     /// When the first hold expires, unless the lock ends with it.
     #[must_use]
-    pub fn first_purge(&self) -> Option<UnixMillis> {
+    pub fn first_purge(&self) -> Option<ClockMillis> {
         let totals = self.holds.totals();
         totals.first_expiry.filter(|first| *first < self.end_of(totals))
     }
 
     /// When the lock ends if no hold is renewed. This is the record's expiry.
     #[must_use]
-    pub fn ends_at(&self) -> UnixMillis {
+    pub fn ends_at(&self) -> ClockMillis {
         self.end_of(self.holds.totals())
     }
 
-    fn end_of(&self, totals: Totals) -> UnixMillis {
+    fn end_of(&self, totals: Totals) -> ClockMillis {
         totals.last_end.unwrap_or_default().max(self.delay_until)
     }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicI64;
 
 use holdfast_alloc::cow::CowBytes;
 
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// Number of locks in this process, including copies in snapshots. INFO shows it, and at 0 a
 /// process skips all work for locks.
@@ -49,7 +49,7 @@ pub struct Holder<'a> {
     /// Its fencing token.
     pub token: u64,
     /// When the hold ends unless it is renewed.
-    pub expires_at: UnixMillis,
+    pub expires_at: ClockMillis,
     /// Number of permits; 1 in the other modes.
     pub permits: u32,
     /// The lease that the hold depends on.
@@ -103,7 +103,7 @@ pub struct Hold {
     /// Its fencing token.
     pub token: u64,
     /// When the hold ends unless it is renewed.
-    pub expires_at: UnixMillis,
+    pub expires_at: ClockMillis,
     /// Number of permits; 1 in the other modes.
     pub permits: u32,
     /// The lease that the hold depends on; 0 if none.
@@ -119,7 +119,7 @@ pub struct Hold {
 impl Hold {
     /// A hold with only an owner, a token and an expiry.
     #[must_use]
-    pub fn plain(owner: &[u8], token: u64, expires_at: UnixMillis) -> Self {
+    pub fn plain(owner: &[u8], token: u64, expires_at: ClockMillis) -> Self {
         Self {
             owner: owner.into(),
             token,
@@ -151,7 +151,7 @@ impl Hold {
     }
 
     /// When the lock is free again if this hold expires: the expiry plus the lock-delay.
-    pub(super) fn closes_until(&self) -> UnixMillis {
-        UnixMillis(self.expires_at.0.saturating_add(self.delay_ms))
+    pub(super) fn closes_until(&self) -> ClockMillis {
+        ClockMillis(self.expires_at.0.saturating_add(self.delay_ms))
     }
 }

@@ -6,7 +6,7 @@
 
 use super::filter::{Filter, Probe};
 use super::holder::Hold;
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// A node with more holds or children is split. A change sums up this many on each level.
 const NODE_LEN_MAX: usize = 32;
@@ -19,9 +19,9 @@ pub struct Totals {
     /// The sum of their permits.
     pub permits: u64,
     /// When the first of them expires.
-    pub first_expiry: Option<UnixMillis>,
+    pub first_expiry: Option<ClockMillis>,
     /// When the last of them ends, with its lock-delay.
-    pub last_end: Option<UnixMillis>,
+    pub last_end: Option<ClockMillis>,
 }
 
 impl Totals {
@@ -47,7 +47,7 @@ impl Totals {
         }
     }
 
-    fn has_expired(&self, now: UnixMillis) -> bool {
+    fn has_expired(&self, now: ClockMillis) -> bool {
         self.first_expiry.is_some_and(|first| first <= now)
     }
 }
@@ -138,7 +138,7 @@ impl Holds {
     }
 
     /// Sets the expiry of the holds that depend on a lease, whose probe is `probe`. Returns whether there are any.
-    pub(super) fn prolong(&mut self, lease: u64, probe: Probe, expires_at: UnixMillis) -> bool {
+    pub(super) fn prolong(&mut self, lease: u64, probe: Probe, expires_at: ClockMillis) -> bool {
         let mut found = false;
         match self {
             Self::Leaf(holds) => {
@@ -160,7 +160,7 @@ impl Holds {
     }
 
     /// The totals of the holds that have not expired at `now`.
-    pub(super) fn live_totals(&self, now: UnixMillis) -> Totals {
+    pub(super) fn live_totals(&self, now: ClockMillis) -> Totals {
         match self {
             Self::Leaf(holds) => {
                 let live = holds.iter().filter(|hold| hold.expires_at > now);
@@ -177,7 +177,7 @@ impl Holds {
     }
 
     /// Visits the holds that have expired at `now`, in order.
-    pub(super) fn each_expired(&self, now: UnixMillis, visit: &mut impl FnMut(&Hold)) {
+    pub(super) fn each_expired(&self, now: ClockMillis, visit: &mut impl FnMut(&Hold)) {
         match self {
             Self::Leaf(holds) => holds.iter().filter(|hold| hold.expires_at <= now).for_each(visit),
             Self::Branch(children) => {
@@ -363,7 +363,7 @@ mod tests {
         1 + below.max().unwrap()
     }
 
-    fn compare(holds: &Holds, model: &BTreeMap<Box<[u8]>, Hold>, now: UnixMillis) {
+    fn compare(holds: &Holds, model: &BTreeMap<Box<[u8]>, Hold>, now: ClockMillis) {
         assert!(levels(holds) <= 3);
         assert!(holds.iter().eq(model.values()));
         let (live, expired): (Vec<Hold>, Vec<Hold>) =
@@ -397,7 +397,7 @@ mod tests {
             for step in 0..STEPS {
                 let mut below = |bound: u64| crate::random::next(&mut seed) % bound;
                 let owner: Box<[u8]> = below(4000).to_string().as_bytes().into();
-                let at = UnixMillis(below(1000) as i64);
+                let at = ClockMillis(below(1000) as i64);
                 assert_eq!(holds.find(&owner), model.get(&owner));
                 if below(4) == 0 {
                     let lease = below(3) * below(500);

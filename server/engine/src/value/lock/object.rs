@@ -4,7 +4,7 @@ use super::super::object::Object;
 use super::full::Full;
 use super::holder::{Hold, Mode, marked};
 use super::{Lock, OWNER_INLINE_MAX, Short};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// A lock with one holder.
 #[must_use]
@@ -17,7 +17,7 @@ pub fn with_hold(mode: Mode, hold: Hold) -> Object {
 
 /// An exclusive lock with only an owner and a token, from borrowed bytes.
 #[must_use]
-pub fn exclusive(owner: &[u8], token: u64, expires_at: UnixMillis) -> Object {
+pub fn exclusive(owner: &[u8], token: u64, expires_at: ClockMillis) -> Object {
     if owner.len() <= OWNER_INLINE_MAX {
         return Object::ShortLock(Short::new(owner, token));
     }
@@ -26,7 +26,7 @@ pub fn exclusive(owner: &[u8], token: u64, expires_at: UnixMillis) -> Object {
 
 /// The lock in the form in which everything can be changed. A short lock becomes a full one and
 /// stays so. `None` if the object is not a lock.
-pub fn full_mut(object: &mut Object, expires_at: UnixMillis) -> Option<&mut Full> {
+pub fn full_mut(object: &mut Object, expires_at: ClockMillis) -> Option<&mut Full> {
     if let Object::ShortLock(short) = object {
         let hold = Hold::plain(short.owner(), short.token(), expires_at);
         let hold = Hold { is_unconfirmed: short.is_unconfirmed(), ..hold };

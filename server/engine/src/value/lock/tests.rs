@@ -5,10 +5,10 @@ use super::*;
 use crate::time::DateOffset;
 use crate::value::Object;
 
-const NOW: UnixMillis = UnixMillis(1_000);
+const NOW: ClockMillis = ClockMillis(1_000);
 
-fn until(ms: i64) -> UnixMillis {
-    UnixMillis(NOW.0 + ms)
+fn until(ms: i64) -> ClockMillis {
+    ClockMillis(NOW.0 + ms)
 }
 
 fn lock(object: &Object) -> Lock<'_> {
@@ -84,8 +84,8 @@ fn bytes_read_back_as_the_same_lock() {
 #[test]
 fn the_bytes_of_a_lock_are_frozen() {
     let mut bytes = Vec::new();
-    let object = exclusive(b"me", 9, UnixMillis(3));
-    encode(lock(&object), UnixMillis(3), DateOffset::NONE, &mut bytes);
+    let object = exclusive(b"me", 9, ClockMillis(3));
+    encode(lock(&object), ClockMillis(3), DateOffset::NONE, &mut bytes);
     let expected: Vec<u8> = [
         &[2, 0][..],
         &[0; 4],
@@ -104,7 +104,7 @@ fn the_bytes_of_a_lock_are_frozen() {
 
     let (of_version_1, _) = decode(&[&[1], &expected[1..]].concat(), DateOffset::NONE).unwrap();
     bytes.clear();
-    encode(lock(&of_version_1), UnixMillis(3), DateOffset::NONE, &mut bytes);
+    encode(lock(&of_version_1), ClockMillis(3), DateOffset::NONE, &mut bytes);
     assert_eq!(bytes, expected);
 }
 

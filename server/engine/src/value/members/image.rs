@@ -1,7 +1,7 @@
 //! What a snapshot keeps of a large set or sorted set. It needs neither the hash table nor the tree.
 
 use super::cells::{Cells, CellsImage, Handle};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 use crate::value::deadlines::Deadlines;
 
 /// The members as they were at one moment, in the order of their collection.
@@ -34,7 +34,7 @@ impl<const H: usize> MembersImage<H> {
     }
 
     /// Calls `found` with each member that expires.
-    pub(crate) fn each_expiry(&self, mut found: impl FnMut(&[u8], UnixMillis)) {
+    pub(crate) fn each_expiry(&self, mut found: impl FnMut(&[u8], ClockMillis)) {
         for handle in &self.order {
             if let Some(at) = self.deadlines.get(handle.number()) {
                 self.cells.read(*handle, |member, _| found(member, at));

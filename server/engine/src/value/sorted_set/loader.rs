@@ -2,7 +2,7 @@
 
 use super::bound::SCORE_LEN;
 use super::table::Table;
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 use crate::value::deadlines::Deadlines;
 use crate::value::members::{Handle, Members};
 
@@ -18,7 +18,7 @@ pub(crate) struct Loader {
 }
 
 impl Loader {
-    pub(crate) fn set_expiry(&mut self, member: &[u8], at: UnixMillis) {
+    pub(crate) fn set_expiry(&mut self, member: &[u8], at: ClockMillis) {
         let (handle, _) = self.members.insert(member, NO_SCORE);
         self.deadlines.set(handle.number(), at);
     }

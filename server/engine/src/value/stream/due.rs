@@ -5,7 +5,7 @@ use super::Stream;
 use super::delayed::{Delayed, pack, unpack};
 use super::entries::{BlockLimits, Entries};
 use super::id::StreamId;
-use crate::time::{DateOffset, UnixMillis};
+use crate::time::{ClockMillis, DateOffset};
 
 /// The id that a message gets when it is due: the one that was answered, or the next one if the
 /// stream has passed that. `None` if there is none left.
@@ -20,23 +20,23 @@ impl Stream {
     /// When the first delayed message is due; `None` if there is none that can be added.
     #[inline]
     #[must_use]
-    pub fn first_due(&self) -> Option<UnixMillis> {
+    pub fn first_due(&self) -> Option<ClockMillis> {
         let (due_ms, _) = self.delayed.as_ref()?.messages.first_key_value()?.0;
         let can_add = self.entries.last_id != StreamId::MAX;
-        can_add.then(|| UnixMillis(i64::try_from(*due_ms).unwrap_or(i64::MAX)))
+        can_add.then(|| ClockMillis(i64::try_from(*due_ms).unwrap_or(i64::MAX)))
     }
 
     /// When the last delayed message is due.
     #[must_use]
-    pub fn last_due(&self) -> Option<UnixMillis> {
+    pub fn last_due(&self) -> Option<ClockMillis> {
         let (due_ms, _) = self.delayed.as_ref()?.messages.last_key_value()?.0;
-        Some(UnixMillis(i64::try_from(*due_ms).unwrap_or(i64::MAX)))
+        Some(ClockMillis(i64::try_from(*due_ms).unwrap_or(i64::MAX)))
     }
 
     /// When the server must look into the stream: to add a delayed message, or to forget producers.
     #[inline]
     #[must_use]
-    pub fn first_sweep(&self) -> Option<UnixMillis> {
+    pub fn first_sweep(&self) -> Option<ClockMillis> {
         let forgets_at = self.producers.as_ref().and_then(|producers| producers.first_sweep());
         self.first_due().into_iter().chain(forgets_at).min()
     }
@@ -45,7 +45,7 @@ impl Stream {
     /// which it is due. `None` if the id is taken, or if there is none left.
     pub fn delay(
         &mut self,
-        due: UnixMillis,
+        due: ClockMillis,
         offset: DateOffset,
         chosen: Option<StreamId>,
         texts: &[&[u8]],
@@ -95,7 +95,7 @@ impl Stream {
 
     /// Adds the messages that are due at `now`, at most `most`. Returns their number.
     #[inline]
-    pub fn release_due(&mut self, now: UnixMillis, most: usize, limits: BlockLimits) -> usize {
+    pub fn release_due(&mut self, now: ClockMillis, most: usize, limits: BlockLimits) -> usize {
         match self.first_due() {
             Some(due) if due <= now => self.release(now, most, limits),
             _ => 0,
@@ -103,7 +103,7 @@ impl Stream {
     }
 
     #[cold]
-    fn release(&mut self, now: UnixMillis, most: usize, limits: BlockLimits) -> usize {
+    fn release(&mut self, now: ClockMillis, most: usize, limits: BlockLimits) -> usize {
         let Some(delayed) = &mut self.delayed else { return 0 };
         let now_ms = u64::try_from(now.0).unwrap_or(0);
         let mut released = 0;
@@ -130,7 +130,7 @@ impl Stream {
     #[must_use]
     pub fn due_entries(
         &self,
-        now: UnixMillis,
+        now: ClockMillis,
         most: usize,
         limits: BlockLimits,
     ) -> Option<Entries> {
@@ -141,7 +141,7 @@ impl Stream {
     }
 
     #[cold]
-    fn copy_due(&self, now: UnixMillis, most: usize, limits: BlockLimits) -> Option<Entries> {
+    fn copy_due(&self, now: ClockMillis, most: usize, limits: BlockLimits) -> Option<Entries> {
         let delayed = self.delayed.as_ref()?;
         let now_ms = u64::try_from(now.0).unwrap_or(0);
         let mut due = Entries::default();

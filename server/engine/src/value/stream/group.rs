@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::id::StreamId;
 use super::idle_order::{Delivery, IdleOrder};
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// The name of the consumer that has the entries which were given back (XNACK). It exists only
 /// while there are any, and is not shown to clients. Being a consumer, it is in files that Redis
@@ -15,7 +15,7 @@ use crate::time::UnixMillis;
 pub const NOBODY: &[u8] = b"";
 
 /// When the entries of [`NOBODY`] were delivered: so long ago that anyone may claim them.
-const NEVER: UnixMillis = UnixMillis(0);
+const NEVER: ClockMillis = ClockMillis(0);
 
 /// Number of groups with a stream for dead letters.
 static DEAD_LETTERS: AtomicUsize = AtomicUsize::new(0);
@@ -63,7 +63,7 @@ pub struct Pending {
     /// The consumer that received it last, one of the group's.
     pub consumer: Arc<[u8]>,
     /// Time of the last delivery.
-    pub delivered_at: UnixMillis,
+    pub delivered_at: ClockMillis,
     /// Number of deliveries.
     pub deliveries: u64,
 }
@@ -79,9 +79,9 @@ pub fn one_more(deliveries: u64) -> u64 {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Consumer {
     /// When it last tried to read or claim.
-    pub seen_at: UnixMillis,
+    pub seen_at: ClockMillis,
     /// When it last received an entry.
-    pub active_at: Option<UnixMillis>,
+    pub active_at: Option<ClockMillis>,
     /// The ids that it has not acknowledged. Each is also in the group's list.
     pending: BTreeSet<StreamId>,
 }
@@ -178,7 +178,7 @@ impl Group {
     }
 
     /// Creates a consumer. Returns whether the name is new.
-    pub fn create_consumer(&mut self, name: &[u8], now: UnixMillis) -> bool {
+    pub fn create_consumer(&mut self, name: &[u8], now: ClockMillis) -> bool {
         if self.consumers.contains_key(name) {
             return false;
         }
@@ -220,7 +220,7 @@ impl Group {
     }
 
     /// Assigns an entry to a consumer, which must exist. A previous consumer loses it.
-    pub fn assign(&mut self, id: StreamId, to: &[u8], delivered_at: UnixMillis, deliveries: u64) {
+    pub fn assign(&mut self, id: StreamId, to: &[u8], delivered_at: ClockMillis, deliveries: u64) {
         let Some((name, consumer)) = self.consumers.get_key_value(to) else {
             unreachable!("Invariant: only consumers of the group are assigned entries");
         };
@@ -243,7 +243,7 @@ impl Group {
     }
 
     /// Records that a pending entry was delivered to the same consumer again.
-    pub fn deliver_again(&mut self, id: StreamId, now: UnixMillis) {
+    pub fn deliver_again(&mut self, id: StreamId, now: ClockMillis) {
         if let Some(pending) = self.pending.get_mut(&id) {
             self.idle_order.remove(pending.delivered_at, id);
             self.idle_order.insert(now, id);

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use super::id::StreamId;
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 
 /// The last delivery of a pending entry. Deliveries are ordered by time, and then by id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Delivery {
     /// When the entry was delivered.
-    pub at: UnixMillis,
+    pub at: ClockMillis,
     /// The entry.
     pub id: StreamId,
 }
@@ -31,13 +31,13 @@ impl IdleOrder {
         self.0.get().map_or(0, BTreeSet::len)
     }
 
-    pub(super) fn insert(&mut self, at: UnixMillis, id: StreamId) {
+    pub(super) fn insert(&mut self, at: ClockMillis, id: StreamId) {
         if let Some(deliveries) = self.0.get_mut() {
             deliveries.insert(Delivery { at, id });
         }
     }
 
-    pub(super) fn remove(&mut self, at: UnixMillis, id: StreamId) {
+    pub(super) fn remove(&mut self, at: ClockMillis, id: StreamId) {
         if let Some(deliveries) = self.0.get_mut() {
             deliveries.remove(&Delivery { at, id });
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::id::StreamId;
 use crate::collections::HiddenMap;
-use crate::time::UnixMillis;
+use crate::time::ClockMillis;
 use crate::value::estimate::estimated_sum;
 
 /// Most producers that one message forgets, because all of their messages are too old.
@@ -24,16 +24,16 @@ pub struct Producers {
     pub duplicates: u64,
     by_name: BTreeMap<Arc<[u8]>, Producer>,
     /// The producers by the time of their last message.
-    by_time: BTreeSet<(UnixMillis, Arc<[u8]>)>,
+    by_time: BTreeSet<(ClockMillis, Arc<[u8]>)>,
 }
 
 /// The messages of a producer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Producer {
-    last_at: UnixMillis,
+    last_at: ClockMillis,
     entries: HiddenMap<Arc<[u8]>, StreamId>,
     /// The ids in the order in which they came, each with the time.
-    order: VecDeque<(UnixMillis, Arc<[u8]>)>,
+    order: VecDeque<(ClockMillis, Arc<[u8]>)>,
 }
 
 impl Producer {
@@ -59,7 +59,7 @@ impl Default for Producers {
 
 impl Producers {
     /// The entry that a message has become, if it is still known at `now`. Counts the duplicate.
-    pub fn find(&mut self, producer: &[u8], message: &[u8], now: UnixMillis) -> Option<StreamId> {
+    pub fn find(&mut self, producer: &[u8], message: &[u8], now: ClockMillis) -> Option<StreamId> {
         self.forget_old(producer, now);
         let entry = *self.by_name.get(producer)?.entries.get(message)?;
         self.duplicates += 1;
@@ -75,15 +75,15 @@ impl Producers {
     /// When the first producer has only old messages. Rounded up to a second, so that a busy stream
     /// is swept once a second at most.
     #[must_use]
-    pub fn first_sweep(&self) -> Option<UnixMillis> {
+    pub fn first_sweep(&self) -> Option<ClockMillis> {
         let (last_at, _) = self.by_time.first()?;
         let at_s = last_at.0.saturating_add(999) / 1000 + i64::from(self.duration_s);
-        Some(UnixMillis(at_s.saturating_mul(1000)))
+        Some(ClockMillis(at_s.saturating_mul(1000)))
     }
 
     /// Forgets producers that have only old messages, until about `most` messages are gone. Returns
     /// the number of these producers.
-    pub fn sweep(&mut self, now: UnixMillis, most: usize) -> usize {
+    pub fn sweep(&mut self, now: ClockMillis, most: usize) -> usize {
         let oldest = self.forgets_until(now);
         let (mut producers, mut messages) = (0, 0);
         while messages < most
@@ -97,12 +97,12 @@ impl Producers {
     }
 
     /// The time up to which messages are old at `now`.
-    fn forgets_until(&self, now: UnixMillis) -> UnixMillis {
-        UnixMillis(now.0.saturating_sub(i64::from(self.duration_s) * 1000))
+    fn forgets_until(&self, now: ClockMillis) -> ClockMillis {
+        ClockMillis(now.0.saturating_sub(i64::from(self.duration_s) * 1000))
     }
 
     /// Forgets the old messages of a producer, and producers that have only such.
-    fn forget_old(&mut self, producer: &[u8], now: UnixMillis) {
+    fn forget_old(&mut self, producer: &[u8], now: ClockMillis) {
         let oldest = self.forgets_until(now);
         for _ in 0..FORGOTTEN_AT_ONCE {
             if self.by_time.first().is_none_or(|(last_at, _)| *last_at > oldest) {
@@ -120,7 +120,7 @@ impl Producers {
     }
 
     /// Remembers which entry a message has become. [`Producers::find`] must not know the message.
-    pub fn remember(&mut self, producer: &[u8], message: &[u8], entry: StreamId, now: UnixMillis) {
+    pub fn remember(&mut self, producer: &[u8], message: &[u8], entry: StreamId, now: ClockMillis) {
         let found = self.by_name.get_key_value(producer);
         if found.is_none_or(|(_, known)| known.last_at != now) {
             let name = found.map_or_else(|| Arc::from(producer), |(name, _)| Arc::clone(name));
@@ -169,7 +169,7 @@ impl Producers {
 
     /// The known messages by producer, each producer's in the order in which they came: producer,
     /// id, time and entry.
-    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8], UnixMillis, StreamId)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8], ClockMillis, StreamId)> {
         self.by_name.iter().flat_map(|(name, producer)| {
             producer.order.iter().map(move |(at, message)| {
                 let entry = producer.entries.get(message).copied().unwrap_or_default();

@@ -197,7 +197,7 @@ fn ids_are_read_as_c_does() {
 
 #[test]
 fn group_and_consumers_agree_on_pending_entries() {
-    let now = crate::time::UnixMillis(1);
+    let now = crate::time::ClockMillis(1);
     let mut group = Group::new(StreamId::MIN, None);
     assert!(group.create_consumer(b"a", now) && group.create_consumer(b"b", now));
     assert!(!group.create_consumer(b"a", now));
