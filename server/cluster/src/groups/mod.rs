@@ -1,18 +1,12 @@
-//! The Raft groups of a node, each with consecutive hash slots. Usually there is one.
+//! The Raft groups that a node knows, each with consecutive hash slots. Every cluster needs this, even with one group.
 //!
-//! `local` puts the parts of a replica together, and `enrollment` starts the first. `table` has all of them and the `map`,
-//! which `gossip` keeps up to date. `pulse`, `probe` and `stuck` run once for all groups.
+//! `local` puts the parts of a replica together. `table` has all replicas and the `map`, which `gossip` keeps up to date.
+//! `orders` changes a group's members or leader, and `balance` chooses them. Nothing here may run a client's command.
 
 pub(crate) mod balance;
-pub(crate) mod enrollment;
 pub(crate) mod gossip;
 pub(crate) mod local;
 pub(crate) mod map;
 pub(crate) mod orders;
-pub(crate) mod probe;
-pub(crate) mod pulse;
-pub(crate) mod restart;
 pub(crate) mod retry;
-pub(crate) mod rollback;
-pub(crate) mod stuck;
 pub(crate) mod table;

@@ -15,9 +15,9 @@ use crate::entry::codec::Wire;
 use crate::entry::config::TypeConfig;
 use crate::entry::tickets::Ticket;
 use crate::groups::local::LocalGroup;
-use crate::groups::probe::answer_probe;
 use crate::groups::table::Groups;
 use crate::membership::visit::answer_visit;
+use crate::node::probe::answer_probe;
 use crate::replica::running::Running;
 
 type Append = AppendEntriesRequest<TypeConfig>;

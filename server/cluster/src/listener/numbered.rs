@@ -18,11 +18,11 @@ use crate::groups::gossip::{ShareMap, ShareNews};
 use crate::groups::local::LocalGroup;
 use crate::groups::orders::recover::{GetLogEnd, Revive};
 use crate::groups::orders::{HoldReplica, StepOrder};
-use crate::groups::restart::{GetUsers, users_of};
 use crate::groups::table::AwaitApplied;
 use crate::leader::write_outcome::recorded_answers;
 use crate::multi::events::{GetEvents, RecordChanges};
 use crate::multi::program::drive::IsDriving;
+use crate::node::restart::{GetUsers, users_of};
 use crate::protocol::message::Response;
 use crate::protocol::read_point::GetReadPoint;
 use crate::protocol::requests::{

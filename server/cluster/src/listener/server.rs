@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::{answers, receiving, requests};
 use crate::cluster::Cluster;
 use crate::error::OperationError;
-use crate::groups::pulse::hear_pulses;
+use crate::node::pulse::hear_pulses;
 
 /// Maximum number of connections with an unfinished handshake. Further ones are closed at once.
 const HANDSHAKES_MAX: usize = 64;

@@ -41,8 +41,8 @@ use self::waiters::turns::Turns;
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
 use crate::groups::orders::Orders;
-use crate::groups::rollback::RollbackRepair;
 use crate::multi::dispatch::Dispatcher;
+use crate::node::rollback::RollbackRepair;
 
 /// The parts that a node has for several groups.
 pub struct Multi {

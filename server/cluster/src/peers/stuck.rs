@@ -1,4 +1,4 @@
-//! What a node knows of links that carry heartbeats, but no entries. `groups::stuck` keeps it up to date.
+//! What a node knows of links that carry heartbeats, but no entries. `node::stuck` keeps it up to date.
 
 use std::collections::BTreeSet;
 

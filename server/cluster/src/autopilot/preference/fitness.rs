@@ -8,9 +8,9 @@ use holdfast_raft::peers::vitals::Vitals;
 use holdfast_raft::types::NodeId;
 
 use super::decision::Unfit;
-use crate::groups::probe::vitals_for;
 use crate::groups::table::Groups;
 use crate::membership::status::{MemberStatus, Status};
+use crate::node::probe::vitals_for;
 
 /// A leader hands over for a full or slow disk. A candidate must be this many times further from that, or it would hand
 /// the leadership straight back.

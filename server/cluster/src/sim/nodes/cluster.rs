@@ -19,9 +19,9 @@ use tokio::time::{Instant, sleep};
 use super::server::{Process, States};
 use crate::LocalGroup;
 use crate::cluster::Cluster;
-use crate::groups::enrollment::Enrollment;
 use crate::groups::map::GroupView;
 use crate::listener::server;
+use crate::node::enrollment::Enrollment;
 use crate::settings::Options;
 
 const EPOCH_MS: i64 = 1_700_000_000_000;

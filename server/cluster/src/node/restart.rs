@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 use holdfast_raft::runtime::threads::park_while;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::local::LocalGroup;
 use crate::entry::outcome::Refusal;
+use crate::groups::local::LocalGroup;
 use crate::protocol::requests::GetReadIndex;
 use crate::protocol::rpc::{EncodedReply, numbered_requests};
 use crate::request::client::IfLost;

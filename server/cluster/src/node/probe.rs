@@ -19,8 +19,8 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::table::Groups;
 use crate::entry::codec::Wire;
+use crate::groups::table::Groups;
 use crate::peers::failures::Process;
 use crate::peers::timers::RENEW_AFTER;
 use crate::peers::{Peers, REPLY_TIMEOUT};

@@ -9,9 +9,9 @@ use holdfast_raft::types::GroupId;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep};
 
-use super::map::Route;
-use super::table::Groups;
 use crate::election::rollback::KnownVoters;
+use crate::groups::map::Route;
+use crate::groups::table::Groups;
 use crate::state::directory::Place;
 
 /// The time between two rounds of questions.

@@ -15,8 +15,8 @@ use holdfast_raft::types::{NodeId, Vote};
 use openraft::raft::VoteRequest;
 use tokio::time::timeout;
 
-use super::table::Groups;
 use crate::entry::config::TypeConfig;
+use crate::groups::table::Groups;
 use crate::peers::stuck::LIKELY_CAUSE;
 use crate::peers::{Peers, REPLY_TIMEOUT};
 

@@ -24,8 +24,8 @@ use holdfast_raft::wire::{self, Malformed, Reader};
 use holdfast_store::files;
 use tokio::time::Instant;
 
-use super::local::LocalGroup;
 use crate::error::{OperationError, StartError, refused};
+use crate::groups::local::LocalGroup;
 use crate::host::Environment;
 use crate::membership::copies;
 use crate::membership::disaster::new_cluster_id;

@@ -27,8 +27,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::stuck::review_stalls;
-use super::table::Groups;
 use crate::entry::codec::Wire;
+use crate::groups::table::Groups;
 use crate::replica::Replica;
 use crate::replica::running::Running;
 use crate::state::role::Role;
