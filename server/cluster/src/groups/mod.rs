@@ -8,5 +8,4 @@ pub(crate) mod gossip;
 pub(crate) mod local;
 pub(crate) mod map;
 pub(crate) mod orders;
-pub(crate) mod retry;
 pub(crate) mod table;

@@ -15,8 +15,8 @@ use crate::archive::captures::STEP_MAX;
 use crate::entry::action::{Action, Answer, Attempt};
 use crate::entry::outcome::{Outcome, RetryReason};
 use crate::groups::map::{Map, Route};
-use crate::groups::retry::pause;
 use crate::multi::dispatch::Dispatcher;
+use crate::multi::retry::pause;
 use crate::protocol::requests::Executed;
 
 /// If the node that makes the backup dies, the groups go on after this time.

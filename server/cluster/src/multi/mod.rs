@@ -18,6 +18,7 @@ pub(crate) mod placement;
 pub(crate) mod plan;
 pub(crate) mod program;
 mod reads;
+mod retry;
 mod routing;
 pub(crate) mod settings;
 pub(crate) mod transactions;

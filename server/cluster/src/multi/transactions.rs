@@ -29,9 +29,9 @@ use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::groups::local::LocalGroup;
-use crate::groups::retry::pause;
 use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
+use crate::multi::retry::pause;
 use crate::request::job::{Form, Job};
 
 /// A prepared group asks the coordinator after this time, and after some more for each group and key.

@@ -18,8 +18,8 @@ use crate::entry::outcome::{Outcome, RetryReason};
 use crate::entry::program::Program;
 use crate::groups::gossip::Gossip;
 use crate::groups::map::Map;
-use crate::groups::retry::pause;
 use crate::multi::dispatch::JobResult;
+use crate::multi::retry::pause;
 use crate::request::job::Job;
 use crate::request::session::Access;
 

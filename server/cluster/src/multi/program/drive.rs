@@ -19,9 +19,9 @@ use crate::entry::outage_errors::STAYS_LOCKED;
 use crate::entry::outcome::{Outcome, Refusal, RetryReason};
 use crate::entry::program::{Kept, Move, Program};
 use crate::groups::gossip::Gossip;
-use crate::groups::retry::pause;
 use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
+use crate::multi::retry::pause;
 use crate::protocol::rpc::numbered_requests;
 use crate::request::retry::ROUTING_TIMEOUT;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use holdfast_raft::runtime::tasks::random;
 
-use super::map::Map;
-use super::table::Groups;
+use crate::groups::map::Map;
+use crate::groups::table::Groups;
 
 /// Waits before the next try. The time is random, so that those who wait for one slot do not all
 /// come at once, and it hardly grows, so that none of them starves.
