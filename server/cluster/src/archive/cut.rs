@@ -15,7 +15,7 @@ use super::format::Indexes;
 use crate::entry::action::Action;
 use crate::entry::batch::{Decoder, Proposal};
 use crate::entry::codec::Wire;
-use crate::entry::program::Move;
+use crate::entry::multi::program::Move;
 use crate::entry::record::{Kind, Records};
 use crate::state::directory::FIRST_ENTRY;
 

@@ -1,4 +1,4 @@
-//! What one of several groups is asked to do, and what it answers.
+//! What a group is asked to do besides commands, and what it answers. Most of it concerns only several groups.
 
 use bytes::Bytes;
 use holdfast_engine::Reply;
@@ -12,10 +12,10 @@ use holdfast_raft::types::GroupId;
 use super::batch::{Items, Proposal};
 use super::codec::{Wire, wire_enum, wire_struct};
 use super::outcome::Outcome;
-use super::program::{Kept, Move};
-use crate::entry::layout::Goal;
-use crate::entry::lease::LeaseStep;
-use crate::entry::program::Work;
+use crate::entry::multi::layout::Goal;
+use crate::entry::multi::lease::LeaseStep;
+use crate::entry::multi::program::Work;
+use crate::entry::multi::program::{Kept, Move};
 
 /// One attempt at a transaction across groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

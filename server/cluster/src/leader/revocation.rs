@@ -10,8 +10,8 @@ use holdfast_engine::time::DbIndex;
 
 use crate::entry::action::Action;
 use crate::entry::codec::Wire;
-use crate::entry::lease::LeaseStep;
-use crate::entry::program::{Move, Work};
+use crate::entry::multi::lease::LeaseStep;
+use crate::entry::multi::program::{Move, Work};
 use crate::host::Runner;
 use crate::machine::run::Run;
 

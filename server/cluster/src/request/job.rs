@@ -17,8 +17,8 @@ use holdfast_raft::wire::Malformed;
 use crate::entry::action::Action;
 use crate::entry::batch::{Decoder, Items, Proposal, Seen, Sender, Tag};
 use crate::entry::codec::Wire;
-use crate::entry::layout::Goal;
-use crate::entry::program::Kept;
+use crate::entry::multi::layout::Goal;
+use crate::entry::multi::program::Kept;
 use crate::state::ledger::Needs;
 
 /// One command.

@@ -7,7 +7,7 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{ClockMillis, DbIndex};
 
 use crate::entry::codec::{Wire, wire_struct};
-use crate::entry::program::{Kept, Program, StepId};
+use crate::entry::multi::program::{Kept, Program, StepId};
 
 /// The programs of one group.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -98,7 +98,7 @@ mod tests {
 
     use super::*;
     use crate::entry::action::Action;
-    use crate::entry::program::{Move, Work};
+    use crate::entry::multi::program::{Move, Work};
 
     fn assert_frozen<T: Wire + PartialEq + std::fmt::Debug>(value: &T, parts: &[&str]) {
         let bytes = value.encoded();

@@ -9,7 +9,7 @@ use holdfast_engine::time::ClockMillis;
 use holdfast_engine::transaction::Step;
 
 use crate::entry::codec::Wire;
-use crate::entry::lease::LeaseStep;
+use crate::entry::multi::lease::LeaseStep;
 use crate::entry::outcome::{Outcome, RetryReason};
 use crate::machine::command_host::CommandHost;
 use crate::machine::run::Run;

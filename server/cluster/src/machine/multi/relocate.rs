@@ -8,8 +8,10 @@ use holdfast_raft::wire::Reader;
 
 use super::lease::revoke;
 use crate::entry::codec::Wire;
-use crate::entry::layout::{HAS_SOURCE, Leaving, Luggage, MOVED_LEN_MAX, Placement, TOO_MUCH};
-use crate::entry::program::Kept;
+use crate::entry::multi::layout::{
+    HAS_SOURCE, Leaving, Luggage, MOVED_LEN_MAX, Placement, TOO_MUCH,
+};
+use crate::entry::multi::program::Kept;
 use crate::machine::run::{GroupState, Run};
 use crate::state::once::Once;
 

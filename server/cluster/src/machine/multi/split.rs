@@ -19,7 +19,7 @@ use holdfast_engine::time::DbIndex;
 use holdfast_raft::runtime::threads::run_long;
 use holdfast_raft::types::{GroupId, Membership, StoredMembership};
 
-use crate::entry::layout::HAS_SOURCE;
+use crate::entry::multi::layout::HAS_SOURCE;
 use crate::entry::outcome::{Outcome, RetryReason};
 use crate::machine::run::{GroupState, Run};
 use crate::state::applied::{Applied, Position};

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Done, Operator};
 use crate::entry::action::Action;
-use crate::entry::layout::{Goal, NO_NEIGHBOURS, TOO_MUCH};
+use crate::entry::multi::layout::{Goal, NO_NEIGHBOURS, TOO_MUCH};
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::error::{OperationError, refused};
 use crate::groups::map::Map;

@@ -14,8 +14,8 @@ use holdfast_raft::types::GroupId;
 
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
-use crate::entry::lease::LeaseStep;
-use crate::entry::program::{KEPT_LEN_MAX, Kept, Move, StepId, Work};
+use crate::entry::multi::lease::LeaseStep;
+use crate::entry::multi::program::{KEPT_LEN_MAX, Kept, Move, StepId, Work};
 use crate::multi::leases::{self, Courier, Holders};
 use crate::multi::merge::merge;
 use crate::multi::plan::expiry_for;

@@ -16,7 +16,7 @@ use holdfast_engine::value::stream::StreamId;
 use holdfast_engine::{CommandError, Reply};
 
 use super::calls::{Calls, Halt, Task};
-use crate::entry::program::{Kept, Work};
+use crate::entry::multi::program::{Kept, Work};
 use crate::request::job::Call;
 
 impl Calls<'_> {

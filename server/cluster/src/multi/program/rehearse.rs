@@ -22,8 +22,8 @@ use super::interpret;
 use crate::entry::action::Action;
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
+use crate::entry::multi::program::{Kept, Move, Program, Work};
 use crate::entry::outcome::Outcome;
-use crate::entry::program::{Kept, Move, Program, Work};
 use crate::host::Environment;
 use crate::request::job::{Call, Form, Job};
 

@@ -8,10 +8,10 @@ use holdfast_engine::across::Loan;
 use holdfast_engine::slots::{SlotRange, slot_of};
 
 use super::calls::{Calls, Halt, Task};
-use crate::entry::layout::{
+use crate::entry::multi::layout::{
     Goal, Leaving, Luggage, MOVED_LEN_MAX, NO_NEIGHBOURS, Placement, TOO_MUCH,
 };
-use crate::entry::program::{Kept, Work};
+use crate::entry::multi::program::{Kept, Work};
 
 impl Calls<'_> {
     /// Reaches a goal. The reply is the number of bytes that have moved.

@@ -4,7 +4,7 @@ use holdfast_engine::keyspace::locks::Terms;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::ClockMillis;
 
-use super::codec::{Wire, wire_enum, wire_struct};
+use crate::entry::codec::{Wire, wire_enum, wire_struct};
 
 /// "The command" is the client's, which the proposal has. The reply is nil if the lease has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]

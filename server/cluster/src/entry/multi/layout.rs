@@ -7,7 +7,7 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::ClockMillis;
 use holdfast_raft::types::GroupId;
 
-use super::codec::{Wire, wire_enum, wire_struct};
+use crate::entry::codec::{Wire, wire_enum, wire_struct};
 
 pub(crate) const NO_NEIGHBOURS: CommandError =
     CommandError::known("ERR the groups are no neighbours: see RAFT.GROUP LIST");

@@ -8,9 +8,9 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::ClockMillis;
 use holdfast_raft::types::NodeId;
 
-use super::codec::{Wire, wire_enum, wire_struct};
-use crate::entry::layout::{Leaving, Placement};
-use crate::entry::lease::LeaseStep;
+use crate::entry::codec::{Wire, wire_enum, wire_struct};
+use crate::entry::multi::layout::{Leaving, Placement};
+use crate::entry::multi::lease::LeaseStep;
 
 /// The results of a program's steps may take this many bytes.
 pub(crate) const KEPT_LEN_MAX: usize = 256 << 20;
