@@ -45,7 +45,7 @@ use crate::entry::record::Records;
 use crate::entry::tickets::Tickets;
 use crate::host::Environment;
 use crate::state::applied::Applied;
-use crate::state::directory::Directory;
+use crate::state::multi::directory::Directory;
 use crate::state::shared::Shared;
 use crate::state::snapshot::{Builder, Store};
 use crate::state::tenure::Tenure;

@@ -24,7 +24,7 @@ use crate::machine::held::applying::{find_proposal, skips};
 use crate::peers::links::Target;
 use crate::protocol::rpc::{EncodedReply, numbered_requests};
 use crate::state::applied::ERA_TERMS;
-use crate::state::directory::FIRST_ENTRY;
+use crate::state::multi::directory::FIRST_ENTRY;
 
 /// A segment takes no further entries once it has this many bytes.
 const SEGMENT_LEN_AIM: usize = 8 << 20;

@@ -17,7 +17,7 @@ use crate::entry::batch::{Decoder, Proposal};
 use crate::entry::codec::Wire;
 use crate::entry::multi::program::Move;
 use crate::entry::record::{Kind, Records};
-use crate::state::directory::FIRST_ENTRY;
+use crate::state::multi::directory::FIRST_ENTRY;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Work {

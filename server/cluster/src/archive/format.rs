@@ -145,7 +145,7 @@ mod tests {
     use holdfast_raft::types::Batch;
 
     use super::*;
-    use crate::state::directory::FIRST_ENTRY;
+    use crate::state::multi::directory::FIRST_ENTRY;
 
     #[test]
     fn entries_are_encoded_alike_in_steps_and_at_once() {

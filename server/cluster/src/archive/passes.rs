@@ -15,7 +15,7 @@ use super::format::{Indexes, Progress};
 use super::replay::{Lineage, NewGroup, Replay};
 use crate::entry::codec::Wire;
 use crate::host::Environment;
-use crate::state::ledger::Decided;
+use crate::state::multi::ledger::Decided;
 
 /// What one pass leaves to the next.
 pub struct Passes {

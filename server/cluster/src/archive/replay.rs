@@ -19,8 +19,8 @@ use crate::entry::codec::Wire;
 use crate::host::Environment;
 use crate::machine::StateMachine;
 use crate::state::applied::Applied;
-use crate::state::directory::{Directory, FIRST_ENTRY};
-use crate::state::ledger::Decided;
+use crate::state::multi::directory::{Directory, FIRST_ENTRY};
+use crate::state::multi::ledger::Decided;
 use crate::state::snapshot::{Loaded, read_checked, read_head};
 
 /// Creates the environment of a group, with an empty engine.

@@ -123,7 +123,7 @@ mod tests {
     use holdfast_engine::slots::SlotRange;
 
     use super::*;
-    use crate::state::directory::FIRST_ENTRY;
+    use crate::state::multi::directory::FIRST_ENTRY;
 
     /// Eight groups on node 1, and a node for each letter, which is its zone.
     fn founded(zones: &str, expect: usize) -> Facts {

@@ -64,7 +64,7 @@ fn has_majority(members: &Membership, ids: &BTreeSet<NodeId>) -> bool {
 pub(crate) struct Election {
     replica: Arc<Replica>,
     peers: Arc<Peers>,
-    /// Candidates whose log ends before this entry get no vote, see `state::directory`.
+    /// Candidates whose log ends before this entry get no vote, see `state::multi::directory`.
     floor: Mutex<Option<LogId>>,
     /// If a rollback is suspected: the last entry that this replica may have had, once the others have told it.
     vouched: OnceLock<Option<LogId>>,

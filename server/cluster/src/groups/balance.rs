@@ -136,7 +136,7 @@ mod tests {
     use holdfast_engine::slots::SlotRange;
 
     use super::*;
-    use crate::state::directory::FIRST_ENTRY;
+    use crate::state::multi::directory::FIRST_ENTRY;
 
     #[test]
     fn groups_end_up_evenly_spread_and_then_stay() {

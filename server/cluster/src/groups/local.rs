@@ -23,7 +23,7 @@ use crate::request::client::LeaderClient;
 use crate::request::read::Reader;
 use crate::request::retry::Attempts;
 use crate::request::session::Demand;
-use crate::state::directory::Directory;
+use crate::state::multi::directory::Directory;
 use crate::state::operations::Operations;
 use crate::state::snapshot::{Loaded, Store};
 use crate::upkeep::dates;

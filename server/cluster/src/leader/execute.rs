@@ -32,7 +32,7 @@ use crate::machine::answers;
 use crate::machine::prefetch::{PREFETCHED, prefetch_items};
 use crate::machine::run::{GroupState, Run};
 use crate::state::applied::Applied;
-use crate::state::ledger::Needs;
+use crate::state::multi::ledger::Needs;
 use crate::state::snapshot::Store;
 use crate::state::tenure::{DeferredEffects, Running, Tenure};
 

@@ -14,7 +14,7 @@ use crate::entry::outcome::Refusal;
 use crate::entry::record::{Answers, RecordRange, Records};
 use crate::entry::tickets::Ticket;
 use crate::protocol::requests::RecordedAnswers;
-use crate::state::directory::FIRST_ENTRY;
+use crate::state::multi::directory::FIRST_ENTRY;
 
 /// Answers `GetWriteOutcome`.
 pub(crate) async fn recorded_answers(

@@ -22,7 +22,7 @@ use crate::entry::outcome::{Outcome, RetryReason};
 use crate::entry::tickets::{Ticket, Tickets};
 use crate::settings::is_same_setting;
 use crate::state::applied::Applied;
-use crate::state::directory::Directory;
+use crate::state::multi::directory::Directory;
 use crate::state::shared::{self, Shared};
 use crate::state::snapshot::Store;
 

@@ -28,7 +28,7 @@ use crate::entry::record::Tracked;
 use crate::entry::{delivery, first_release};
 use crate::host::{Environment, Runner, TrackedClient};
 use crate::state::applied::Applied;
-use crate::state::directory::Directory;
+use crate::state::multi::directory::Directory;
 use crate::state::once::{self, First, Once};
 use crate::state::snapshot::Store;
 use crate::state::tenure::Tenure;

@@ -20,7 +20,7 @@ use super::survey::{Survey, index_after};
 use crate::entry::batch;
 use crate::entry::outcome::Outcome;
 use crate::host::Missed;
-use crate::state::ledger::Saved;
+use crate::state::multi::ledger::Saved;
 use crate::state::snapshot::{Builder, Loaded};
 
 /// How often to look whether a snapshot has been written.

@@ -20,8 +20,8 @@ use openraft::EntryPayload;
 
 use crate::entry::batch::{self, Header, Items};
 use crate::error::StartError;
-use crate::state::directory::has_groups;
 use crate::state::marks;
+use crate::state::multi::directory::has_groups;
 
 /// Distance between the last known token of a lock and the first one after data was lost. Lost
 /// members, or the time since a backup, may have used tokens that nobody here knows of. At 100,000

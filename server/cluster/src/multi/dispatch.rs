@@ -18,7 +18,7 @@ use crate::protocol::requests::Executed;
 use crate::request::job::Job;
 use crate::request::retry::{Attempts, Retries};
 use crate::request::session::{Access, Demand};
-use crate::state::ledger::Needs;
+use crate::state::multi::ledger::Needs;
 
 /// How often an action that can be repeated is proposed, if its outcome stays unknown.
 const TRIES_MAX: u32 = 3;

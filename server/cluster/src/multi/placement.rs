@@ -31,8 +31,8 @@ use crate::node::rollback::RollbackRepair;
 use crate::replica::Replica;
 use crate::replica::running::Running;
 use crate::state::applied::Applied;
-use crate::state::directory::{FIRST_ENTRY, Half, Place, Places, Stage};
-use crate::state::ledger::Ledger;
+use crate::state::multi::directory::{FIRST_ENTRY, Half, Place, Places, Stage};
+use crate::state::multi::ledger::Ledger;
 use crate::state::snapshot::Store;
 
 /// A removed replica stays this long, so that the commands on their way through it can end.

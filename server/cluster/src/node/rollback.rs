@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::election::rollback::KnownVoters;
 use crate::groups::map::Route;
 use crate::groups::table::Groups;
-use crate::state::directory::Place;
+use crate::state::multi::directory::Place;
 
 /// The time between two rounds of questions.
 const ASK_EVERY: Duration = Duration::from_millis(50);

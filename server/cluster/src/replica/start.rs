@@ -28,7 +28,7 @@ use crate::entry::config::TypeConfig;
 use crate::error::StartError;
 use crate::machine::StateMachine;
 use crate::machine::held::Guard;
-use crate::state::directory::{Directory, has_groups};
+use crate::state::multi::directory::{Directory, has_groups};
 use crate::state::snapshot::{Loaded, Store};
 
 /// A member whose data loads within this time starts with it. Otherwise it takes part in Raft while it loads.

@@ -19,7 +19,7 @@ use crate::entry::batch::{Decoder, Items, Proposal, Seen, Sender, Tag};
 use crate::entry::codec::Wire;
 use crate::entry::multi::layout::Goal;
 use crate::entry::multi::program::Kept;
-use crate::state::ledger::Needs;
+use crate::state::multi::ledger::Needs;
 
 /// One command.
 #[derive(Debug, Clone)]

@@ -19,12 +19,12 @@ use tokio::time::Instant;
 use super::access::WriteAccess;
 use super::clock::Clock;
 use super::disturbances::Disturbances;
-use super::ledger::Ledger;
 use super::once::Once;
 use super::receipts::Receipts;
 use super::role::CurrentRole;
 use super::shared::UsersInForce;
 use crate::host::Environment;
+use crate::state::multi::ledger::Ledger;
 
 /// The recovery of a group begins an *era* of this many terms. Invariant: a log that lacks the beginning of an
 /// era gets no vote in it. The lost members could otherwise come back, learn the term, and elect one of them.

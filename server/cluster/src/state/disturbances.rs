@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
-use super::ledger::Needs;
+use crate::state::multi::ledger::Needs;
 
 /// Slots share this many counters. A read that meets the lock of another slot only runs again.
 const COUNTERS: usize = 1024;

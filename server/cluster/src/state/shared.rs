@@ -11,9 +11,9 @@ use holdfast_engine::CommandError;
 use holdfast_raft::wire::{self, Malformed, Reader};
 use parking_lot::Mutex;
 
-use super::ledger::Saved;
 use crate::entry::codec::{Wire, wire_struct};
 use crate::host::Environment;
+use crate::state::multi::ledger::Saved;
 
 /// Logs that this node refuses a setting. If another member accepts it, the two run different
 /// releases, or have different files.

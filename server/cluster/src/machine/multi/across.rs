@@ -29,7 +29,7 @@ use crate::entry::outcome::{Outcome, RetryReason};
 use crate::machine::command_host::CommandHost;
 use crate::machine::run::{GroupState, Run, UNKNOWN};
 use crate::state::applied::Applied;
-use crate::state::ledger::{Decided, Needs, Prepared};
+use crate::state::multi::ledger::{Decided, Needs, Prepared};
 use crate::state::once::{First, Seen};
 
 /// The steps and the watches of a proposal.

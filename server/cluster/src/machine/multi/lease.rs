@@ -14,7 +14,7 @@ use crate::entry::outcome::{Outcome, RetryReason};
 use crate::machine::command_host::CommandHost;
 use crate::machine::run::Run;
 use crate::state::applied::Applied;
-use crate::state::ledger::Needs;
+use crate::state::multi::ledger::Needs;
 
 /// Bounces a step that may change keys which a transaction has locked.
 pub(super) fn check_leased_keys(

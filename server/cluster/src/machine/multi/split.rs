@@ -23,8 +23,8 @@ use crate::entry::multi::layout::HAS_SOURCE;
 use crate::entry::outcome::{Outcome, RetryReason};
 use crate::machine::run::{GroupState, Run};
 use crate::state::applied::{Applied, Position};
-use crate::state::directory::{FIRST_ENTRY, Half};
-use crate::state::ledger::{Layout, Needs, Saved};
+use crate::state::multi::directory::{FIRST_ENTRY, Half};
+use crate::state::multi::ledger::{Layout, Needs, Saved};
 use crate::state::shared::Shared;
 use crate::state::snapshot::Loaded;
 

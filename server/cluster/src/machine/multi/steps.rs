@@ -25,9 +25,9 @@ use crate::entry::multi::program::{KEPT_LEN_MAX, Kept, Move, Program, StepId, Wo
 use crate::entry::outcome::Outcome;
 use crate::machine::run::{GroupState, Run};
 use crate::state::applied::Applied;
-use crate::state::ledger::Needs;
+use crate::state::multi::ledger::Needs;
+use crate::state::multi::programs::Hold;
 use crate::state::once::{First, Seen};
-use crate::state::programs::Hold;
 
 const DIFFERS: CommandError =
     CommandError::known("ERR the script has made another call when a second node took it over");

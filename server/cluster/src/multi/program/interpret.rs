@@ -26,7 +26,7 @@ use crate::entry::outcome::Outcome;
 use crate::host::{self, Environment};
 use crate::machine::command_host::CommandHost;
 use crate::request::job::{Call, Form, Job, run_on_nothing};
-use crate::state::ledger::Needs;
+use crate::state::multi::ledger::Needs;
 
 /// A program that has made all its calls.
 pub(super) struct Finished {

@@ -24,7 +24,7 @@ use crate::multi::transactions::has_programs;
 use crate::protocol::requests::Executed;
 use crate::request::job::Job;
 use crate::request::retry::ROUTING_TIMEOUT;
-use crate::state::programs::Programs;
+use crate::state::multi::programs::Programs;
 
 /// How often the leader of group 0 looks whether the first program is still the same.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

@@ -11,7 +11,7 @@ use crate::entry::codec::Wire;
 use crate::entry::outcome::RetryReason;
 use crate::replica::Replica;
 use crate::state::disturbances::DataVersion;
-use crate::state::ledger::{Ledger, Needs};
+use crate::state::multi::ledger::{Ledger, Needs};
 
 /// Checks the reads of one batch, one after the other.
 pub(super) struct SlotCheck<'a> {

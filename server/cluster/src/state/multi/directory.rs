@@ -19,8 +19,8 @@ use holdfast_store::files;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use super::snapshot::{Loaded, Store};
 use crate::entry::codec::{Wire, wire_enum, wire_struct};
+use crate::state::snapshot::{Loaded, Store};
 
 const NAME: &str = "groups";
 
