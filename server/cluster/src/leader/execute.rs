@@ -21,13 +21,13 @@ use holdfast_raft::runtime::threads::{LongWork, run_copy};
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
-use super::revocation;
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::{self, DecodedBatch, Header, Item, Items, Proposal};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Outcome, REPLIES_LEN_MAX, Refusal, RetryReason};
 use crate::entry::record::{Kind, Notes, Record, Tagged};
 use crate::host::{Environment, EvictionGoal, Memory, Runner};
+use crate::leader::multi::revocation;
 use crate::machine::answers;
 use crate::machine::prefetch::{PREFETCHED, prefetch_items};
 use crate::machine::run::{GroupState, Run};

@@ -23,8 +23,8 @@ pub(crate) mod forwarded;
 pub(crate) mod liveness;
 mod log;
 pub(crate) mod mode;
+pub(crate) mod multi;
 pub(crate) mod redelivery;
-mod revocation;
 pub(crate) mod sequence;
 pub(crate) mod service;
 mod taken;
@@ -32,7 +32,6 @@ mod taken;
 mod tests;
 pub(crate) mod uncommitted;
 pub(crate) mod waiter;
-pub(crate) mod write_outcome;
 
 use std::sync::Arc;
 

@@ -19,7 +19,7 @@ use crate::groups::local::LocalGroup;
 use crate::groups::orders::recover::{GetLogEnd, Revive};
 use crate::groups::orders::{HoldReplica, StepOrder};
 use crate::groups::table::AwaitApplied;
-use crate::leader::write_outcome::recorded_answers;
+use crate::leader::multi::write_outcome::recorded_answers;
 use crate::multi::events::{GetEvents, RecordChanges};
 use crate::multi::program::drive::IsDriving;
 use crate::node::restart::{GetUsers, users_of};

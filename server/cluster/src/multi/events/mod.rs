@@ -230,7 +230,7 @@ impl Streams {
                 expiries_from: if is_same_source { from } else { expiries.known_from() },
                 age_ms: since.elapsed().as_millis() as u64,
 
-                // The first answer must come at once, because `leader::write_outcome` needs its index.
+                // The first answer must come at once, because `leader::multi::write_outcome` needs its index.
                 until: 1.max(*awaited.borrow()),
                 recording: tracks.borrow_and_update().then_some(recording),
             };

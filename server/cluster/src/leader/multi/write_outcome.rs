@@ -8,11 +8,11 @@ use holdfast_raft::runtime::tasks;
 use holdfast_raft::wire::Malformed;
 use openraft::EntryPayload;
 
-use super::LeaderHandle;
 use crate::entry::batch::{Decoder, Proposal};
 use crate::entry::outcome::Refusal;
 use crate::entry::record::{Answers, RecordRange, Records};
 use crate::entry::tickets::Ticket;
+use crate::leader::LeaderHandle;
 use crate::protocol::requests::RecordedAnswers;
 use crate::state::multi::directory::FIRST_ENTRY;
 

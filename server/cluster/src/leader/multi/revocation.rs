@@ -19,7 +19,7 @@ use crate::machine::run::Run;
 ///
 /// # Errors
 /// `NOPERM …` if it is the first step of a revocation, and the user may not delete a key of the lease in this group.
-pub(super) fn check(
+pub(crate) fn check(
     run: &Run<'_>,
     action: &[u8],
     commands: &[(DbIndex, Vec<&[u8]>)],
