@@ -7,11 +7,9 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_blocking::{Pause, Queues};
 use holdfast_engine::CommandError;
-use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Audience, Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, LeaseUse};
-use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Candidate, Lookups};
 use holdfast_engine::time::{ClockMillis, Date};
 use holdfast_raft::types::NodeId;
@@ -19,7 +17,7 @@ use holdfast_store::clock::Clock;
 
 use crate::entry::batch::Sender;
 use crate::entry::batch::decode::Decoder;
-use crate::entry::outcome::{Outcome, Refusal};
+use crate::entry::outcome::Outcome;
 use crate::protocol::held_lock::HeldLock;
 use crate::protocol::message::{Listeners, Publication, Response};
 use crate::protocol::requests::Subscriptions;
@@ -105,13 +103,7 @@ pub trait Host: Send + Sync {
     fn wall_ms(&self) -> i64;
 
     /// Lends `work` what the server gives the engine for one command.
-    fn with_host(
-        &self,
-        _runner: Runner<'_>,
-        work: &mut dyn FnMut(&dyn holdfast_engine::host::Host),
-    ) {
-        work(&Alone);
-    }
+    fn with_host(&self, runner: Runner<'_>, work: &mut dyn FnMut(&dyn holdfast_engine::host::Host));
 
     /// Runs the read that `decoder` has just decoded, at the time `now`. Also returns what its look-ups have met.
     /// The caller measures how long it takes.
@@ -121,87 +113,58 @@ pub trait Host: Send + Sync {
         row: &'static Command,
         decoder: &Decoder<'_>,
         now: ClockMillis,
-    ) -> (Outcome, Lookups) {
-        let (context, effects) =
-            (Context::in_db(decoder.db, now), &mut Effects::new(EventClass::NONE));
-        let read = engine.run(row, &decoder.args, context, &Alone, effects);
-        (read.reply.into(), read.lookups)
-    }
+    ) -> (Outcome, Lookups);
 
     /// How full this node is.
-    fn memory(&self) -> Memory {
-        Memory::Available
-    }
+    fn memory(&self) -> Memory;
 
     /// Offers `evict` keys to remove. Returns whether a command that needs memory may run.
-    fn evict(&self, _goal: EvictionGoal, _evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
-        true
-    }
+    fn evict(&self, goal: EvictionGoal, evict: &mut dyn FnMut(&Candidate) -> bool) -> bool;
 
     /// The classes of keyspace events that clients of this node may receive.
-    fn wanted_events(&self) -> EventClass {
-        EventClass::NONE
-    }
+    fn wanted_events(&self) -> EventClass;
 
     /// Sends the effects of an entry to the clients of this node, and empties `effects`.
     fn deliver(&self, effects: &mut Effects);
 
     /// Sends a message to the subscribers of this node. Returns their number.
-    fn publish(&self, _message: &Publication) -> u64 {
-        0
-    }
+    fn publish(&self, message: &Publication) -> u64;
 
     /// Disconnects the clients that wait for what this node may have missed.
-    fn disconnect(&self, _missed: Missed) {}
+    fn disconnect(&self, missed: Missed);
 
     /// What the clients of this node are subscribed to.
-    fn subscriptions(&self, _asked: &Listeners) -> Subscriptions {
-        Subscriptions::Names(Vec::new())
-    }
+    fn subscriptions(&self, asked: &Listeners) -> Subscriptions;
 
     /// The sender of a proposal, if it is a client of this node.
-    fn tracked_client(&self, _sender: Sender) -> Option<Arc<dyn TrackedClient + '_>> {
-        None
-    }
+    fn tracked_client(&self, sender: Sender) -> Option<Arc<dyn TrackedClient + '_>>;
 
     /// Whether a client of this node uses CLIENT TRACKING.
-    fn has_tracking_clients(&self) -> bool {
-        false
-    }
+    fn has_tracking_clients(&self) -> bool;
 
     /// Tells those clients of changes in a group that this node lacks.
-    fn invalidate(&self, _changes: Changes) {}
+    fn invalidate(&self, changes: Changes);
 
     /// An id that no client has, for a waiter of another member.
-    fn new_client_id(&self) -> u64 {
-        0
-    }
+    fn new_client_id(&self) -> u64;
 
     /// The locks that clients of this node have got after the grant with the number `after`, and the last number.
-    fn lock_holders(&self, after: u64) -> (u64, Vec<HeldLock>) {
-        (after, Vec::new())
-    }
+    fn lock_holders(&self, after: u64) -> (u64, Vec<HeldLock>);
 
     /// Changes settings that all members share. `pairs` alternates names and values.
     ///
     /// # Errors
     /// When a value cannot be applied.
-    fn change_settings(&self, _pairs: &[&[u8]]) -> Result<(), CommandError> {
-        Ok(())
-    }
+    fn change_settings(&self, pairs: &[&[u8]]) -> Result<(), CommandError>;
 
     /// Replaces a user by one with these rules. Without rules the user is removed.
     ///
     /// # Errors
     /// When this version does not know a rule.
-    fn change_user(&self, _name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
-        Ok(())
-    }
+    fn change_user(&self, name_and_rules: &[&[u8]]) -> Result<(), CommandError>;
 
     /// Runs a command of the server, such as CLIENT KILL, for another member. No command on keys comes this way.
-    fn run_command(&self, _args: Vec<Vec<u8>>) -> BoxFuture<'_, Response> {
-        Box::pin(async { Response::Refused(Refusal::NotLeader) })
-    }
+    fn run_command(&self, args: Vec<Vec<u8>>) -> BoxFuture<'_, Response>;
 }
 
 /// All that a replica has of the server. It dereferences to the [`Host`].

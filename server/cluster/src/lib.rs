@@ -28,6 +28,8 @@ mod settings;
 mod sim;
 mod state;
 #[cfg(test)]
+mod testing;
+#[cfg(test)]
 mod tests;
 mod upkeep;
 

@@ -6,7 +6,6 @@ use holdfast_commands::{FAMILIES, table};
 use holdfast_config::Config;
 use holdfast_engine::Reply;
 use holdfast_engine::context::Touch;
-use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, CommandTable, Renamed};
 use holdfast_engine::time::{ClockMillis, DbIndex};
@@ -25,23 +24,12 @@ use crate::host::{Environment, Host};
 use crate::machine::StateMachine;
 use crate::state::applied::Applied;
 use crate::state::snapshot::Store;
+use crate::testing::StubHost;
 
 /// A node without clients.
 struct Bare;
 
-impl Host for Bare {
-    fn deliver(&self, effects: &mut Effects) {
-        *effects = Effects::new(EventClass::NONE);
-    }
-
-    fn monotonic_us(&self) -> u64 {
-        0
-    }
-
-    fn wall_ms(&self) -> i64 {
-        1
-    }
-}
+impl StubHost for Bare {}
 
 /// An environment with the default settings.
 pub(crate) fn environment(engine: impl Into<Arc<Engine>>, host: Arc<dyn Host>) -> Environment {

@@ -160,28 +160,17 @@ mod tests {
 
     use holdfast_engine::Reply;
     use holdfast_engine::context::Touch;
-    use holdfast_engine::effects::Effects;
     use holdfast_engine::engine::Engine;
     use holdfast_engine::time::DbIndex;
 
     use super::*;
     use crate::entry::batch::{Decoder, Items, Seen};
-    use crate::host::Host;
+    use crate::testing::StubHost;
     use crate::tests::{bare, environment};
 
     struct Full;
 
-    impl Host for Full {
-        fn monotonic_us(&self) -> u64 {
-            0
-        }
-
-        fn wall_ms(&self) -> i64 {
-            1
-        }
-
-        fn deliver(&self, _: &mut Effects) {}
-
+    impl StubHost for Full {
         fn memory(&self) -> Memory {
             Memory::Closed
         }

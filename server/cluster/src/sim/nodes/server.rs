@@ -16,8 +16,9 @@ use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::Instant;
 
 use crate::LocalGroup;
-use crate::host::{Environment, Host, Runner};
+use crate::host::{Environment, Runner};
 use crate::multi::placement::{BuildReplica, ReplicaFactory};
+use crate::testing::StubHost;
 
 /// The state of each group at each index, as its first replica there had it: its slots, a digest of its
 /// data, and the numbers of its open transactions.
@@ -89,7 +90,7 @@ struct Around {
     raft: OnceLock<Weak<LocalGroup>>,
 }
 
-impl Host for Around {
+impl StubHost for Around {
     /// Called after each entry: compares the replicas.
     fn deliver(&self, effects: &mut Effects) {
         // Removed values come alone in the middle of an entry, where replicas cannot be compared.
@@ -123,16 +124,11 @@ impl Host for Around {
         assert_eq!(first, state, "the replicas of group {} differ before index {}", at.0, at.1);
     }
 
-    fn with_host(
-        &self,
-        runner: Runner<'_>,
-        work: &mut dyn FnMut(&dyn holdfast_engine::host::Host),
-    ) {
+    fn note_runner(&self, runner: Runner<'_>) {
         RUNS.set(RUNS.get() + 1);
         if let Runner::Waiter(user) = runner {
             ATTEMPTS.with_borrow_mut(|attempts| attempts.push((user.to_vec(), Instant::now())));
         }
-        work(&holdfast_engine::host::Alone);
     }
 
     fn monotonic_us(&self) -> u64 {
