@@ -110,7 +110,7 @@ impl Timekeeper {
 
     /// The offset of dates in group 0, for any other group.
     pub(crate) fn home_date_offset(&self) -> Option<DateOffset> {
-        (self.replica.group() != 0).then(|| self.first.date_offset())
+        (!self.replica.is_home()).then(|| self.first.date_offset())
     }
 
     /// Chooses among the wall clocks of all nodes, or else among those of this group's voters.
@@ -131,7 +131,7 @@ impl Timekeeper {
 
     /// The time of group 0, for any other group.
     fn home_us(&self) -> Option<i64> {
-        Some(self.first.reading().filter(|_| self.replica.group() != 0)?.unix_us)
+        Some(self.first.reading().filter(|_| !self.replica.is_home())?.unix_us)
     }
 
     /// The time that this group's clock should show.

@@ -15,6 +15,7 @@ use super::format::{Indexes, Progress};
 use super::replay::{Lineage, NewGroup, Replay};
 use crate::entry::codec::Wire;
 use crate::host::Environment;
+use crate::replica::HOME_GROUP;
 use crate::state::multi::ledger::Decided;
 
 /// What one pass leaves to the next.
@@ -95,7 +96,7 @@ impl Passes {
         let knows_decisions =
             self.first.is_empty() || replay.coordinators().is_subset(&self.visited);
         // Group 0 has the originals of the leases, which must precede their copies.
-        if !knows_decisions || group != 0 && self.restored.is_empty() {
+        if !knows_decisions || group != HOME_GROUP && self.restored.is_empty() {
             self.second.push_back(replay.lineage().clone());
             return Ok(None);
         }

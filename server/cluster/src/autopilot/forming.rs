@@ -13,6 +13,7 @@ use super::card::{Card, Peer, Presence, Standing};
 use super::verdict::{self, Verdict};
 use crate::error::OperationError;
 use crate::groups::gossip::Gossip;
+use crate::replica::HOME_GROUP;
 use crate::replica::running::Running;
 use crate::state::marks;
 
@@ -194,7 +195,7 @@ impl Former<'_> {
         while home.operations.is_forming.load(Relaxed) {
             let map = gossip.groups().look();
             let least = |group| {
-                if group == 0 {
+                if group == HOME_GROUP {
                     copies
                 } else {
                     copies.min(gossip.groups().settings().replicas_per_group())

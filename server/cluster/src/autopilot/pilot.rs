@@ -228,7 +228,7 @@ impl Pilot {
     /// The possible steps, and what keeps the cluster from being as it should.
     async fn plan(&self, facts: &Facts, setbacks: &Setbacks) -> (Vec<Step>, Vec<String>) {
         let (map, members) = (self.groups.map(), self.groups.nodes());
-        let obstacle = |view: &GroupView| match view.learners.first().filter(|_| view.id != 0) {
+        let obstacle = |view: &GroupView| match view.learners.first().filter(|_| !view.is_home()) {
             _ if !map.group(view.id).is_some_and(|route| self.gossip.is_up(route)) => {
                 Some(format!("a majority in group {}", view.id))
             }

@@ -70,7 +70,7 @@ impl Facts {
             .iter()
             .filter(|id| self.nodes.get(id).is_some_and(|of| of.0 > Health::Lost));
         (
-            if view.id == 0 { self.pilot.voters_among(self.nodes.len()) } else { self.replicas },
+            if view.is_home() { self.pilot.voters_among(self.nodes.len()) } else { self.replicas },
             counted.count(),
         )
     }

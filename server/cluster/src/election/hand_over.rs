@@ -274,7 +274,7 @@ impl Succession {
         let has_told =
             |id: NodeId| id == running.id || self.replica.contacts().has_told_within(id, led_for);
         led_for > REPORTED_WITHIN
-            || self.replica.group() == 0 && running.voter_ids().into_iter().all(has_told)
+            || self.replica.is_home() && running.voter_ids().into_iter().all(has_told)
     }
 
     /// A successor if this leader's disk stalls, and a majority can go on without it.

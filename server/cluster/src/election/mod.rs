@@ -284,7 +284,7 @@ impl Election {
     pub(crate) fn look_for_quorum(&self) {
         let Some(running) = self.replica.running() else { return };
         let election = self.peers.election_timeout();
-        let resting = if self.replica.group() == 0 { Duration::ZERO } else { RESTING_HEARTBEAT };
+        let resting = if self.replica.may_rest() { RESTING_HEARTBEAT } else { Duration::ZERO };
         let time_limit =
             (election * QUORUM_LOST_AFTER).min(QUORUM_LOST_MAX).max(election) + resting;
         let lost = self.replica.leads() && {

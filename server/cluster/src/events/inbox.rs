@@ -23,6 +23,7 @@ use crate::groups::map::Route;
 use crate::groups::table::Groups;
 use crate::host::{Changes, Missed};
 use crate::protocol::message::Publication;
+use crate::replica::HOME_GROUP;
 use crate::request::read::index::ReadLocation;
 
 /// Messages wait this long for the log entries that their client wrote before.
@@ -104,7 +105,7 @@ impl Subscribers {
             let passed_over = Vec::from_iter(self.passed_over.lock().clone());
             let (map, home) = (self.groups.map(), Group::Local(Arc::clone(self.groups.home())));
             let delivered = behind.iter().chain(&passed_over).filter_map(|(group, next)| {
-                let raft = if *group == 0 { &home } else { &map.group(*group)?.group };
+                let raft = if *group == HOME_GROUP { &home } else { &map.group(*group)?.group };
                 Some(self.delivers(raft, *next))
             });
             let delivered = timeout(BEHIND_TIMEOUT, join_all(delivered)).await;

@@ -314,7 +314,7 @@ impl Publisher {
 
     /// Sends a message that no entry of the log has to the nodes without a replica of a group.
     pub fn relay(self: &Arc<Self>, raft: &Replica, message: impl Fn() -> Publication) {
-        if raft.group() != 0
+        if !raft.is_home()
             && let Some(route) = self.groups.map().group(raft.group())
         {
             let outside: Vec<_> =

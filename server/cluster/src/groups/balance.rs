@@ -9,12 +9,13 @@ use holdfast_raft::types::{GroupId, NodeId};
 
 use crate::groups::map::GroupView;
 use crate::groups::orders::Order;
+use crate::replica::HOME_GROUP;
 
 /// Nodes with their zones. One without a zone shares it with no other.
 pub(crate) type Zones = BTreeMap<NodeId, String>;
 
 fn held(views: &[GroupView], node: NodeId) -> usize {
-    views.iter().filter(|view| view.id != 0 && view.voters.contains(&node)).count()
+    views.iter().filter(|view| !view.is_home() && view.voters.contains(&node)).count()
 }
 
 fn led(views: &[GroupView], node: NodeId) -> usize {
@@ -38,7 +39,7 @@ impl Choice<'_> {
             .voters
             .iter()
             .filter(|id| **id != replaced && zone.is_some() && self.nodes.get(id) == zone);
-        let others = if self.view.id == 0 {
+        let others = if self.view.is_home() {
             0
         } else {
             held(self.views, node) - usize::from(self.view.voters.contains(&node))
@@ -79,7 +80,7 @@ impl Choice<'_> {
             .copied()
             .filter(|node| self.nodes.contains_key(node))
             .min_by_key(|node| led(self.views, *node))?;
-        (*id != 0
+        (*id != HOME_GROUP
             && (!voters.contains(leader) || led(self.views, *leader) > led(self.views, best) + 1))
             .then_some(best)
     }
@@ -89,7 +90,7 @@ impl Choice<'_> {
 pub(crate) fn orders(views: &[GroupView], nodes: &Zones, replicas: usize) -> Vec<(GroupId, Order)> {
     let (mut wanted, replicas) = (views.to_vec(), replicas.min(nodes.len()));
     wanted.iter_mut().for_each(|view| view.voters.retain(|node| nodes.contains_key(node)));
-    let movable: Vec<usize> = (0..views.len()).filter(|nth| views[*nth].id != 0).collect();
+    let movable: Vec<usize> = (0..views.len()).filter(|nth| !views[*nth].is_home()).collect();
     // In rounds over all groups, so that the groups do not all leave the same nodes.
     while movable.iter().filter(|nth| improve_voters(&mut wanted, **nth, nodes, replicas)).count()
         > 0

@@ -13,7 +13,7 @@ use holdfast_raft::wire::{Malformed, Reader};
 
 use super::local::Group;
 use crate::entry::codec::Wire;
-use crate::replica::Replica;
+use crate::replica::{HOME_GROUP, Replica};
 
 /// Maximum number of groups in a cluster.
 pub const GROUPS_MAX: usize = 64;
@@ -92,6 +92,12 @@ impl GroupView {
     #[must_use]
     pub fn has(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.learners.contains(&node)
+    }
+
+    /// Whether it is the group that every node holds, so that its members are the nodes and its replicas never move.
+    #[must_use]
+    pub fn is_home(&self) -> bool {
+        self.id == HOME_GROUP
     }
 
     /// Takes over what is newer in another view of the same group.

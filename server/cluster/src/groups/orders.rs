@@ -207,7 +207,7 @@ impl Orders {
     /// Promotes or removes learners, in case the node that ordered them is gone.
     pub(crate) async fn maintain_learners(&self, raft: &LocalGroup) {
         let map = self.groups.map();
-        let Some(route) = map.group(raft.group()).filter(|_| raft.group() != 0) else { return };
+        let Some(route) = map.group(raft.group()).filter(|_| !raft.is_home()) else { return };
         // The map may be behind, and a learner that was removed must not be added again.
         for &node in &route.view.learners {
             if !GroupView::of(raft).is_some_and(|view| view.learners.contains(&node)) {

@@ -19,6 +19,7 @@ use super::map::{GroupView, Map, Route};
 use crate::membership::status::DataCounts;
 use crate::peers::Peers;
 use crate::protocol::rpc::numbered_requests;
+use crate::replica::HOME_GROUP;
 use crate::replica::known_leader::Leadership;
 use crate::request::client::LeaderClient;
 use crate::settings::Settings;
@@ -46,7 +47,7 @@ impl Groups {
         let (map, placing, views, remotes) = Default::default();
         Self {
             home: Arc::clone(home),
-            replicas: Mutex::new(BTreeMap::from([(0, Arc::clone(home))])),
+            replicas: Mutex::new(BTreeMap::from([(HOME_GROUP, Arc::clone(home))])),
             map,
             placing,
             views,
@@ -85,7 +86,7 @@ impl Groups {
     }
 
     pub(crate) fn remove(&self, group: GroupId) {
-        assert_ne!(group, 0, "Invariant: group 0 is on every node");
+        assert_ne!(group, HOME_GROUP, "Invariant: group 0 is on every node");
         self.replicas.lock().remove(&group);
     }
 
@@ -110,7 +111,7 @@ impl Groups {
 
     /// Whether a group was merged into another, and is gone.
     pub(crate) fn is_retired(&self, group: GroupId) -> bool {
-        group != 0 && self.home.applied().ledger().layout.retired.contains(&group)
+        group != HOME_GROUP && self.home.applied().ledger().layout.retired.contains(&group)
     }
 
     /// The current map.
@@ -188,7 +189,7 @@ impl Groups {
     #[must_use]
     pub fn must_drain(&self, node: NodeId) -> bool {
         let map = self.look();
-        !map.is_complete() || map.routes().iter().any(|of| of.view.id != 0 && of.view.has(node))
+        !map.is_complete() || map.routes().iter().any(|of| !of.view.is_home() && of.view.has(node))
     }
 
     /// Whether there are or were several groups, or work across groups is open.
@@ -243,7 +244,7 @@ impl Groups {
     }
 
     fn route(&self, view: &GroupView, replica: Option<Arc<LocalGroup>>) -> Route {
-        if view.id == 0 {
+        if view.is_home() {
             return Route { view: view.clone(), group: Group::Local(Arc::clone(&self.home)) };
         }
         // Kept up to date even beside a replica, because clients may still wait through it.

@@ -86,7 +86,7 @@ impl LeaderHandle {
     pub(crate) fn start(&self) {
         self.replica.spawn(Arc::clone(&self.service).run_timer());
         self.replica.spawn(braking::run(Arc::clone(&self.replica), Arc::clone(&self.executor)));
-        if self.replica.group() == 0 {
+        if self.replica.is_home() {
             self.replica.spawn(Arc::clone(&self.redelivery).run());
         }
     }

@@ -233,7 +233,7 @@ impl MemberChanges {
         };
         // Half a change does not tell which was meant, and a node that has left by mistake would lose its groups.
         let may_demote = change == Change::Finish
-            && self.replica.group() == 0
+            && self.replica.is_home()
             && self.replica.env().settings.autopilot().is_some();
         let former = if may_demote || matches!(change, Change::Demote(_)) {
             Former::Learns

@@ -69,7 +69,7 @@ impl Monitor {
         if self.replica.leads() {
             return self.replica.has_quorum();
         }
-        if self.replica.group() != 0 {
+        if !self.replica.is_home() {
             return self
                 .replica
                 .last_pulse()
@@ -145,7 +145,7 @@ impl Monitor {
                         id: *id,
                         silent_ms: u64::try_from(silent.as_millis()).unwrap_or(u64::MAX),
                         lag: self.lag_of(running, *id, &seen).unwrap_or_default(),
-                        own: match *id == running.id && self.replica.group() == 0 {
+                        own: match *id == running.id && self.replica.is_home() {
                             true => self.own(),
                             false => self.own_of(*id),
                         },
@@ -161,7 +161,7 @@ impl Monitor {
         self.replica.contacts().note_own(id, own);
         let reports = self.reports()?;
         // Fast writes would use up the member's reserve before the next look.
-        if self.replica.group() == 0 && is_full != self.peers.reach().full_disks.has(id) {
+        if self.replica.is_home() && is_full != self.peers.reach().full_disks.has(id) {
             self.replica.contacts().note(reports.clone());
             self.note_full_disks();
         }
@@ -175,7 +175,7 @@ impl Monitor {
             .peers
             .reach()
             .vitals(id, |vitals| vitals.receives)
-            .filter(|_| self.replica.group() == 0);
+            .filter(|_| self.replica.is_home());
         Own { receives: receives.unwrap_or(own.receives), ..own }
     }
 
@@ -196,7 +196,7 @@ impl Monitor {
     async fn look_for_members(&self) {
         if let Some(reports) = self.reports() {
             self.replica.contacts().note(reports);
-        } else if self.replica.group() != 0 && self.has_caught_up() {
+        } else if !self.replica.is_home() && self.has_caught_up() {
             // Group 0 tells how the nodes are. Asking in every group would cost more than all else
             // that an idle node does.
             self.replica.contacts().note(Vec::new());
@@ -208,7 +208,7 @@ impl Monitor {
         if own.is_some_and(|report| report.lag.entries <= CAUGHT_UP_ENTRIES) {
             self.caught_up.store(true, Release);
         }
-        if self.replica.group() == 0 {
+        if self.replica.is_home() {
             self.note_full_disks();
             self.log_lost_members();
         }
@@ -414,7 +414,7 @@ impl Monitor {
 
     /// Ends when the leader should hear of this node's disk at once. Only group 0 tells it.
     async fn room_changes(&self) {
-        match self.replica.running().filter(|_| self.replica.group() == 0) {
+        match self.replica.running().filter(|_| self.replica.is_home()) {
             Some(running) => running.log.room().changed().await,
             None => std::future::pending().await,
         }
@@ -422,11 +422,8 @@ impl Monitor {
 
     /// Checks which members answer, until the process ends.
     pub(crate) async fn run(self: Arc<Self>) {
-        let mut ticks = self.peers.ticks(if self.replica.group() == 0 {
-            LOOK_EVERY
-        } else {
-            RESTING_HEARTBEAT
-        });
+        let period = if self.replica.may_rest() { RESTING_HEARTBEAT } else { LOOK_EVERY };
+        let mut ticks = self.peers.ticks(period);
         let mut leader = self.replica.known().follow_leader();
         loop {
             // Checks at once after a change of leader, because the new leader has other information.

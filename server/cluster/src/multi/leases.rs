@@ -29,6 +29,7 @@ use crate::groups::map::{Map, Route};
 use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::multi::retry::pause;
+use crate::replica::HOME_GROUP;
 use crate::request::job::{Call, Form, Job, run_on_nothing};
 use crate::request::read::index::ReadLocation;
 use crate::request::retry::ROUTING_TIMEOUT;
@@ -264,7 +265,7 @@ impl Leases {
         let (map, mut replies) = (self.groups.map(), vec![None; jobs.len()]);
         // After this the terms here are as recent as those that the leader would tell.
         let (Some(home), true, Ok(ReadLocation::Here(now))) =
-            (map.group(0), map.is_complete(), self.groups.home().reader.barrier().await)
+            (map.group(HOME_GROUP), map.is_complete(), self.groups.home().reader.barrier().await)
         else {
             return replies;
         };
@@ -363,7 +364,7 @@ impl Leases {
     /// Whether a call describes a lease that has no copy in a group which is down.
     pub(super) fn spares(&self, call: &Call<'_>, route: &Route) -> bool {
         call.row.lease == Some(LeaseUse::Shows)
-            && route.view.id != 0
+            && !route.view.is_home()
             && !self.gossip.is_up(route)
             && {
                 let locks = self.groups.home().engine().keyspace().locks();

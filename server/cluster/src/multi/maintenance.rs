@@ -15,6 +15,7 @@ use crate::groups::map::GroupView;
 use crate::groups::orders::Orders;
 use crate::groups::table::Groups;
 use crate::multi::dispatch::Dispatcher;
+use crate::replica::HOME_GROUP;
 
 /// How often a leader looks for work that others have left undone.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -81,7 +82,7 @@ impl Maintenance {
             && raft.open_transactions() == (0, 0)
             && !self.groups.is_retired(raft.group())
         {
-            self.dispatcher.act(0, &Action::Retire { group: raft.group() }).await;
+            self.dispatcher.act(HOME_GROUP, &Action::Retire { group: raft.group() }).await;
         }
     }
 }

@@ -28,8 +28,8 @@ use crate::groups::table::Groups;
 use crate::host::Environment;
 use crate::machine::held::Guard;
 use crate::node::rollback::RollbackRepair;
-use crate::replica::Replica;
 use crate::replica::running::Running;
+use crate::replica::{HOME_GROUP, Replica};
 use crate::state::applied::Applied;
 use crate::state::multi::directory::{FIRST_ENTRY, Half, Place, Places, Stage};
 use crate::state::multi::ledger::Ledger;
@@ -378,7 +378,7 @@ impl Placement {
         let _placing = self.groups.placing().lock().await;
         let place = self.with_places(|places| {
             let mut place = places.read(group)?.unwrap_or(Place::first(group));
-            if group == 0 || since < place.floor {
+            if group == HOME_GROUP || since < place.floor {
                 return Err(io::Error::other("the members of the group have changed meanwhile"));
             }
             if since > place.floor {
@@ -449,5 +449,5 @@ fn is_removed_in(replica: &LocalGroup, view: &GroupView) -> bool {
     let Some(running) = replica.running() else { return false };
     let own = *running.raft.metrics().borrow_watched().membership_config.log_id();
     let at = Some(view.members_at);
-    replica.group() != 0 && !view.has(running.id) && at > replica.election.floor() && at >= own
+    !replica.is_home() && !view.has(running.id) && at > replica.election.floor() && at >= own
 }

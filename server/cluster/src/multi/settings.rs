@@ -11,7 +11,7 @@ use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
 use crate::groups::table::Groups;
 use crate::multi::dispatch::Dispatcher;
-use crate::replica::Replica;
+use crate::replica::{HOME_GROUP, Replica};
 use crate::request::read::index::ReadLocation;
 
 /// These follow `maxmemory-policy` and its like, which each node has for itself.
@@ -65,7 +65,7 @@ impl SettingsSync {
             let own = replica.engine().keyspace();
             replica.leads() && limits == limits_of(own) && token <= own.locks().token()
         });
-        (group != 0 && !has_all).then_some(Action::Adjust { limits, token })
+        (group != HOME_GROUP && !has_all).then_some(Action::Adjust { limits, token })
     }
 
     /// Gives all groups the settings that this node has just applied. One that is down gets them later.

@@ -30,7 +30,7 @@ use crate::host::Environment;
 use crate::membership::copies;
 use crate::membership::disaster::new_cluster_id;
 use crate::peers::Peers;
-use crate::replica::Replica;
+use crate::replica::{HOME_GROUP, Replica};
 use crate::settings::Options;
 use crate::state::applied::Applied;
 use crate::state::marks;
@@ -83,10 +83,9 @@ impl Enrollment {
             let log_dir = options.dir.join("log");
             let peers =
                 Arc::new(Peers::new(options, env.settings.clone(), Arc::clone(&applied.protocol)));
-            let home = LocalGroup::new(
-                Replica::new(0, peers.options().dir.clone(), Arc::clone(&peers), env, applied),
-                None,
-            );
+            let dir = peers.options().dir.clone();
+            let replica = Replica::new(HOME_GROUP, dir, Arc::clone(&peers), env, applied);
+            let home = LocalGroup::new(replica, None);
             let node = Arc::new(Self { home, peers, founding: tokio::sync::Mutex::default() });
             node.home.operations.is_forming.store(is_forming, Release);
             match identity {
@@ -146,7 +145,7 @@ impl Enrollment {
         }
         let snapshots = Store::open(&self.peers.options().dir.join("snapshot"))?;
         self.peers.doubt().open(log.activity().next_frame())?;
-        workers::of_group(0, self.home.start(identity, log, snapshots, None)).await?;
+        workers::of_group(HOME_GROUP, self.home.start(identity, log, snapshots, None)).await?;
 
         if identity.member && self.member_now(identity) != identity.member_then() {
             tasks::spawn(Arc::clone(self).announce(identity.clone()));

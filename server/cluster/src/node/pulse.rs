@@ -29,8 +29,8 @@ use tokio::time::{Instant, timeout};
 use super::stuck::review_stalls;
 use crate::entry::codec::Wire;
 use crate::groups::table::Groups;
-use crate::replica::Replica;
 use crate::replica::running::Running;
+use crate::replica::{HOME_GROUP, Replica};
 use crate::state::role::Role;
 
 /// What a node tells one that follows it.
@@ -127,7 +127,7 @@ pub(crate) async fn hear_pulses(
                 raft.applied().clock.note_reading(Reading { leader, unix_us }, monotonic_us);
             }
             // Whatever this node's own setting is.
-            if let Some(asked_us) = asked_us.filter(|_| group == 0)
+            if let Some(asked_us) = asked_us.filter(|_| group == HOME_GROUP)
                 && !raft.peers().doubt().is_raised()
                 && raft.running().is_some_and(|running| running.promise(leader))
             {
@@ -169,8 +169,7 @@ fn add_to_pulses(
         }
     }
     let silent = running.majority_silent_for(&seen);
-    // Group 0 never rests: its heartbeats tell which nodes are up, and reach those that are joining.
-    raft.group() != 0 && silent <= RESTING_HEARTBEAT && !raft.pulses().is_busy(now)
+    raft.may_rest() && silent <= RESTING_HEARTBEAT && !raft.pulses().is_busy(now)
 }
 
 /// Sends pulses until the connection ends, and notes the promises that come back.

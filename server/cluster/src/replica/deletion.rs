@@ -20,12 +20,12 @@ pub fn missing_file(replica: &Replica) -> Option<PathBuf> {
     let snapshots = running.snapshots.dir();
     let own = files::dir_of(&snapshots);
     let identity =
-        if replica.group == 0 { own.join("identity") } else { own.with_file_name("place") };
+        if replica.is_home() { own.join("identity") } else { own.with_file_name("place") };
     let missing = Some(identity)
         .filter(|path| files::is_missing(path))
         .or_else(|| running.snapshots.is_deleted().then_some(snapshots))
         // All groups share the segments.
-        .or_else(|| if replica.group == 0 { running.log.missing_segment() } else { None });
+        .or_else(|| if replica.is_home() { running.log.missing_segment() } else { None });
     // A replica that leaves this node deletes its files itself.
     missing.filter(|_| !*replica.retired.borrow())
 }

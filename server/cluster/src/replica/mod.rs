@@ -51,6 +51,9 @@ use crate::protocol::rpc::{Rpc, RpcError, RpcReply};
 use crate::state::applied::Applied;
 use crate::state::role::Role;
 
+/// The group that every node holds. A cluster begins with it.
+pub(crate) const HOME_GROUP: GroupId = 0;
+
 /// A node's copy of one group. That of group 0 exists before its Raft runs: until the node founds or joins a cluster.
 pub struct Replica {
     group: GroupId,
@@ -104,6 +107,19 @@ impl Replica {
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.group
+    }
+
+    /// Whether it does the node's duties: it tracks the nodes, their addresses, disks and time, and never leaves.
+    #[inline]
+    #[must_use]
+    pub fn is_home(&self) -> bool {
+        self.group == HOME_GROUP
+    }
+
+    /// Whether its heartbeats may slow down while it is idle. The home's tell which nodes are up, and reach those that join.
+    #[inline]
+    pub(crate) fn may_rest(&self) -> bool {
+        !self.is_home()
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -322,7 +338,7 @@ impl Replica {
 
     pub(crate) fn can_reload(&self, running: &Running) -> bool {
         running.snapshot_index() + 1 >= self.applied.access.split_next.load(Relaxed)
-            && (self.group == 0 || running.snapshots.current_len() > 0)
+            && (self.is_home() || running.snapshots.current_len() > 0)
     }
 
     /// The slots that this replica owns.
@@ -365,7 +381,7 @@ impl Replica {
 
     /// `None` if the replica leaves this node before the work is done.
     pub(crate) async fn until_retired<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        if self.group == 0 {
+        if self.is_home() {
             return Some(work.await);
         }
         let mut retired = self.retired.subscribe();
@@ -393,7 +409,7 @@ impl Replica {
             (self.peers.spoken().by_all(followers), has_followers)
         };
         // Any node may forward to a group, and only group 0 has them all.
-        let of_all_nodes = if self.group == 0 { u8::MAX } else { self.peers.protocol() };
+        let of_all_nodes = if self.is_home() { u8::MAX } else { self.peers.protocol() };
         let by_all = by_all.map(|version| version.min(of_all_nodes));
         if let Some(version) = by_all.filter(|version| *version > self.applied().protocol()) {
             tracing::info!(

@@ -19,6 +19,7 @@ use openraft::raft::linearizable_read::LinearizerOption;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{RaftMetrics, ReadPolicy, ServerState};
 
+use super::HOME_GROUP;
 use super::proposer::Proposals;
 use crate::entry::batch::Items;
 use crate::entry::config::TypeConfig;
@@ -62,7 +63,7 @@ pub(crate) struct Confirmation {
 impl Confirmation {
     /// Whether there is one group.
     pub(crate) fn has_fast_reads(&self) -> bool {
-        self.network.group == 0 && !self.node.engine().keyspace().is_partial()
+        self.network.group == HOME_GROUP && !self.node.engine().keyspace().is_partial()
     }
 
     /// Whether this node asks for promises while it leads.

@@ -64,7 +64,7 @@ impl Replica {
         machine.directory = Some((Arc::clone(&directory), identity.id));
         half.map(|half| machine.begin_with(half)).transpose()?;
         let failed = |error: &dyn std::fmt::Display| self.unreadable(identity, &error.to_string());
-        if self.group == 0
+        if self.is_home()
             && let Some(survey) = machine.survey(&log)
         {
             let must_load_first = survey.has_groups || has_groups(&self.dir);
@@ -222,7 +222,7 @@ impl Replica {
             let (now, before) = {
                 let seen = metrics.borrow_watched();
                 // The addresses in group 0 count for all groups.
-                if self.group == 0 && known != Some(*seen.membership_config.log_id()) {
+                if self.is_home() && known != Some(*seen.membership_config.log_id()) {
                     known = Some(*seen.membership_config.log_id());
                     self.peers.addresses().learn(seen.membership_config.membership());
                 }

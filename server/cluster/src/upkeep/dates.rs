@@ -60,7 +60,7 @@ pub(crate) async fn correct(
         {
             // If it fails, the next look finds the same gap.
             let _ = client.write(&Action::SetDates { offset_ms: offset.0 }.items()).await;
-            if replica.group() == 0 && replica.date_offset() == offset {
+            if replica.is_home() && replica.date_offset() == offset {
                 tracing::warn!(
                     "the cluster's dates are set by {} ms, to the system clocks of most members. Keys and \
                      locks keep their time to live",

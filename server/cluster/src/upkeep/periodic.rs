@@ -221,7 +221,7 @@ fn may_sleep(node: &Replica) -> bool {
         let soon = ClockMillis(node.clock().0 + RESTING_HEARTBEAT.as_millis() as i64);
         keyspace.has_due(soon) || keyspace.has_due_fields(soon)
     };
-    node.group() != 0 && node.has_quorum() && !(node.leads() && is_due_soon())
+    node.may_rest() && node.has_quorum() && !(node.leads() && is_due_soon())
 }
 
 /// Sorts the keys that a split has left mixed.

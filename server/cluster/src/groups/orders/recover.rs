@@ -16,6 +16,7 @@ use crate::error::{OperationError, refused};
 use crate::groups::map::Map;
 use crate::membership::disaster;
 use crate::protocol::rpc::{EncodedReply, numbered_requests};
+use crate::replica::HOME_GROUP;
 use crate::request::retry::ROUTING_TIMEOUT;
 use crate::state::applied::ERA_TERMS;
 
@@ -108,8 +109,9 @@ impl Orders {
         let leader_id = LeaderId { term: (term / ERA_TERMS + 1) * ERA_TERMS, node_id: 0 };
         let last = running.log.end().1.ok_or_else(|| failed(&"its log is empty"))?;
         let mut members = self.groups.nodes();
-        members
-            .retain(|id, _| voters.contains(id) || group == 0 && !running.voter_ids().contains(id));
+        members.retain(|id, _| {
+            voters.contains(id) || group == HOME_GROUP && !running.voter_ids().contains(id)
+        });
         let entries = disaster::entries(
             leader_id,
             last.index,

@@ -29,6 +29,7 @@ use crate::groups::map::{GROUPS_MAX, GroupView, Map};
 use crate::groups::orders::{Order, Orders, STEP, check_voter};
 use crate::groups::table::Groups;
 use crate::multi::dispatch::Dispatcher;
+use crate::replica::HOME_GROUP;
 use crate::request::read::answer_of;
 use crate::request::retry::ROUTING_TIMEOUT;
 
@@ -82,7 +83,7 @@ impl Operator {
             // From the last slots down, so that each key moves once.
             for (nth, id) in ids.iter().enumerate().rev() {
                 let at = (nth + 1) * usize::from(SLOTS) / count;
-                self.cut(&self.orders.view(0).await?, at as u16, *id).await?;
+                self.cut(&self.orders.view(HOME_GROUP).await?, at as u16, *id).await?;
             }
             self.wait_until_served(&ids).await?;
             // Until then every member runs scripts, with the limits of that.
@@ -137,7 +138,7 @@ impl Operator {
         Box::pin(async move {
             let view = self.orders.view(group).await?;
             self.check_node(to)?;
-            if group == 0 {
+            if group == HOME_GROUP {
                 return Err(refused("group 0 is on every node: split it, and move the new group"));
             }
             check_voter(&view, from)?;
@@ -198,7 +199,7 @@ impl Operator {
 
             let mut views = self.views().await?;
             views.retain(|view| {
-                view.id != 0 && view.voters.len() < self.groups.settings().replicas_per_group()
+                !view.is_home() && view.voters.len() < self.groups.settings().replicas_per_group()
             });
             let orders =
                 stream::iter(views).map(|view| self.orders.order(view.id, Order::Add { node }));
@@ -223,8 +224,9 @@ impl Operator {
                 if others.len() <= count / 2 {
                     return Err(refused("this would leave no majority of nodes that answer"));
                 }
-                let Some(view) = views.iter().find(|view| view.id != 0 && view.has(node)) else {
-                    return self.orders.order(0, Order::Remove { node, voters_min: 1 }).await;
+                let Some(view) = views.iter().find(|view| !view.is_home() && view.has(node)) else {
+                    let remove = Order::Remove { node, voters_min: 1 };
+                    return self.orders.order(HOME_GROUP, remove).await;
                 };
                 let mut staying = view.voters.iter().filter(|voter| **voter != node).count();
                 if view.voters.contains(&node)
@@ -281,8 +283,8 @@ impl Operator {
     }
 
     async fn new_id(&self) -> Result<GroupId, OperationError> {
-        self.orders.wait_for_map(ROUTING_TIMEOUT, |map| map.group(0).is_some()).await;
-        match self.dispatcher.act(0, &Action::NewGroup).await {
+        self.orders.wait_for_map(ROUTING_TIMEOUT, |map| map.group(HOME_GROUP).is_some()).await;
+        match self.dispatcher.act(HOME_GROUP, &Action::NewGroup).await {
             Some(Answer::Numbers { numbers }) if numbers.len() == 1 => Ok(numbers[0] as GroupId),
             _ => Err(Refusal::NoQuorum.into()),
         }
@@ -335,7 +337,7 @@ impl Operator {
         if prefixes == keyspace.colocation().spread() {
             return Ok(());
         }
-        let answer = self.dispatcher.act(0, &Action::Spread { prefixes }).await;
+        let answer = self.dispatcher.act(HOME_GROUP, &Action::Spread { prefixes }).await;
         answer.map(drop).ok_or_else(|| Refusal::NoQuorum.into())
     }
 }

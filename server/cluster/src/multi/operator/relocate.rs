@@ -15,6 +15,7 @@ use crate::entry::outcome::{Outcome, Refusal};
 use crate::error::{OperationError, refused};
 use crate::groups::map::Map;
 use crate::multi::program::queue::IfStalled;
+use crate::replica::HOME_GROUP;
 use crate::request::retry::ROUTING_TIMEOUT;
 
 /// Each shift visits all keys of the upper group, so a merge has no more shifts than this, if they fit.
@@ -35,7 +36,7 @@ impl Operator {
             if one == other || views[0].slots.end != views[1].slots.first {
                 return Err(NO_NEIGHBOURS.into());
             }
-            if views.iter().any(|view| view.id != 0 && !view.learners.is_empty()) {
+            if views.iter().any(|view| !view.is_home() && !view.learners.is_empty()) {
                 return Err(refused(
                     "a replica of one of the groups is moving: merge them afterwards",
                 ));
@@ -126,7 +127,7 @@ impl Operator {
     pub fn colocate_at_founding(&self, prefixes: Vec<Bytes>) -> Done<'_, ()> {
         Box::pin(async move {
             self.groups.home().reader.barrier().await?;
-            let answer = self.dispatcher.act(0, &Action::Colocated { prefixes }).await;
+            let answer = self.dispatcher.act(HOME_GROUP, &Action::Colocated { prefixes }).await;
             answer.map(drop).ok_or_else(|| Refusal::NoQuorum.into())
         })
     }

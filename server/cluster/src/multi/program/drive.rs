@@ -23,6 +23,7 @@ use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::multi::retry::pause;
 use crate::protocol::rpc::numbered_requests;
+use crate::replica::HOME_GROUP;
 use crate::request::retry::ROUTING_TIMEOUT;
 
 /// Delay before a step is sent again to a group that does not serve.
@@ -68,7 +69,7 @@ impl Drivers {
     /// Returns whether a program that has written nothing is known to be dropped.
     pub(super) async fn cancel(&self, number: u64) -> bool {
         matches!(
-            self.dispatcher.act(0, &Move::Cancel { number }.into()).await,
+            self.dispatcher.act(HOME_GROUP, &Move::Cancel { number }.into()).await,
             Some(Answer::Numbers { .. })
         )
     }
@@ -135,7 +136,7 @@ impl<'a> Driver<'a> {
                 Told::Round(round, answer) => drop(answer.send(self.round(round).await)),
                 Told::Finished(Finished { outcome, end }) => {
                     // Without this, the leader of group 0 ends it. Its outcome is settled either way.
-                    if drivers.dispatcher.act_with(0, &end).await.is_some() {
+                    if drivers.dispatcher.act_with(HOME_GROUP, &end).await.is_some() {
                         self.groups.remove(&0);
                         self.release().await;
                     }
@@ -147,7 +148,7 @@ impl<'a> Driver<'a> {
 
     /// Ends a program that has no steps, or whose remaining steps must not run.
     pub(crate) async fn end(self) {
-        self.drivers.dispatcher.act(0, &Move::End { number: self.number }.into()).await;
+        self.drivers.dispatcher.act(HOME_GROUP, &Move::End { number: self.number }.into()).await;
     }
 
     /// Invariant: only after the program has left the queue. Another driver would repeat its steps otherwise.

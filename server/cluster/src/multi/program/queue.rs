@@ -22,6 +22,7 @@ use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::multi::transactions::has_programs;
 use crate::protocol::requests::Executed;
+use crate::replica::HOME_GROUP;
 use crate::request::job::Job;
 use crate::request::retry::ROUTING_TIMEOUT;
 use crate::state::multi::programs::Programs;
@@ -78,7 +79,7 @@ impl ProgramQueue {
     }
 
     pub(super) fn is_home_up(&self) -> bool {
-        self.groups.map().group(0).is_none_or(|home| self.gossip.is_up(home))
+        self.groups.map().group(HOME_GROUP).is_none_or(|home| self.gossip.is_up(home))
     }
 
     /// Waits until a job that came at `began` gives up its place. Returns its outcome.
