@@ -223,8 +223,8 @@ impl Timekeeper {
         let began = Instant::now();
         let keyspace = self.replica.engine().keyspace();
         let outage_ms = stamp.ms_since(self.replica.clock());
-        // Several groups must all come to the same time, which only the wall clocks can give them.
-        let set_back = if keyspace.is_partial() { SetBack(0) } else { keyspace.set_back() };
+        let set_back =
+            if keyspace.group_rules().sets_clock_back { keyspace.set_back() } else { SetBack(0) };
         let uncounted_ms = set_back.uncounted_ms(outage_ms);
         let protocol = self.replica.applied().protocol();
         let write = async |action: Action, at: ClockMillis| {

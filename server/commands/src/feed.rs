@@ -96,7 +96,7 @@ fn create(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
             "ERR there may be at most {FEEDS_MAX} feeds: FEED.DROP one, or watch a shorter prefix with one feed"
         )));
     }
-    if view.is_partial() {
+    if view.keyspace().group_rules().needs_colocation {
         check_placement(&view.keyspace().colocation(), key, &rule.prefix)?;
     }
     view.create_feed(key, rule, effects);

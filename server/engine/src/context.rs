@@ -1,5 +1,6 @@
 //! The input of a proposal besides its commands.
 
+pub mod group_rules;
 pub mod rules;
 
 use self::rules::Rules;

@@ -250,7 +250,7 @@ impl Leader {
     /// Runs the waiters of these keys, within a batch that runs ahead. Returns the keys that need turns.
     pub(super) fn serve(&self, ready: Vec<Key>) -> Vec<Key> {
         let Environment { engine, waiters, .. } = &*self.env;
-        if engine.keyspace().is_partial() {
+        if engine.keyspace().group_rules().waiters_take_turns {
             return ready;
         }
         let mut served = Vec::new();

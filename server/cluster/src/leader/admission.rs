@@ -79,8 +79,7 @@ pub(super) fn admit(
     let (table, locks, mut memory) = (env.engine.table(), env.waiters.locks(), env.memory());
     let is_paused = env.pause.covers(PauseScope::Writes);
     let keyspace = env.engine.keyspace();
-    // Only the keyspace of the first group is told that there may be a refusal.
-    let is_read_only = (keyspace.refuses_changes() || keyspace.is_partial())
+    let is_read_only = (keyspace.refuses_changes() || keyspace.group_rules().asks_for_refusal)
         && env.ask(Runner::ThisNode, |host| host.refusal()) == Some(CommandError::READ_ONLY);
     let (mut rejected, mut is_of_program) = (Vec::new(), false);
     for (nth, item) in batch.items.iter_mut().enumerate() {

@@ -315,7 +315,7 @@ impl<'a> SpeculativeExecution<'a> {
     /// The keys that the last command has made ready. With several groups they wait for the end of the batch.
     fn take_ready_keys(&mut self) -> Vec<Key> {
         let (mut ready, waiters) = (Vec::new(), &self.node.waiters);
-        if waiters.any() && !self.node.engine().keyspace().is_partial() {
+        if waiters.any() && !self.node.engine().keyspace().group_rules().waiters_take_turns {
             self.effects.notices.retain(|notice| {
                 waiters.add_ready_keys(notice, &mut ready);
                 !matches!(notice, Notice::Ready(..) | Notice::ReadyDb(_))
@@ -327,7 +327,9 @@ impl<'a> SpeculativeExecution<'a> {
     /// The outcome of a proposal that must not run: it lacks its script, memory, or room for its reply.
     fn refusal(&mut self, item: &Item<'_>, row: Option<&Command>) -> Option<Outcome> {
         let engine = self.node.engine();
-        if self.ran.replies_len > REPLIES_LEN_MAX && !engine.keyspace().is_partial() {
+        if self.ran.replies_len > REPLIES_LEN_MAX
+            && engine.keyspace().group_rules().limits_replies_len
+        {
             return Some(Outcome::NotExecuted(RetryReason::NotRun));
         }
         // Admission could not know whether eviction would make room. Every member runs a phase, whatever its memory.

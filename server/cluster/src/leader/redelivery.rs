@@ -92,10 +92,10 @@ impl Redelivery {
     pub fn state(&self) -> RedeliveryState {
         if self.replica.env().settings.redeliver_keys().is_empty() {
             RedeliveryState::Off
-        } else if self.replica.is_partial() {
-            RedeliveryState::SeveralGroups
-        } else {
+        } else if self.replica.group_rules().redelivers_jobs {
             RedeliveryState::On
+        } else {
+            RedeliveryState::SeveralGroups
         }
     }
 

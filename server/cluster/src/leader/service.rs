@@ -60,7 +60,7 @@ impl Service {
             !replica.runs_ahead()
                 && replica.running().is_some_and(|running| !replica.can_reload(running))
         };
-        self.turns.get().filter(|_| replica.is_partial() || lacks_tenure())
+        self.turns.get().filter(|_| replica.group_rules().waiters_take_turns || lacks_tenure())
     }
 
     fn queues(&self) -> &Queues {

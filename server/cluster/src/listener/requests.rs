@@ -106,8 +106,8 @@ async fn write(
     };
     while let Some((id, answer)) = poll_fn(&mut poll_answer).await {
         push_answer(&mut writer, id, &answer)?;
-        if group.is_partial() {
-            // With several groups each batch has a task, and those that are ready should share the packet.
+        if group.group_rules().batches_have_tasks {
+            // The batches that are ready should share the packet.
             tokio::task::yield_now().await;
         }
         while writer.pushed_len() < WRITE_LEN_AIM
@@ -185,8 +185,8 @@ async fn read(
                 let _ = answers.send((id, respond::<GetBatchState>(state)));
             }
             request => {
-                // With several groups, a task stays on the worker of its group.
-                let takes_turns = runs_commands(&request) && !group.is_partial();
+                let takes_turns =
+                    runs_commands(&request) && !group.group_rules().batches_have_tasks;
                 let (cluster, group, answers) =
                     (Arc::clone(cluster), Arc::clone(group), answers.clone());
                 let task = async move {

@@ -107,8 +107,9 @@ async fn serve(cluster: &Arc<Cluster>, stream: TcpStream) -> io::Result<()> {
         _ => {}
     })?;
     node.monitor.look_at_address(hello.from, ip);
-    // With one group, a trunk carries only pulses and votes.
-    if hello.purpose == Purpose::Control || hello.purpose == Purpose::Trunk && !node.is_partial() {
+    if hello.purpose == Purpose::Control
+        || hello.purpose == Purpose::Trunk && node.group_rules().has_urgent_trunks
+    {
         socket.make_urgent()?;
         let cluster = Arc::clone(cluster);
         return tasks::urgently(

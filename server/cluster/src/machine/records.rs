@@ -86,8 +86,7 @@ impl RecordApplier<'_> {
         }
         let mut receipts = self.applied.receipts();
         receipts.note_last_record(mark.term, last);
-        // Members tell one another their progress only in the first group.
-        if !self.is_replay && !self.node.engine().keyspace().is_partial() {
+        if !self.is_replay && self.node.engine().keyspace().group_rules().keeps_receipts {
             receipts.note_records(id.index, &all, self.tickets);
         }
         Ok(Some(Reached { records: last, sequence, floor: mark.floor }))
@@ -172,7 +171,8 @@ impl RecordApplier<'_> {
         drop(run);
         applied.map_err(|why| io::Error::other(why.to_string()))?;
         let (waiters, mut ready) = (&self.node.waiters, Vec::new());
-        if waiters.any() && !self.is_replay && !self.node.engine().keyspace().is_partial() {
+        let keyspace = self.node.engine().keyspace();
+        if waiters.any() && !self.is_replay && !keyspace.group_rules().waiters_take_turns {
             // The next record may remove what this one has added.
             let notices = self.effects.notices.iter().skip(known);
             notices.for_each(|notice| waiters.add_ready_keys(notice, &mut ready));

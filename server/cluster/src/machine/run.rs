@@ -332,7 +332,7 @@ impl<'a> Run<'a> {
         if let Some(row) = row.filter(|row| is_pop(row.name))
             && let job_keys = self.node.settings.redeliver_keys()
             && job_keys.may_cover(args)
-            && !engine.keyspace().is_partial()
+            && engine.keyspace().group_rules().redelivers_jobs
             && context.db.0 < engine.keyspace().databases()
         {
             if let Some(client) = &self.client {
@@ -370,7 +370,7 @@ impl<'a> Run<'a> {
     fn gives_back(&self, client: &[u8]) -> bool {
         client.starts_with(once::GIVE_BACK_USER)
             && self.log.is_some()
-            && !self.node.engine().keyspace().is_partial()
+            && self.node.engine().keyspace().group_rules().redelivers_jobs
     }
 
     /// Runs a command of RAFT.ONCE, unless it ran before.

@@ -167,8 +167,7 @@ impl<C: Types<R = Vec<Outcome>>> RaftStateMachine<C> for StateMachine {
         let make_room = self.dropping_data();
         let loaded = self.snapshots.load(meta, snapshot, Arc::clone(&self.node), make_room).await?;
         let engine = self.node.engine();
-        if engine.keyspace().is_partial() {
-            // With several groups, only this node knows what its clients have sent with EVAL.
+        if engine.keyspace().group_rules().keeps_own_scripts {
             for (script, _) in engine.scripts().all().iter().filter(|(_, loaded)| !loaded) {
                 loaded.data.remember_script(&script.body);
             }

@@ -358,8 +358,7 @@ pub(crate) async fn watch_for_outages(groups: Arc<Groups>) {
         }
         Majority::of(home).postpone_limits_in_stall();
         let reached = home.majority_reached();
-        // With several groups, some may serve without the majority of the first.
-        let isolates = reached.filter(|_| !home.is_partial());
+        let isolates = reached.filter(|_| home.group_rules().home_decides_outages);
         outages.note_connected_until(isolates.map(|at| at + peers.lost_after()));
         let Some(reached) = reached else {
             outages.note_service(None);

@@ -43,7 +43,7 @@ impl<'a> Majority<'a> {
             false => self.has_told(id, |of| Duration::from_micros(of.sync_us) < STALLED_AFTER),
         };
         if self.peers.settings().disconnects_at_outage()
-            && !self.replica.is_partial()
+            && self.replica.group_rules().home_decides_outages
             && !self.is_majority(can_sync)
             && self.is_majority(answers)
         {

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
+use holdfast_engine::context::group_rules::GroupRules;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{ClockMillis, Date, DateOffset};
@@ -351,6 +352,12 @@ impl Replica {
     #[must_use]
     pub fn is_partial(&self) -> bool {
         self.slots() != SlotRange::ALL
+    }
+
+    /// The rules for its slots at this moment.
+    #[inline]
+    pub(crate) fn group_rules(&self) -> GroupRules {
+        self.engine().keyspace().group_rules()
     }
 
     /// The number of transactions across groups that lock slots in this replica, and the number

@@ -63,7 +63,8 @@ pub(crate) struct Confirmation {
 impl Confirmation {
     /// Whether there is one group.
     pub(crate) fn has_fast_reads(&self) -> bool {
-        self.network.group == HOME_GROUP && !self.node.engine().keyspace().is_partial()
+        self.network.group == HOME_GROUP
+            && self.node.engine().keyspace().group_rules().has_fast_reads
     }
 
     /// Whether this node asks for promises while it leads.

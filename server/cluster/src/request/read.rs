@@ -261,7 +261,7 @@ impl Reader {
             let command = read.command(engine.table());
             // A later read of a pipeline must not see older data than one that is tried again.
             let is_held_up = !slot_check.admit(read)
-                || replies_len > REPLIES_LEN_MAX && !replica.is_partial()
+                || replies_len > REPLIES_LEN_MAX && replica.group_rules().limits_replies_len
                 || matches!(here.outcomes.last(), Some(Outcome::NotExecuted(_)));
             let now = now.max(if is_stale { applied.settled_time() } else { applied.now() });
             // Taken before the read, so that it sees all records up to the floor.

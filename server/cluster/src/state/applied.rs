@@ -234,7 +234,7 @@ impl Applied {
     /// Whether only the commands of a source remove what has expired in this group.
     pub(crate) fn has_source(&self, node: &Environment) -> bool {
         // The setting is that of group 0, which may be replaying entries from before a split.
-        !node.engine().keyspace().is_partial() && node.settings.has_source()
+        node.engine().keyspace().group_rules().has_source_by_setting && node.settings.has_source()
             || self.ledger().layout.has_source
     }
 

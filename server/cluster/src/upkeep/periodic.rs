@@ -206,7 +206,7 @@ impl Upkeep {
             self.leader.executor().prepare_tenure().await;
             let mut may_evict = false;
             self.leader.try_run_ahead(|ahead| may_evict = ahead.make_room(0));
-            if !may_evict || node.engine().keyspace().is_partial() {
+            if !may_evict || node.engine().keyspace().group_rules().shares_memory {
                 return;
             }
             tokio::task::yield_now().await;

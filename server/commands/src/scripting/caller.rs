@@ -219,7 +219,7 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
         {
             return Err(CommandError::OUT_OF_MEMORY);
         }
-        if self.view.is_partial() {
+        if self.view.keyspace().is_partial() {
             self.check_slots(row, args)?;
         }
         self.hold_what_it_needs(row, args)?;

@@ -53,7 +53,9 @@ fn letters_of(
 /// `CROSSSLOT …`
 pub(super) fn check_slot(view: &View<'_>, (key, to): (&[u8], &[u8])) -> Result<(), CommandError> {
     let colocation = view.keyspace().colocation();
-    if view.is_partial() && colocation.slot_of(key) != colocation.slot_of(to) {
+    if view.keyspace().group_rules().needs_colocation
+        && colocation.slot_of(key) != colocation.slot_of(to)
+    {
         return Err(CommandError::known(
             "CROSSSLOT With several Raft groups a stream and its dead letters need the same hash tag",
         ));

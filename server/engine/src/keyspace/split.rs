@@ -18,6 +18,7 @@ use super::place::{LockMode, Plan};
 use super::scan_index::{ScanCursor, position};
 use super::side::{Inner, Uncut};
 use super::snapshot::save_before_change;
+use crate::context::group_rules::GroupRules;
 use crate::error::CommandError;
 use crate::host::Host;
 use crate::record::{Record, Table, extract, iterate};
@@ -69,6 +70,13 @@ impl Keyspace {
     #[must_use]
     pub fn is_partial(&self) -> bool {
         self.slots() != SlotRange::ALL
+    }
+
+    /// The rules for its slots at this moment.
+    #[inline]
+    #[must_use]
+    pub fn group_rules(&self) -> GroupRules {
+        GroupRules::of(self.is_partial())
     }
 
     /// Sets the slots that it owns.

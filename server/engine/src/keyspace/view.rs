@@ -366,16 +366,10 @@ impl<'k> View<'k> {
     }
 
     /// The keyspace, for what belongs to no shard.
+    #[inline]
     #[must_use]
     pub fn keyspace(&self) -> &'k Keyspace {
         self.keyspace
-    }
-
-    /// Whether other Raft groups own some of the slots.
-    #[inline]
-    #[must_use]
-    pub fn is_partial(&self) -> bool {
-        self.keyspace.is_partial()
     }
 
     /// Number of databases.

@@ -60,7 +60,7 @@ pub(super) fn pack(
     let (is_taker, given) = match leaving {
         Leaving::Prefix { prefix } => {
             check_prefix(prefix, colocation.prefixes())?;
-            if engine.keyspace().is_partial() {
+            if engine.keyspace().group_rules().needs_colocation {
                 let prefixes = [colocation.prefixes(), std::slice::from_ref(prefix)].concat();
                 engine
                     .keyspace()

@@ -67,7 +67,7 @@ impl Reader {
         let now = now.max(self.replica.applied().now());
         let context = Context { seed: tasks::random(), ..Context::at(now, 0) };
         let watched = WatchedKeys::new(&self.replica.env().engine, keys, context, &Alone).ok()?;
-        (!self.replica.is_partial()).then_some(watched)
+        self.replica.group_rules().marks_absent_keys.then_some(watched)
     }
 
     /// Watches the keys whose versions another member asks for, so that these still hold when its EXEC arrives.
@@ -76,7 +76,7 @@ impl Reader {
         let mut keys = Vec::new();
         while let Ok(Some(read)) = decoder.next()
             && !read.watches().is_empty()
-            && !self.replica.is_partial()
+            && self.replica.group_rules().marks_absent_keys
         {
             keys.extend_from_slice(read.watches());
         }

@@ -54,9 +54,9 @@ impl View<'_> {
         Some(self.deletions_if_absent(key)?.watch(self.hash(key), self.random()))
     }
 
-    /// Among several groups no key has its own mark, because it may move to another group and back.
     fn deletions_if_absent(&self, key: &[u8]) -> Option<&Deletions> {
         let index = self.position(self.place(self.hash(key)))?;
-        (self.peek(key).is_none() && !self.is_partial()).then(|| &self.side(index).deletions)
+        (self.peek(key).is_none() && self.keyspace().group_rules().marks_absent_keys)
+            .then(|| &self.side(index).deletions)
     }
 }
