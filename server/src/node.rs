@@ -277,6 +277,18 @@ impl Node {
         self.groups.get().filter(|cluster| !cluster.groups.map().routes().is_empty())
     }
 
+    /// Whether Raft has not started on this member yet.
+    #[must_use]
+    pub fn is_starting(&self) -> bool {
+        self.replica.log_time().is_some() && self.groups.get().is_none()
+    }
+
+    /// Whether this member has not learned the cluster's users yet, and knows only those of its own files.
+    #[must_use]
+    pub fn lacks_users(&self) -> bool {
+        self.replica.log_time().is_some() && !self.replica.has_users.load(Acquire)
+    }
+
     /// Whether this node tells its clients that it is a node of a Redis Cluster.
     #[must_use]
     pub fn shows_cluster(&self) -> bool {

@@ -660,6 +660,12 @@ impl Settings {
     pub fn dir(&self) -> PathBuf {
         path(&self.dir_bytes())
     }
+
+    /// The directory of a node's Raft files.
+    #[must_use]
+    pub fn raft_dir(&self) -> PathBuf {
+        self.dir().join("raft")
+    }
 }
 
 /// A text setting as a path.

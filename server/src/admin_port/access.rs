@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 use super::peer::Peer;
 use crate::acl::User;
 use crate::admin::info;
-use crate::lifecycle::warnings::is_exposed;
+use crate::net::bind::is_exposed;
 use crate::node::Node;
 use crate::observe::Counter;
 

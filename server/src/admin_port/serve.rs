@@ -85,7 +85,7 @@ async fn respond(
         "/health/leader" => health::leader(node),
         "/health/ready" => health::ready(node),
         // The users that may see the other pages are not known yet.
-        _ if crate::lifecycle::is_starting(node) => health::ready(node),
+        _ if node.is_starting() => health::ready(node),
         sign_in::PATH => sign_in::page(node, peer, request.headers()),
         metrics::PATH | "/status" | events::PATH | commands::PATH | break_lock::PATH => {
             return match access::of(node, peer, request.headers()) {

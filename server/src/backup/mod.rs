@@ -10,4 +10,4 @@ mod upload;
 
 pub use restore::{run, verify};
 pub use state::{State, state};
-pub use upload::{archive, check, finish, start};
+pub use upload::{finish, start};

@@ -27,10 +27,10 @@ use holdfast_store::rdb::{self, Joined, ReadOptions};
 use parking_lot::Mutex;
 
 use super::format::{About, Origin, Position, Records};
-use super::upload::{key, location};
+use crate::lifecycle::backup::{key, location};
 use crate::lifecycle::{lost_locks, node_with_seed, profile, recovery};
 use crate::node::{Node, tokens};
-use crate::route::cluster::groups::NodeFactory;
+use crate::route::cluster::factory::NodeFactory;
 use crate::route::cluster::member::Member;
 
 const TELL_EVERY: Duration = Duration::from_secs(2);

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use crate::lifecycle::backup::NO_JOURNAL;
 use crate::node::Node;
 use crate::node::backup::Report;
 use crate::route::cluster::peers::ask_about_backup;
 
-pub(super) const NO_JOURNAL: &str =
-    "'backup-url' needs 'appendonly yes' or 'raft yes', whose records it uploads";
 /// A backup that is this much older than `backup-lag` fails, even if nobody names a cause.
 const OVERDUE_S: u64 = 30;
 const ASK_EVERY: Duration = Duration::from_secs(1);

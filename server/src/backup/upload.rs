@@ -8,13 +8,10 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use holdfast_backup::{
-    Archive, Changes, Error, Flush, Key, Location, Relation, Schedule, Segment, Snapshot, Source,
-    Store, Time, Turn, back_up,
+    Changes, Error, Flush, Relation, Schedule, Segment, Snapshot, Source, Time, Turn, back_up,
 };
 use holdfast_cluster::Cluster;
 use holdfast_cluster::archive::{Collected, Halt, Snapshots, is_own};
-use holdfast_config::Settings;
-use holdfast_config::settings::path;
 use holdfast_engine::time::DateOffset;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -22,7 +19,8 @@ use tokio::runtime::Handle;
 use super::audit::Audit;
 use super::format::{About, Origin};
 use super::journal::{self, Journaled};
-use super::state::{NO_JOURNAL, State, follow_leader, state};
+use super::state::{State, follow_leader, state};
+use crate::lifecycle::backup::archive;
 use crate::lifecycle::profile;
 use crate::node::Node;
 use crate::observe::panics;
@@ -35,47 +33,6 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 /// After dates were set, nothing is pruned for this long. A clock that is briefly far ahead would make everything old.
 const PRUNING_PAUSE: Duration = Duration::from_secs(3600);
 const START_RETRY: Duration = Duration::from_secs(10);
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
-
-pub(super) fn location(settings: &Settings, url: &str) -> Location {
-    Location {
-        url: url.to_owned(),
-        endpoint: text(&settings.backup_endpoint()),
-        region: text(&settings.backup_region()),
-    }
-}
-
-pub(super) fn key(settings: &Settings) -> Result<Option<Key>, Error> {
-    Some(settings.backup_key_file())
-        .filter(|name| !name.is_empty())
-        .map(|name| Key::read(&path(&name)))
-        .transpose()
-}
-
-/// The backup at a URL, with the other directives of these settings.
-///
-/// # Errors
-/// If a directive is wrong, or the key cannot be read.
-pub fn archive(settings: &Settings, url: &str) -> Result<Archive, Error> {
-    Ok(Archive::new(Store::at(&location(settings, url))?, key(settings)?))
-}
-
-/// Checks the directives. The store is not asked, because a server must start while that is down.
-///
-/// # Errors
-/// A text for the operator.
-pub fn check(settings: &Settings) -> Result<(), String> {
-    match text(&settings.backup_url()).as_str() {
-        "" => Ok(()),
-        _ if !settings.raft() && !settings.appendonly() => Err(NO_JOURNAL.to_owned()),
-        url => key(settings)
-            .and_then(|_| Store::check(&location(settings, url)))
-            .map_err(|error| error.to_string()),
-    }
-}
 
 /// Begins to back up, if there is a `backup-url`.
 pub fn start(node: &Arc<Node>) {

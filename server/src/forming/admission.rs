@@ -11,7 +11,6 @@ use holdfast_config::agreement::directive;
 use holdfast_tls::uncovered_names;
 
 use super::terms::{self, BACKUP_KEY, IF_UNANIMOUS, Lines, Terms, USER};
-use crate::lifecycle::raft::raft_dir;
 use crate::node::Node;
 
 /// What a node has answered, beside its card.
@@ -31,7 +30,7 @@ pub(super) fn check(node: &Node, contacts: &[Contact]) -> Result<(), String> {
     let members = other_members(node, contacts);
     // Founders and members that heal have current files, and without raft-peers an operator has asked for this.
     let may_be_outdated = !node.settings.raft_peers().is_empty()
-        && !marks::is_returning(&raft_dir(&node.settings))
+        && !marks::is_returning(&node.settings.raft_dir())
         && !members.iter().any(|member| member.founders.contains(&node.run_id));
     let mut faults = Vec::from_iter(foreign_announce(node, contacts));
     if may_be_outdated {

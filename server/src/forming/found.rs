@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use holdfast_cluster::{LocalGroup, OperationError};
 use holdfast_store::quarantine::HOW_TO_END;
 
+use super::enter::{Entering, enrollment, enter};
 use super::predecessor::Lookup;
-use crate::lifecycle::shared_settings::{Entering, enrollment, enter};
 use crate::lifecycle::{deleted_files, placement, profile};
 use crate::node::{Node, steady_us, tokens};
 

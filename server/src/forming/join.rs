@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use holdfast_cluster::{LocalGroup, OperationError};
 
+use super::enter::{Entering, enrollment, enter};
 use super::locate::ask_for_leader;
 use crate::lifecycle::profile;
 use crate::lifecycle::restart::{Files, restart};
-use crate::lifecycle::shared_settings::{Entering, enrollment, enter};
 use crate::node::Node;
 
 /// Attempts to join a cluster that is electing a leader.

@@ -1,6 +1,7 @@
 //! The server's side of founding and joining a cluster: on command, and by `raft-peers`.
 
 mod admission;
+mod enter;
 mod found;
 mod join;
 pub(crate) mod locate;

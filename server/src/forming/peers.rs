@@ -16,14 +16,13 @@ use holdfast_config::settings::TlsMode;
 use parking_lot::Mutex;
 
 use super::admission::{self, Contact};
+use super::enter::{Entering, enrollment, enter};
 use super::found::found;
 use super::join::join_any;
 use super::locate::ask_for_card;
 use super::predecessor::Lookup;
 use crate::lifecycle::profile;
-use crate::lifecycle::raft::raft_dir;
 use crate::lifecycle::restart::{self, Files, restart};
-use crate::lifecycle::shared_settings::{Entering, enrollment, enter};
 use crate::node::{Node, steady_us};
 use crate::task;
 
@@ -215,7 +214,7 @@ pub fn set_aside_if_due(node: &Arc<Node>) -> Result<(), String> {
         return Ok(());
     }
     tokio::runtime::Handle::current().block_on(wait_until_dispensable(&Peers::of(node)));
-    let dir = raft_dir(&node.settings);
+    let dir = node.settings.raft_dir();
     let place = marks::set_aside(&dir)
         .map_err(|error| format!("the files in {} cannot be set aside: {error}", dir.display()))?;
     tracing::warn!(

@@ -11,7 +11,7 @@ use holdfast_raft::runtime::notices;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::backup;
+use crate::lifecycle::backup;
 use crate::node::tokens;
 
 /// How long a caller waits for the store, and for how long an answer is used.

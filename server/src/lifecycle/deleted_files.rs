@@ -10,7 +10,6 @@ use holdfast_raft::runtime::notices;
 use holdfast_store::rewrite::Loss;
 use holdfast_store::{Job, files};
 
-use super::raft::raft_dir;
 use crate::node::Node;
 
 const PROCEDURE: &str = "See \"Deleted files\" in docs/recovery.md";
@@ -36,7 +35,7 @@ pub(super) fn missing(node: &Node) -> Option<PathBuf> {
 
 /// The warning of a node that has the folder for rescued data, and so founds no cluster.
 fn earlier_deletion(node: &Node) -> Option<String> {
-    let folder = marks::rescued(&raft_dir(&node.settings));
+    let folder = marks::rescued(&node.settings.raft_dir());
     (node.settings.raft() && folder.is_dir()).then(|| {
         format!(
             "the files of this member were deleted while it ran, and what it could save is in {}. It joins a cluster \
@@ -97,7 +96,7 @@ impl DeletionWatch {
     fn look_for_rename(&mut self, node: &Node) {
         let settings = &node.settings;
         let expected = if is_member(node) {
-            Some(raft_dir(settings))
+            Some(settings.raft_dir())
         } else {
             let moved_dir =
                 || Some(node.persist.state_dir()).filter(|dir| *dir != node.persist.dir());
@@ -142,7 +141,7 @@ fn report(node: &Node, path: &Path) {
     let advice = if is_member(node) {
         // Even after a crash, the next start must not take this node for a new one.
         if node.settings.dir().is_dir() {
-            let _ = files::create_dir(&marks::rescued(&raft_dir(&node.settings)));
+            let _ = files::create_dir(&marks::rescued(&node.settings.raft_dir()));
         }
         "Do not kill it. Stop it with SIGTERM or SHUTDOWN, and it saves its data first. If most members still have \
          their files, start it again, and it refills"
@@ -172,7 +171,7 @@ fn note_complete(node: &Node) {
         if !has_refilled {
             return;
         }
-        match marks::set_rescued_aside(&raft_dir(&node.settings)) {
+        match marks::set_rescued_aside(&node.settings.raft_dir()) {
             Ok(None) => {}
             Ok(Some(place)) => tracing::warn!(
                 "this node has its cluster's data. What it had saved is in {} now, and may be deleted",

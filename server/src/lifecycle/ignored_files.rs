@@ -11,7 +11,6 @@ use holdfast_raft::peers::identity::Identity;
 use holdfast_store::choice::Source;
 use holdfast_store::rdb::{self, Expired, Loaded, Pick, ReadOptions};
 
-use super::raft::raft_dir;
 use super::redis_aof;
 use crate::node::Node;
 
@@ -20,7 +19,7 @@ const ADVICE: &str = "To import it, start a single server on a copy in an empty 
 
 /// For a node that belongs to a cluster, or returns to one.
 pub(super) fn warn_on_member(node: &Node) {
-    let dir = raft_dir(&node.settings);
+    let dir = node.settings.raft_dir();
     let cluster = Identity::load(&dir).ok().flatten().map(|own| format!("{:016x}", own.cluster));
     let is_own = |head: &Loaded| {
         let written_by = field(head, b"raft-cluster-id");

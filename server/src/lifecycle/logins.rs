@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const CONTACT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Called before a node joins. Its clients cannot use the cluster until their logins are reviewed.
-pub(super) fn distrust(node: &Arc<Node>) {
+pub(crate) fn distrust(node: &Arc<Node>) {
     if !node.replica.distrusts_logins.swap(true, AcqRel) {
         task::spawn(review(Arc::clone(node)));
     }

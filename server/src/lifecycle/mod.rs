@@ -1,6 +1,7 @@
 //! The start and the end of a node, and what changes of its settings cause.
 
 mod agreement;
+pub(crate) mod backup;
 pub mod bind_error;
 pub mod clock;
 pub(crate) mod clock_watch;
@@ -13,6 +14,7 @@ pub mod feeds;
 pub mod groups;
 mod ignored_files;
 mod import;
+mod importer;
 pub(crate) mod last_cut_over;
 pub mod limits;
 pub mod locks;
@@ -34,4 +36,4 @@ pub mod tls;
 mod users;
 pub mod warnings;
 
-pub use start::{is_starting, lacks_users, load, node, node_with_seed};
+pub use start::{load, node, node_with_seed};

@@ -21,7 +21,6 @@ use holdfast_config::words;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_store::files;
 
-use super::raft::raft_dir;
 use super::{placement, shared_settings};
 use crate::acl::{self, User};
 use crate::node::Node;
@@ -126,7 +125,7 @@ pub fn begin(node: &Arc<Node>) -> Result<(), String> {
     if !users.exists() && !settings.exists() && placement::read(node)?.is_empty() {
         return Ok(());
     }
-    let raft = raft_dir(&node.settings);
+    let raft = node.settings.raft_dir();
     if marks::is_returning(&raft) || Identity::is_in(&raft) && !dir.join(FOUNDER).exists() {
         tracing::warn!(
             "{USERS} and the other files restored.* are not used, because this node did not found its cluster with them: delete them"
@@ -211,7 +210,7 @@ fn apply_settings(node: &Node, path: &Path, items: &mut Items) -> Result<(), Str
         } else {
             items.settings(&[name, value]);
             // A member takes settings only from its log.
-            if !Identity::is_in(&raft_dir(&node.settings)) {
+            if !Identity::is_in(&node.settings.raft_dir()) {
                 shared_settings::set(node, &[name, value], Origin::Local)
                     .map_err(|error| format!("line {number}: {error}"))?;
             }
@@ -248,7 +247,7 @@ async fn share(node: Arc<Node>, items: Items) {
         tokio::time::sleep(LOOK_EVERY).await;
         // Until then a crash undoes the founding.
         let is_member =
-            || Identity::load(&raft_dir(&node.settings)).ok().flatten().is_some_and(|of| of.member);
+            || Identity::load(&node.settings.raft_dir()).ok().flatten().is_some_and(|of| of.member);
         let Some(raft) =
             node.replica.raft().filter(|raft| raft.monitor.sees_quorum() && is_member())
         else {

@@ -3,7 +3,6 @@
 use std::io;
 use std::net::ToSocketAddrs;
 use std::os::fd::AsRawFd;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,16 +19,10 @@ use super::bind_error::advice;
 use super::users::Configured;
 use crate::node::{Node, sentinel};
 use crate::observe::elections::Election;
-use crate::route::cluster::groups::{NodeFactory, attach};
+use crate::route::cluster::factory::{NodeFactory, attach};
 use crate::route::cluster::member::Member;
 use crate::route::cluster::peers;
 use crate::task;
-
-/// The directory of a node's Raft files.
-#[must_use]
-pub fn raft_dir(settings: &Settings) -> PathBuf {
-    settings.dir().join("raft")
-}
 
 /// The seed that determines the order of keys. It must be the same on all members, so it is the
 /// seed of the cluster that this node belongs to or has tried to join. Otherwise it is derived from
@@ -38,7 +31,7 @@ pub fn raft_dir(settings: &Settings) -> PathBuf {
 /// # Errors
 /// If the node's identity cannot be read.
 pub fn seed(settings: &Settings) -> std::io::Result<u64> {
-    let dir = raft_dir(settings);
+    let dir = settings.raft_dir();
     if let Some(identity) = Identity::load(&dir)? {
         return Ok(identity.seed);
     }
@@ -89,7 +82,7 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
         .waived_while(move || is_data_public(&guarded));
     let announce = String::from_utf8_lossy(&settings.raft_announce()).into_owned();
     let options = Options {
-        dir: raft_dir(settings),
+        dir: settings.raft_dir(),
         secret: secret.clone(),
         encryption: Encryption {
             mode: match settings.raft_tls() {

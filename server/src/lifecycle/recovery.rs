@@ -16,7 +16,6 @@ use holdfast_store::files;
 use holdfast_store::rdb::{self, Expired, Joined, Loaded, Pick, ReadOptions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 
-use super::raft::raft_dir;
 use super::{lost_locks, profile, rescue, start};
 use crate::node::{Node, tokens};
 use crate::route::live::Live;
@@ -128,7 +127,7 @@ pub fn vacant(config: Config) -> Result<Arc<Node>, String> {
     let dir = settings.dir();
     let claims = Claims::default();
     claims.take(&dir).map_err(|error| error.to_string())?;
-    if Identity::is_in(&raft_dir(&settings)) || marks::is_returning(&raft_dir(&settings)) {
+    if Identity::is_in(&settings.raft_dir()) || marks::is_returning(&settings.raft_dir()) {
         return Err(format!(
             "{} holds a member of a cluster, which keeps its data in its Raft log. Restore into an \
              empty directory, found a new cluster there, and let the others join it",
@@ -144,7 +143,7 @@ pub fn vacant(config: Config) -> Result<Arc<Node>, String> {
         ));
     }
     // Otherwise a start would take the restored data for a leftover, and drop it.
-    marks::forget_cluster(&raft_dir(&settings))
+    marks::forget_cluster(&settings.raft_dir())
         .map_err(|error| format!("{}: {error}", dir.display()))?;
     Ok(node)
 }
@@ -172,7 +171,7 @@ fn about(loaded: &Loaded, name: &[u8]) -> Option<String> {
 /// When there is no member, or a server runs on the directory, which then stays as it is.
 pub fn force_new_cluster(config: &Config) -> Result<String, String> {
     let settings = config.settings();
-    let raft = raft_dir(settings);
+    let raft = settings.raft_dir();
     if !Identity::is_in(&raft) {
         return Err(format!("there is no member of a cluster in {}", raft.display()));
     }

@@ -23,7 +23,6 @@ use holdfast_store::rdb::{self, Joined};
 use tokio::sync::OnceCell;
 use tokio::time::sleep;
 
-use super::raft::raft_dir;
 use super::{deleted_files, profile};
 use crate::node::Node;
 
@@ -100,14 +99,14 @@ fn reason(node: &Node) -> Option<String> {
         return Some(format!("files of this node are gone, such as {}", path.display()));
     }
     // An operator creates it on a member that still has its files, because that one may have the latest writes.
-    let folder = marks::rescued(&raft_dir(&node.settings));
+    let folder = marks::rescued(&node.settings.raft_dir());
     folder.is_dir().then(|| format!("this node has the folder {}", folder.display()))
 }
 
 async fn save(node: &Arc<Node>) -> io::Result<()> {
     let node = Arc::clone(node);
     tasks::blocking(move || {
-        let folder = marks::rescued(&raft_dir(&node.settings));
+        let folder = marks::rescued(&node.settings.raft_dir());
         files::create_dir(&folder)?;
         let replicas =
             node.groups.get().map(|cluster| cluster.groups.replicas()).unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::Ordering::Release;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
@@ -13,12 +13,12 @@ use tokio::time::timeout;
 
 use super::restart::{Files, restart};
 use super::{
-    failure, feeds, groups, ignored_files, import, last_cut_over, limits, logins, raft,
+    failure, feeds, groups, ignored_files, importer, last_cut_over, limits, logins, raft,
     stored_data, users,
 };
 use crate::acl::{Catalogue, edits};
 use crate::node::{Node, random_u64};
-use crate::observe::daemon;
+use crate::observe::foreground;
 use crate::route::{memory, table};
 use crate::task;
 
@@ -61,21 +61,21 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
         tracing::warn!(
             "with raft-peers no command is needed: this node sets its files aside and joins anew, once the others have a majority"
         );
-        daemon::note_started();
+        foreground::note_started();
         restart(Files::SetAside);
     }
     started.map_err(|error| format!("Raft could not be started: {error}"))?;
     groups::start(node);
     if node.settings.raft() {
         // The rest may wait for members that a script starts only after this one.
-        daemon::note_started();
+        foreground::note_started();
     }
     tokio::runtime::Handle::current().block_on(catch_up(node))?;
     task::spawn(logins::follow_contact(Arc::clone(node)));
     before_data();
     last_cut_over::keep(node);
     super::lost_locks::keep(node)?;
-    if has_peers && marks::is_returning(&raft::raft_dir(&node.settings)) {
+    if has_peers && marks::is_returning(&node.settings.raft_dir()) {
         // Other files are backups, or from before the node's first membership.
         ignored_files::warn_on_member(node);
         return Ok(());
@@ -90,7 +90,7 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
             .and_then(|()| feeds::open(node))
             .map_err(|error| format!("Fatal error loading the data set: {error}. Exiting."))?;
     }
-    import::start(node);
+    importer::start(node);
     if !is_member {
         memory::warn_if_data_does_not_fit(node);
     }
@@ -144,16 +144,4 @@ async fn review_start(node: Arc<Node>) {
         tracing::error!("{error}");
         std::process::exit(1);
     }
-}
-
-/// Whether this member has not learned the cluster's users yet, and knows only those of its own files.
-#[must_use]
-pub fn lacks_users(node: &Node) -> bool {
-    node.replica.log_time().is_some() && !node.replica.has_users.load(Acquire)
-}
-
-/// Whether Raft has not started on this member yet.
-#[must_use]
-pub fn is_starting(node: &Node) -> bool {
-    node.replica.log_time().is_some() && node.groups.get().is_none()
 }

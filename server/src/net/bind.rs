@@ -2,7 +2,7 @@
 //! `port`, `tls-port` or `bind`.
 
 use std::io;
-use std::net::ToSocketAddrs;
+use std::net::{IpAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,6 +29,15 @@ fn place(settings: &Settings, layer: Layer) -> Addresses {
         Layer::Sentinel => settings.sentinel_port(),
     };
     (port, settings.bind())
+}
+
+/// Whether other machines can reach one of the addresses of `bind` or `admin-bind`.
+pub(crate) fn is_exposed(addresses: &[String]) -> bool {
+    addresses.iter().any(|address| !is_loopback_host(address.trim_start_matches('-')))
+}
+
+pub(crate) fn is_loopback_host(host: &str) -> bool {
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 /// The sockets a node listens on.

@@ -5,22 +5,17 @@
 //! it can tell why a start has failed.
 
 use std::ffi::OsString;
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader};
 use std::process::{Command, Stdio};
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_config::Settings;
 
+use super::foreground::{IS_AWAITED, STARTED};
 use super::supervise;
 
 /// Set in the environment of the process in the background.
 const IN_BACKGROUND: &str = "HOLDFAST_IN_BACKGROUND";
-/// The byte in the pipe that follows the errors of a start that has succeeded.
-const STARTED: u8 = 0;
-
-/// Whether the process in the foreground is waiting for this one.
-static IS_AWAITED: AtomicBool = AtomicBool::new(false);
 
 /// Moves the server to the background if `daemonize` says so. Returns whether that has happened, so
 /// that this process must end. A service manager that expects a notification keeps the process in
@@ -60,19 +55,4 @@ pub fn detach(settings: &Settings, args: &[OsString]) -> io::Result<bool> {
     }
     let (status, told) = (server.wait()?, String::from_utf8_lossy(&told));
     Err(io::Error::other(format!("it has ended with {status}\n{}", told.trim_end())))
-}
-
-/// Passes an error of the log to the process in the foreground, if that is waiting.
-pub(super) fn tell_error(text: &str) {
-    if IS_AWAITED.load(Relaxed) {
-        // Somebody may have interrupted that process, which is no reason to end this one.
-        let _ = writeln!(io::stderr(), "{}", text.replace(char::from(STARTED), " "));
-    }
-}
-
-/// Lets the process in the foreground end with success, if that is waiting.
-pub fn note_started() {
-    if IS_AWAITED.swap(false, Relaxed) {
-        let _ = io::stderr().write_all(&[STARTED]);
-    }
 }

@@ -26,7 +26,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{Registry, reload};
 
-use super::daemon;
+use super::foreground;
 use super::syslog::Syslog;
 
 /// `21 Nov 2026 01:01:54.476`
@@ -175,7 +175,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
             syslog.send(level, &fields.text());
         }
         if level == Level::ERROR {
-            daemon::tell_error(&fields.text());
+            foreground::tell_error(&fields.text());
         }
         let line = match self.settings.log_format() {
             LogFormat::Text => line(pid, role, time, level, &fields),

@@ -17,6 +17,7 @@ pub mod command_stats;
 pub mod daemon;
 pub mod elections;
 pub mod errors;
+pub(crate) mod foreground;
 pub mod heaviest;
 pub mod histogram;
 pub(crate) mod hot_keys;

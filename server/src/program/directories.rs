@@ -11,8 +11,8 @@ use holdfast_store::tenant::{self, Tenant};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::image;
-use crate::lifecycle::raft::raft_dir;
-use crate::{backup, forming};
+use crate::forming;
+use crate::lifecycle::backup;
 
 /// Enters the data directory.
 pub(super) fn enter_dir(settings: &Settings) -> Result<(), String> {
@@ -23,7 +23,7 @@ pub(super) fn enter_dir(settings: &Settings) -> Result<(), String> {
 
 /// Refuses to start without Raft on the data of a cluster member.
 pub(super) fn check_raft_dir(settings: &Settings) -> Result<(), String> {
-    let raft_dir = raft_dir(settings);
+    let raft_dir = settings.raft_dir();
     if !settings.raft() && Identity::is_in(&raft_dir) {
         return Err(format!(
             "{} holds the data of a cluster's member, and 'raft' is 'no': start with --raft yes, \
@@ -44,8 +44,8 @@ pub(super) fn claim_dirs(config: &Config) -> Result<Claims, String> {
         false => DirChoice::WorkingDirectory,
     };
     let claims = sharing::settle(config, choice).map_err(|error| unusable(settings, &error))?;
-    if settings.raft() && raft_dir(settings).is_dir() {
-        claims.take_raft_dir(&raft_dir(settings)).map_err(|error| error.to_string())?;
+    if settings.raft() && settings.raft_dir().is_dir() {
+        claims.take_raft_dir(&settings.raft_dir()).map_err(|error| error.to_string())?;
     }
     check_raft_dir(settings)?;
     forming::check(settings)?;

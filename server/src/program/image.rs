@@ -11,8 +11,7 @@ use holdfast_config::settings::path;
 use holdfast_raft::peers::identity::Identity;
 use rustix::fs::{FlockOperation, flock};
 
-use crate::lifecycle::raft::raft_dir;
-use crate::lifecycle::warnings::is_exposed;
+use crate::net::bind::is_exposed;
 use crate::node::Node;
 
 pub(super) fn is_in_image() -> bool {
@@ -27,7 +26,7 @@ pub(super) fn warn_if_protected(node: &Node) {
         && node.acl.default_takes_any_password()
         && is_exposed(&settings.bind())
         // A member may have a password in its log, which is not read yet.
-        && !Identity::is_in(&raft_dir(settings))
+        && !Identity::is_in(&settings.raft_dir())
     {
         tracing::warn!(
             "WARNING there is no password, so every client outside this container gets DENIED. Add \

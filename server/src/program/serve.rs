@@ -19,7 +19,7 @@ use crate::lifecycle::{
 use crate::net::bind::Listeners;
 use crate::net::workers::Workers;
 use crate::node::{Node, Shutdown};
-use crate::observe::{daemon, logging, supervise};
+use crate::observe::{foreground, logging, supervise};
 use crate::task;
 use crate::{backup, forming};
 
@@ -157,7 +157,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
         if count == 1 { "" } else { "s" }
     );
     supervise::notify(&node.settings, "READY=1");
-    daemon::note_started();
+    foreground::note_started();
     loop {
         let Some(flags) = ends.next().await else { break };
         node.backlog.skips_wait.store(flags.now, Relaxed);

@@ -5,6 +5,7 @@
 
 pub mod agreement;
 pub mod census;
+pub mod factory;
 pub mod forwarded;
 pub mod groups;
 pub(super) mod libraries;
@@ -27,8 +28,10 @@ use holdfast_engine::handler::{Channels, Command, Handler, ScriptName};
 use holdfast_engine::script::Sha;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::{CommandError, Reply};
+use smallvec::SmallVec;
 
 use super::admit::IS_LOADING;
+use super::exec::Transaction;
 use super::exec::scripts::{is_flush, manages_cache};
 use super::memory;
 use super::rights::{self, Heard};
@@ -545,6 +548,23 @@ pub fn propose(
         items.note(seen(node));
     }
     Ok(())
+}
+
+/// Appends a transaction to the proposals.
+pub fn propose_transaction(
+    node: &Node,
+    session: &Session,
+    transaction: &Transaction,
+    items: &mut Items,
+) {
+    let calls: SmallVec<_, 8> = transaction.calls().collect();
+    let proposed: SmallVec<_, 8> = calls.iter().map(|(db, args)| (*db, &args[..])).collect();
+    if !session.unrestricted {
+        let mut commands = transaction.commands();
+        items.bind(commands.find_map(|(entry, command)| bounds(session, entry, &command.args())));
+    }
+    items.transaction(session.db, session.touch, &proposed, transaction.watches());
+    items.note(seen(node));
 }
 
 /// What the leader must know of this node to run a write: whether its memory is full.

@@ -1,7 +1,7 @@
 //! EXEC: runs the queue of a transaction, the same way on one server and in a cluster.
 //!
 //! [`prepare`] takes the queue from the session and checks it. The engine's commands run as one
-//! transaction, either at once ([`run`]) or through the log ([`propose`]). Then [`finish`] runs the
+//! transaction, either at once ([`run`]) or through the log (`route::cluster`). Then [`finish`] runs the
 //! server's commands (SELECT, CLIENT, SUBSCRIBE, …) on the session, and puts all replies in the
 //! order of the queue. In a cluster each change of users or shared settings is committed there in its turn.
 
@@ -17,14 +17,14 @@ use holdfast_engine::context::Context;
 use holdfast_engine::handler::ScriptName;
 use holdfast_engine::keyspace::ANY_RECORD;
 use holdfast_engine::time::DbIndex;
-use holdfast_engine::transaction::{Replies, Step};
+use holdfast_engine::transaction::{Replies, Step, Watch};
 use holdfast_engine::watched::{WATCH_LOST, WatchedKeys};
 use holdfast_engine::{CommandError, Reply};
 use smallvec::SmallVec;
 
 use self::scripts::{Cache, Change};
 use super::admit::{IS_LOADING, discarded};
-use super::cluster::{self, libraries};
+use super::cluster::libraries;
 use super::live::Live;
 use super::run::{Scratch, subscriber_pong};
 use super::table::{Answer, At, Call, CommandEntry, RunBy, table};
@@ -125,6 +125,23 @@ impl Transaction {
     /// The keys on which it depends.
     pub fn watched(&mut self) -> &mut WatchedKeys {
         &mut self.watched
+    }
+
+    /// Its keys with the versions that WATCH has read.
+    #[must_use]
+    pub fn watches(&self) -> &[Watch] {
+        self.watched.watches()
+    }
+
+    /// All its commands.
+    pub fn commands(&self) -> impl Iterator<Item = (&'static CommandEntry, &PackedCommand)> {
+        self.commands.iter().map(|queued| (queued.entry, &queued.command))
+    }
+
+    /// The database and the arguments of each step, with the texts of the scripts that were looked up.
+    pub fn calls(&self) -> impl Iterator<Item = (DbIndex, ArgList<'_>)> {
+        let steps = self.commands.iter().filter(|queued| queued.is_step());
+        steps.map(|queued| (queued.db, queued.step().1))
     }
 
     /// The commands that the engine is to run.
@@ -329,21 +346,6 @@ fn has_lost_track(node: &Arc<Node>, watched: &WatchedKeys, context: Context) -> 
     WatchedKeys::new(&node.replica.engine, keys, context, &Live::new(node)).is_ok_and(|(now, _)| {
         !watched.has_conflict(&now) && !watched.is_untouched(now.watches(), &now)
     })
-}
-
-/// Appends a transaction to the proposals.
-pub fn propose(node: &Node, session: &Session, transaction: &Transaction, items: &mut Items) {
-    let Transaction { commands, watched, .. } = transaction;
-    let steps = commands.iter().filter(|queued| queued.is_step());
-    let args: SmallVec<_, 8> = steps.map(|queued| (queued.db, queued.step().1)).collect();
-    let proposed: SmallVec<_, 8> = args.iter().map(|(db, args)| (*db, &args[..])).collect();
-    if !session.unrestricted {
-        let bounds =
-            |queued: &Queued| cluster::bounds(session, queued.entry, &queued.command.args());
-        items.bind(commands.iter().find_map(bounds));
-    }
-    items.transaction(session.db, session.touch, &proposed, watched.watches());
-    items.note(cluster::seen(node));
 }
 
 /// Completes a transaction whose engine commands ran in `took_ns`: runs the commands of the server,

@@ -6,14 +6,7 @@ use holdfast_cluster::membership::addresses::is_loopback;
 use holdfast_config::Settings;
 use holdfast_config::settings::TlsMode;
 
-/// Whether other machines can reach one of the addresses of `bind` or `admin-bind`.
-pub(crate) fn is_exposed(addresses: &[String]) -> bool {
-    addresses.iter().any(|address| !is_loopback_host(address.trim_start_matches('-')))
-}
-
-fn is_loopback_host(host: &str) -> bool {
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
+use crate::net::bind::{is_exposed, is_loopback_host};
 
 /// Whether this is a node of a cluster on several machines, and not of a trial on one.
 pub(super) fn spans_machines(settings: &Settings) -> bool {

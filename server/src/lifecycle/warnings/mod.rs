@@ -14,7 +14,6 @@ use holdfast_config::Config;
 use crate::acl::Users;
 use crate::node::Node;
 use addresses::Peers;
-pub(crate) use addresses::is_exposed;
 use machine::Machine;
 
 /// Logs the warnings. Call it once, after the data is loaded.

@@ -7,8 +7,9 @@ use holdfast_config::settings::{TlsMode, path};
 use holdfast_config::{Config, Settings};
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
-use super::addresses::{is_exposed, spans_machines};
+use super::addresses::spans_machines;
 use crate::acl::Users;
+use crate::net::bind::is_exposed;
 
 pub(super) fn warnings(config: &Config, users: &Users) -> Vec<String> {
     let settings = config.settings();

@@ -12,7 +12,6 @@ use super::lane::{Lane, Parts, Submitted};
 use super::presence::{Delay, Stage, Verdict};
 use super::state::{Connection, End, OwnedCommand};
 use crate::admin::info;
-use crate::lifecycle::lacks_users;
 use crate::route::admit::IS_LOADING;
 use crate::route::{self, At, CommandEntry, Flow, Waiting};
 
@@ -58,7 +57,7 @@ impl Lane for Starting {
     type Wait = Option<Box<Waiting>>;
 
     fn has_ended(&self, connection: &Connection) -> bool {
-        !lacks_users(&connection.node)
+        !connection.node.lacks_users()
     }
 
     fn begin(&mut self, _connection: &mut Connection) {}

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use super::jobs::JobReplies;
 use super::signs::Departure;
 use crate::acl::{Login, User};
-use crate::lifecycle::lacks_users;
 use crate::net::Stream;
 use crate::net::paths::Path;
 use crate::node::Node;
@@ -129,7 +128,7 @@ impl Connection {
     /// Creates the connection of a client that was admitted.
     #[must_use]
     pub(crate) fn new(node: Arc<Node>, stream: Stream, path: Path, client: Arc<Client>) -> Self {
-        let has_come_early = lacks_users(&node);
+        let has_come_early = node.lacks_users();
         let mut session = Session::new(&node.pubsub, Arc::clone(&client), &node.acl);
         log_in_by_certificate(&node, &stream, &mut session);
         let limits = limits(&node, session.authenticated);

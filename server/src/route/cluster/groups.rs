@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_cluster::{Applied, BuildReplica, LocalGroup, ReplicaFactory};
+use holdfast_cluster::LocalGroup;
 use holdfast_engine::CommandError;
 use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::keyspace::locks::LockCounts;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
 
-use super::member::Member;
 use crate::node::Node;
 use crate::node::replica::Replica;
 
@@ -24,12 +23,6 @@ pub fn node_of(home: &Node, replica: &LocalGroup) -> Arc<Node> {
             .get(&replica.group())
             .expect("Invariant: each replica is attached"),
     )
-}
-
-/// Gives a node the replica that was made from it.
-pub fn attach(node: &Arc<Node>, replica: &Arc<LocalGroup>) {
-    node.replica.set_raft(Arc::clone(replica));
-    node.replica_nodes.lock().insert(replica.group(), Arc::clone(node));
 }
 
 /// Calls `visit` with the node of each group that this process holds. `home` is that of group 0.
@@ -120,27 +113,4 @@ pub fn holding(home: &Arc<Node>, slot: u16) -> Result<Arc<Node>, CommandError> {
                 "ERR this node does not hold slot {slot}: see RAFT.GROUP LIST"
             ))
         })
-}
-
-/// Creates the nodes of further groups, beside that of group 0.
-#[derive(Debug)]
-pub struct NodeFactory(pub Arc<Node>);
-
-impl NodeFactory {
-    /// A node with an empty engine.
-    #[must_use]
-    pub fn empty(&self, applied: Arc<Applied>) -> Arc<Node> {
-        let databases = self.0.replica.engine.keyspace().databases();
-        Arc::new(self.0.with_replica(Replica::new(databases, self.0.hash_seed, Some(applied))))
-    }
-}
-
-impl ReplicaFactory for NodeFactory {
-    fn create(&self, build: BuildReplica<'_>) -> Arc<LocalGroup> {
-        let applied = Arc::default();
-        let node = self.empty(Arc::clone(&applied));
-        let replica = build(applied, Member::environment(&node));
-        attach(&node, &replica);
-        replica
-    }
 }

@@ -8,6 +8,7 @@ use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_cluster::LocalGroup;
 use holdfast_cluster::protocol::requests::RunCommand;
@@ -18,15 +19,16 @@ use holdfast_store::files;
 
 use crate::node::Node;
 use crate::node::source::Password;
-use crate::route::memory::members::ANNOUNCE_EVERY;
 use crate::task;
 
 const SETTING: &str = "masterauth";
+/// A member that was away learns the password within this time.
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
 /// Brings the sender's version, and after CONFIG SET the password too. The answer is a later one, or nil.
 pub(in crate::route) const REQUEST: &[u8] = b"member.masterauth";
 
 fn path(node: &Node) -> PathBuf {
-    node.settings.dir().join("raft").join(SETTING)
+    node.settings.raft_dir().join(SETTING)
 }
 
 /// Frozen as text: the version, a space, and the password.
@@ -126,6 +128,6 @@ async fn ask_others(node: Arc<Node>) {
                 }
             }
         }
-        tokio::time::sleep(ANNOUNCE_EVERY).await;
+        tokio::time::sleep(ASK_INTERVAL).await;
     }
 }

@@ -114,7 +114,12 @@ impl Repropose {
                     Reply::Error(error) => failed(&error),
                     _ => failed(&CommandError::known("ERR the transaction was discarded")),
                 })?;
-                exec::propose(node, session, &transaction, &mut self.items);
+                crate::route::cluster::propose_transaction(
+                    node,
+                    session,
+                    &transaction,
+                    &mut self.items,
+                );
                 session.db = self.selected;
                 Ok(())
             }

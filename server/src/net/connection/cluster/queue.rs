@@ -295,7 +295,12 @@ impl CommandQueue {
                 Ok(())
             }
             Kind::Exec => exec::prepare(node, session).map(|prepared| {
-                exec::propose(node, session, &prepared, &mut self.batch.items);
+                crate::route::cluster::propose_transaction(
+                    node,
+                    session,
+                    &prepared,
+                    &mut self.batch.items,
+                );
                 let sent = exec.insert(Box::new(SentExec::new(node, prepared, sender)));
                 // MONITOR shows a transaction when it is answered, and other commands before.
                 if sent.transaction.has_server_commands()

@@ -9,7 +9,7 @@ use holdfast_engine::watched::WATCH_LOST;
 use crate::net::connection::state::{Connection, End};
 use crate::node::Node;
 use crate::route::admit;
-use crate::route::exec::{self, Transaction};
+use crate::route::exec::Transaction;
 
 /// One repetition suffices with each leader, so this many are needed only while leaders keep changing.
 const REPETITIONS_MAX: u8 = 8;
@@ -54,7 +54,12 @@ impl SentExec {
                 self.repetitions_left -= 1;
                 let mut items = Items::default();
                 items.sent_by(self.sender);
-                exec::propose(&connection.node, &connection.session, &self.transaction, &mut items);
+                crate::route::cluster::propose_transaction(
+                    &connection.node,
+                    &connection.session,
+                    &self.transaction,
+                    &mut items,
+                );
                 return Ok(Some(items));
             }
             Ok(true) if self.has_condition() => {}
