@@ -20,7 +20,8 @@ use super::sentinel::is_on_own_port;
 use super::sizes;
 use crate::acl::User;
 use crate::node::{Node, lost_locks};
-use crate::observe::{Counter, supervise};
+use crate::observe::Counter;
+use crate::process::supervise;
 use crate::route::cluster::groups;
 use crate::route::{Answer, At, Call, ServerCommand, table};
 

@@ -6,8 +6,8 @@ use hyper::{Response, StatusCode};
 
 use super::page::{Page, text};
 use crate::backup;
-use crate::lifecycle::restart::{self, Files};
 use crate::node::{Node, Shutdown};
+use crate::process::restart::{self, Files};
 
 /// The process answers.
 pub(super) fn live() -> Response<Page> {

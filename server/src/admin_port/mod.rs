@@ -36,10 +36,10 @@ use tokio::time::timeout;
 pub(crate) use self::health::unready;
 pub use self::peer::Peer;
 pub use self::serve::serve;
-use crate::lifecycle::descriptors::{ADMIN_CONNECTIONS_MAX, admin_connections};
 use crate::net::bind::bind_each;
 use crate::net::workers::Workers;
 use crate::node::{Node, Shutdown};
+use crate::process::descriptors::{ADMIN_CONNECTIONS_MAX, admin_connections};
 use crate::task;
 
 /// Length of the kernel's queue of pending connections, where all health checks wait while the node pauses.

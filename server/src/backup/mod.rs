@@ -5,7 +5,7 @@ mod format;
 mod history;
 mod journal;
 mod restore;
-mod state;
+pub(crate) mod state;
 mod upload;
 
 pub use restore::{run, verify};

@@ -8,8 +8,8 @@ use holdfast_cluster::{LocalGroup, OperationError};
 use super::enter::{Entering, enrollment, enter};
 use super::locate::ask_for_leader;
 use crate::lifecycle::profile;
-use crate::lifecycle::restart::{Files, restart};
 use crate::node::Node;
+use crate::process::restart::{Files, restart};
 
 /// Attempts to join a cluster that is electing a leader.
 const TRIES_MAX: usize = 20;

@@ -2,8 +2,8 @@
 
 mod admission;
 mod enter;
-mod found;
-mod join;
+pub(crate) mod found;
+pub(crate) mod join;
 pub(crate) mod locate;
 pub(crate) mod logins;
 mod peers;

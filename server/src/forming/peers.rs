@@ -22,8 +22,8 @@ use super::join::join_any;
 use super::locate::ask_for_card;
 use super::predecessor::Lookup;
 use crate::lifecycle::profile;
-use crate::lifecycle::restart::{self, Files, restart};
 use crate::node::{Node, steady_us};
+use crate::process::restart::{self, Files, restart};
 use crate::task;
 
 /// Keeps a fault that a restart does not cure from taking all of a processor.

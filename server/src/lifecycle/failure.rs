@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use super::rescue;
-use super::restart::{Files, restart};
 use crate::node::Node;
+use crate::process::restart::{Files, restart};
 
 /// Ends the process if Raft has stopped, because its log could not be written, say. Only a new start
 /// helps, which a service manager then makes; the other members go on.

@@ -2,12 +2,9 @@
 
 mod agreement;
 pub(crate) mod backup;
-pub mod bind_error;
 pub mod clock;
 pub(crate) mod clock_watch;
-pub(crate) mod command_line;
 pub(crate) mod deleted_files;
-pub mod descriptors;
 pub mod drain;
 pub(crate) mod failure;
 pub mod feeds;
@@ -27,7 +24,6 @@ pub mod recovery;
 pub mod redis_aof;
 pub mod replicas;
 pub(crate) mod rescue;
-pub mod restart;
 pub mod saves;
 pub mod shared_settings;
 mod start;

@@ -15,10 +15,10 @@ use holdfast_raft::transport::handshake::Secret;
 use holdfast_raft::transport::socket::{Encryption, Mode};
 use tokio::net::TcpListener;
 
-use super::bind_error::advice;
 use super::users::Configured;
 use crate::node::{Node, sentinel};
 use crate::observe::elections::Election;
+use crate::process::bind_error::advice;
 use crate::route::cluster::factory::{NodeFactory, attach};
 use crate::route::cluster::member::Member;
 use crate::route::cluster::peers;

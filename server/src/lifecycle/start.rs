@@ -11,7 +11,6 @@ use holdfast_config::Config;
 use holdfast_store::claim::Claims;
 use tokio::time::timeout;
 
-use super::restart::{Files, restart};
 use super::{
     failure, feeds, groups, ignored_files, importer, last_cut_over, limits, logins, raft,
     stored_data, users,
@@ -19,6 +18,7 @@ use super::{
 use crate::acl::{Catalogue, edits};
 use crate::node::{Node, random_u64};
 use crate::observe::foreground;
+use crate::process::restart::{Files, restart};
 use crate::route::{memory, table};
 use crate::task;
 

@@ -15,8 +15,8 @@ use tokio::task::JoinHandle;
 
 use super::listener::{Layer, accept_tcp, accept_unix};
 use super::workers::Workers;
-use crate::lifecycle::bind_error::advice;
 use crate::node::Node;
+use crate::process::bind_error::advice;
 use crate::task;
 
 /// What the TCP sockets are bound to: the port and the addresses of `bind`.

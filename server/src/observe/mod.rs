@@ -14,7 +14,6 @@
 //! reports such as INFO, SLOWLOG and LATENCY.
 
 pub mod command_stats;
-pub mod daemon;
 pub mod elections;
 pub mod errors;
 pub(crate) mod foreground;
@@ -29,7 +28,6 @@ pub mod redact;
 pub mod slowlog;
 pub mod stats;
 pub mod stripes;
-pub mod supervise;
 mod syslog;
 pub(crate) mod system;
 pub mod uncovered;

@@ -15,10 +15,11 @@ use std::time::Duration;
 use holdfast_config::{Config, Request, help};
 
 use crate::backup;
-use crate::lifecycle::{self, recovery};
+use crate::lifecycle::recovery;
 use crate::migration::migrate;
 use crate::net::workers::Runtimes;
-use crate::observe::{daemon, logging};
+use crate::observe::logging;
+use crate::process::{command_line, daemon, restart};
 use serve::serve;
 use tools::{check, check_migration, repair_journal, told};
 
@@ -27,9 +28,9 @@ const DRAIN: Duration = Duration::from_millis(200);
 
 /// Runs the program to its end.
 pub fn main() -> ExitCode {
-    let argv = lifecycle::command_line::hide_secrets();
+    let argv = command_line::hide_secrets();
     crate::commands::install();
-    lifecycle::restart::origin();
+    restart::origin();
     let config = match argv.and_then(Config::from_args) {
         Ok(Request::Serve(config)) => *config,
         Ok(Request::RepairJournal(dir)) => return repair_journal(dir),
@@ -55,7 +56,7 @@ pub fn main() -> ExitCode {
         let _ = writeln!(std::io::stderr(), "{error}");
         return ExitCode::FAILURE;
     }
-    match daemon::detach(config.settings(), lifecycle::command_line::arguments()) {
+    match daemon::detach(config.settings(), command_line::arguments()) {
         Ok(false) => {}
         Ok(true) => return ExitCode::SUCCESS,
         Err(error) => return told(Err(format!("The server can't go to the background: {error}"))),

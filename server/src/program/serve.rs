@@ -13,15 +13,13 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::directories::claim_dirs;
 use super::image;
-use crate::lifecycle::{
-    self, deleted_files, descriptors, locks, raft, rescue, saves, tls, warnings,
-};
+use crate::lifecycle::{self, deleted_files, locks, raft, rescue, saves, tls, warnings};
 use crate::net::bind::Listeners;
 use crate::net::workers::Workers;
 use crate::node::{Node, Shutdown};
-use crate::observe::{foreground, logging, supervise};
-use crate::task;
-use crate::{backup, forming};
+use crate::observe::{foreground, logging};
+use crate::process::{descriptors, supervise};
+use crate::{backup, forming, task};
 
 /// If loading takes longer than this, clients can connect and get the error `LOADING`.
 const ADMIT_AFTER: Duration = Duration::from_millis(100);

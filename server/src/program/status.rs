@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::admin_port::unready;
 use crate::node::Node;
-use crate::observe::supervise;
+use crate::process::supervise;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 

@@ -48,7 +48,7 @@ pub fn of_check(config: &Config, users: &Users) -> Vec<String> {
         found.extend(peers.unresolved());
     }
     found.extend(of_settings(config, users));
-    found.extend(super::descriptors::shortage(settings));
+    found.extend(crate::process::descriptors::shortage(settings));
     found
 }
 

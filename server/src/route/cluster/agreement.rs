@@ -13,7 +13,7 @@ use crate::node::agreement::{Difference, USERS, Values};
 use crate::route::memory::members::{self, ANNOUNCE_EVERY};
 
 /// Brings the id of a member, and then names and values. The answer has the receiver's names and values.
-pub(in crate::route) const SETTINGS: &[u8] = b"member.settings";
+pub(crate) const SETTINGS: &[u8] = b"member.settings";
 
 /// These are told even at their defaults, because the previous release takes a missing one for another value.
 const ALWAYS_TOLD: [&str; 2] = ["raft-client-mode", "raft-outage"];
@@ -91,7 +91,7 @@ async fn exchange(home: &Node) {
 }
 
 /// Takes the settings of another member, and answers with this node's; `None` if the request is malformed.
-pub(in crate::route) fn accept(node: &Node, args: &[Vec<u8>]) -> Option<Reply> {
+pub(crate) fn accept(node: &Node, args: &[Vec<u8>]) -> Option<Reply> {
     let (id, words) = args.split_first()?;
     node.agreement.note(&node.config, str::from_utf8(id).ok()?.parse().ok()?, decode(words));
     let own = own_values(node, node.replica.raft()?.running()?.cluster);

@@ -17,13 +17,13 @@ use crate::route::waiting::Waiting;
 use crate::session::{Client, Session};
 
 /// Creates a stand-in for a client of another member.
-pub(in crate::route) fn stand_in(node: &Node) -> Arc<Client> {
+pub(crate) fn stand_in(node: &Node) -> Arc<Client> {
     let (id, now_us) = (node.next_client_id(), node.clock.monotonic_us());
     Arc::new(Client::new(id, Default::default(), -1, false, now_us))
 }
 
 /// Runs a command of the server that only the leader can run, or that names a client of this node.
-pub(in crate::route) async fn run(node: &Arc<Node>, args: &[Vec<u8>]) -> Response {
+pub(crate) async fn run(node: &Arc<Node>, args: &[Vec<u8>]) -> Response {
     if let Some(response) = peers::serve(node, args).await {
         return response;
     }

@@ -21,7 +21,7 @@ use crate::node::Node;
 /// # Errors
 /// That of their code. Others may depend on the libraries at the command's place in the log.
 #[inline]
-pub(in crate::route) fn try_out(
+pub(crate) fn try_out(
     node: &Node,
     row: &'static Command,
     args: Args<'_>,

@@ -25,7 +25,7 @@ const SETTING: &str = "masterauth";
 /// A member that was away learns the password within this time.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 /// Brings the sender's version, and after CONFIG SET the password too. The answer is a later one, or nil.
-pub(in crate::route) const REQUEST: &[u8] = b"member.masterauth";
+pub(crate) const REQUEST: &[u8] = b"member.masterauth";
 
 fn path(node: &Node) -> PathBuf {
     node.settings.raft_dir().join(SETTING)
@@ -63,7 +63,7 @@ pub async fn spread(node: &Node, raft: &LocalGroup, text: Vec<u8>) {
 }
 
 /// Answers a [`REQUEST`]; `None` if this node has nothing later.
-pub(in crate::route) fn answer(node: &Node, args: &[Vec<u8>]) -> Option<Reply> {
+pub(crate) fn answer(node: &Node, args: &[Vec<u8>]) -> Option<Reply> {
     let version: u64 = str::from_utf8(args.first()?).ok()?.parse().ok()?;
     if let Some(bytes) = args.get(1) {
         adopt(node, bytes);

@@ -33,7 +33,7 @@ const CLIENT_COUNT: &[u8] = b"member.client-count";
 /// Asks for [`hold_writes`].
 const HOLD_WRITES: &[u8] = b"member.hold-writes";
 /// Brings a [`Report`]. The answer is OK if it was accepted.
-pub(in crate::route) const SUBSCRIBERS: &[u8] = b"member.subscribers";
+pub(crate) const SUBSCRIBERS: &[u8] = b"member.subscribers";
 /// The least of [`patience`]. A client of Sentinel on a busy machine reacts within this time.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 /// How often to look whether commands are still in flight.
@@ -46,7 +46,7 @@ pub fn patience(node: &Node) -> Duration {
 }
 
 /// Answers one of this module's requests; `None` if `args` are another command.
-pub(in crate::route) async fn serve(node: &Arc<Node>, args: &[Vec<u8>]) -> Option<Response> {
+pub(crate) async fn serve(node: &Arc<Node>, args: &[Vec<u8>]) -> Option<Response> {
     match args.first()?.as_slice() {
         PORTS => Some(Ports::of(&node.settings).into_response()),
         BACKUP => Some(node.backup.report().into_response()),

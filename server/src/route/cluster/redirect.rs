@@ -22,7 +22,7 @@ use crate::task;
 
 /// The request: the client's id, the relay's token, and any invalidations in RESP2 and in RESP3. The
 /// answer is 1 if the node has the client, else 0.
-pub(in crate::route) const INVALIDATE: &[u8] = b"member.invalidate";
+pub(crate) const INVALIDATE: &[u8] = b"member.invalidate";
 /// How often an idle relay reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// A relay ends after this many timeouts of a request without an answer.
@@ -115,11 +115,7 @@ impl Link {
 }
 
 /// Serves [`INVALIDATE`]; `None` if this node does not have the client.
-pub(in crate::route) fn accept(
-    node: &Arc<Node>,
-    args: &[Vec<u8>],
-    timeout: Duration,
-) -> Option<()> {
+pub(crate) fn accept(node: &Arc<Node>, args: &[Vec<u8>], timeout: Duration) -> Option<()> {
     let [target, token, resp2, resp3] = args else { return None };
     let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
     let client = node.clients.get(number(target)?)?;

@@ -25,7 +25,7 @@ const REQUIREPASS: &[u8] = b"requirepass";
 const PREFERRED_ZONE: &[u8] = b"raft-preferred-zone";
 const REDELIVER_KEYS: &[u8] = b"redeliver-keys";
 /// Brings a new `requirepass` for CONFIG GET, outside the log. See [`peers`](super::peers).
-pub(in crate::route) const PASSWORD: &[u8] = b"member.requirepass";
+pub(crate) const PASSWORD: &[u8] = b"member.requirepass";
 
 /// Whether a command would propose a change of users or settings.
 pub fn proposes(node: &Node, entry: &CommandEntry, args: &[&[u8]]) -> bool {
@@ -97,7 +97,7 @@ fn without_password<'a>(pairs: &[&'a [u8]]) -> Vec<&'a [u8]> {
 }
 
 /// Lets CONFIG GET show a password as `requirepass`, if it works.
-pub(in crate::route) fn show_password(node: &Node, password: &[u8]) {
+pub(crate) fn show_password(node: &Node, password: &[u8]) {
     if node.acl.default_user().has_password(password) {
         node.config.note_requirepass(password);
     }

@@ -10,12 +10,12 @@ use crate::node::Node;
 use crate::node::memory_limits::MemoryLimit;
 
 /// Brings the id of a member, its `maxmemory` and its policy. See [`peers`](crate::route::cluster::peers).
-pub(in crate::route) const LIMIT: &[u8] = b"member.maxmemory";
+pub(crate) const LIMIT: &[u8] = b"member.maxmemory";
 /// A member that has just started learns the limits within this time.
 pub const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 
 /// Returns once the members that answer know this node's limit.
-pub(in crate::route) async fn announce(home: &Node) {
+pub(crate) async fn announce(home: &Node) {
     let Some(raft) = home.replica.raft() else { return };
     let Some(id) = raft.running().map(|running| running.id) else { return };
     if !home.member_limits.must_announce(MemoryLimit::of(&home.settings)) {
@@ -30,7 +30,7 @@ pub(in crate::route) async fn announce(home: &Node) {
 }
 
 /// Takes the announcement of another member; `None` if it is malformed.
-pub(in crate::route) fn accept(node: &Node, args: &[Vec<u8>]) -> Option<()> {
+pub(crate) fn accept(node: &Node, args: &[Vec<u8>]) -> Option<()> {
     let [id, bytes, policy] = args else { return None };
     let number = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
     let policy = EvictionPolicy::ALL.into_iter().find(|known| known.name().as_bytes() == policy)?;

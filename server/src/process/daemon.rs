@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_config::Settings;
 
-use super::foreground::{IS_AWAITED, STARTED};
 use super::supervise;
+use crate::observe::foreground::{IS_AWAITED, STARTED};
 
 /// Set in the environment of the process in the background.
 const IN_BACKGROUND: &str = "HOLDFAST_IN_BACKGROUND";

@@ -44,7 +44,7 @@ pub fn admin_connections(settings: &Settings) -> u64 {
 }
 
 /// Says so if a start would have to lower `maxclients`.
-pub(super) fn shortage(settings: &Settings) -> Option<String> {
+pub(crate) fn shortage(settings: &Settings) -> Option<String> {
     let needed = u64::from(settings.maxclients()) + reserved(settings);
     let limit = getrlimit(Resource::Nofile).maximum.filter(|limit| *limit < needed)?;
     Some(format!(
