@@ -24,4 +24,5 @@ pub mod pubsub;
 pub mod replicaof;
 pub mod route;
 pub mod session;
+pub mod settings;
 mod task;

@@ -8,7 +8,7 @@
 //!   somebody has changed those of a member.
 //!
 //! Users are not journaled. In a cluster all members share them through the Raft log, see
-//! `route::cluster::shared`. `route::rights` checks the permissions of commands; the ACL commands are in
+//! `settings::shared`. `route::rights` checks the permissions of commands; the ACL commands are in
 //! `admin::acl`.
 
 mod catalogue;

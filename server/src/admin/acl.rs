@@ -14,11 +14,10 @@ use holdfast_raft::runtime::threads::run_long;
 
 use super::config::proposed;
 use crate::acl::{Entry, Selector, User, edits, file};
-use crate::lifecycle::profile;
 use crate::node::{Node, random_hex};
-use crate::route::cluster::shared;
 use crate::route::{Answer, At, Call, ServerCommand, rights};
 use crate::session::Kill;
+use crate::settings::{profile, shared};
 
 fn bulk(text: impl AsRef<[u8]>) -> Reply {
     Reply::bulk(text.as_ref())

@@ -10,8 +10,8 @@ use holdfast_engine::{CommandError, Reply};
 use super::config::proposed;
 use super::raft::{OPERATOR, groups_of, raft_of};
 use crate::node::Node;
-use crate::route::cluster::shared;
 use crate::route::{Answer, At, Call, ServerCommand};
+use crate::settings::shared;
 
 /// `off`, `paused` or `on`.
 pub fn state(node: &Node) -> &'static str {

@@ -12,11 +12,12 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::run_long;
 
-use crate::lifecycle::{profile, shared_settings, stored_data};
+use crate::lifecycle::stored_data;
 use crate::node::memory_limits::MemoryLimit;
-use crate::route::cluster::{agreement, masterauth, shared};
+use crate::route::cluster::agreement;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, lazyfree};
+use crate::settings::{early, masterauth, profile, shared};
 
 /// Where the client of a call connects from.
 pub(super) fn origin(call: &Call<'_>) -> Origin {
@@ -54,7 +55,7 @@ fn set(call: &mut Call<'_>) -> Answer {
     }
     let raft = match call.node.replica.raft() {
         Some(raft) if raft.running().is_some() => Arc::clone(raft),
-        _ => return shared_settings::set(call.node, args, origin(call)).into(),
+        _ => return early::set(call.node, args, origin(call)).into(),
     };
     let mut split = match commands::split(&call.node.config, args, origin(call)) {
         Ok(split) => split,

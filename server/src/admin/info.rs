@@ -274,7 +274,7 @@ fn tls(node: &Node, out: &mut String) {
     lines!(out,
         "tls_port": node.settings.tls_port(),
         "tls_server_cert_expire_time": loaded.expires_unix_s,
-        "tls_server_cert_expires_in_seconds": crate::lifecycle::tls::expires_in_s(&loaded),
+        "tls_server_cert_expires_in_seconds": crate::settings::tls::expires_in_s(&loaded),
     );
 }
 

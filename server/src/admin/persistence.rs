@@ -21,13 +21,14 @@ use super::current::{is_rescue, wait_until_current};
 use super::raft::later;
 use super::server::timeout;
 use crate::backup;
+use crate::lifecycle::replicas;
 use crate::lifecycle::saves::{
     After, DeletedJournal, Purpose, in_background, kept_by_raft, lacks_journal, on_failure,
     prepare_end, save_now, save_once, wait_for_place,
 };
-use crate::lifecycle::{limits, replicas};
 use crate::node::Node;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, WantedCopies, deliver};
+use crate::settings::limits;
 
 /// `SAVE`: OK once everything is on disk; other clients go on. On a member of a cluster the file is a
 /// backup: the member itself starts from its Raft log.

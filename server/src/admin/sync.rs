@@ -11,7 +11,6 @@ use holdfast_engine::{CommandError, Reply};
 use tokio::sync::oneshot;
 
 use super::current::wait_until_current;
-use crate::lifecycle::profile;
 use crate::lifecycle::saves::{Reader, functions_for_client, snapshot_for_client};
 use crate::node::backlog::{Named, Place};
 use crate::node::source::Stage;
@@ -21,6 +20,7 @@ use crate::replicaof::promotion;
 use crate::route::waiting::{Feeding, LaterFile};
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, table};
 use crate::session::SnapshotContent;
+use crate::settings::profile;
 
 /// Writes a snapshot. Calls `at_cut` at the moment whose state it holds.
 fn snapshot(

@@ -27,11 +27,12 @@ use holdfast_store::rdb::{self, Joined, ReadOptions};
 use parking_lot::Mutex;
 
 use super::format::{About, Origin, Position, Records};
-use crate::lifecycle::backup::{key, location};
-use crate::lifecycle::{lost_locks, node_with_seed, profile, recovery};
+use crate::lifecycle::{lost_locks, node_with_seed, recovery};
 use crate::node::{Node, tokens};
 use crate::route::cluster::factory::NodeFactory;
 use crate::route::cluster::member::Member;
+use crate::settings::backup::{key, location};
+use crate::settings::profile;
 
 const TELL_EVERY: Duration = Duration::from_secs(2);
 const PIECE_LEN: usize = 256 << 10;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use crate::lifecycle::backup::NO_JOURNAL;
 use crate::node::Node;
 use crate::node::backup::Report;
 use crate::route::cluster::peers::ask_about_backup;
+use crate::settings::backup::NO_JOURNAL;
 
 /// A backup that is this much older than `backup-lag` fails, even if nobody names a cause.
 const OVERDUE_S: u64 = 30;

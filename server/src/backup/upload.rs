@@ -20,10 +20,10 @@ use super::audit::Audit;
 use super::format::{About, Origin};
 use super::journal::{self, Journaled};
 use super::state::{State, follow_leader, state};
-use crate::lifecycle::backup::archive;
-use crate::lifecycle::profile;
 use crate::node::Node;
 use crate::observe::panics;
+use crate::settings::backup::archive;
+use crate::settings::profile;
 use crate::task;
 
 /// A journal's records are fetched early once they have this many bytes.

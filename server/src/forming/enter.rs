@@ -12,10 +12,10 @@ use holdfast_config::commands;
 use holdfast_config::settings::Origin;
 use holdfast_config::table::rows;
 
-use crate::lifecycle::shared_settings::is_member;
-use crate::lifecycle::{limits, logins};
+use crate::lifecycle::logins;
 use crate::node::Node;
-use crate::route::cluster::{masterauth, shared};
+use crate::settings::early::is_member;
+use crate::settings::{limits, masterauth, shared};
 
 /// How a node becomes a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use holdfast_cluster::{LocalGroup, OperationError};
 
 use super::enter::{Entering, enrollment, enter};
 use super::locate::ask_for_leader;
-use crate::lifecycle::profile;
 use crate::node::Node;
 use crate::process::restart::{Files, restart};
+use crate::settings::profile;
 
 /// Attempts to join a cluster that is electing a leader.
 const TRIES_MAX: usize = 20;

@@ -21,9 +21,9 @@ use super::found::found;
 use super::join::join_any;
 use super::locate::ask_for_card;
 use super::predecessor::Lookup;
-use crate::lifecycle::profile;
 use crate::node::{Node, steady_us};
 use crate::process::restart::{self, Files, restart};
+use crate::settings::profile;
 use crate::task;
 
 /// Keeps a fault that a restart does not cure from taking all of a processor.

@@ -11,8 +11,8 @@ use holdfast_raft::runtime::notices;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::lifecycle::backup;
 use crate::node::tokens;
+use crate::settings::backup;
 
 /// How long a caller waits for the store, and for how long an answer is used.
 const LOOKUP_PERIOD: Duration = Duration::from_secs(5);

@@ -16,9 +16,9 @@ use holdfast_raft::ENTRY_LEN_MAX;
 use holdfast_store::files;
 use holdfast_store::rdb::{self, Expired, Loaded, Pick, ReadOptions};
 
-use super::shared_settings;
 use crate::node::import::{LOADING, SETTING};
 use crate::node::{Node, tokens};
+use crate::settings::early;
 
 /// Exists while the RDB file beside it has keys that the cluster lacks.
 pub(crate) const MARK: &str = "restored.pending";
@@ -85,8 +85,7 @@ pub(super) fn load_core(node: &Node) -> io::Result<()> {
     // Its peers must see that this node brings data, even if it has loaded no key.
     engine.keyspace().locks().raise_token(tokens::beginning(node).unwrap_or(1));
     files::replace(&node.settings.dir().join(MARK), |_| Ok(()))?;
-    shared_settings::set(node, &[SETTING.as_bytes(), LOADING], Origin::Local)
-        .map_err(io::Error::other)?;
+    early::set(node, &[SETTING.as_bytes(), LOADING], Origin::Local).map_err(io::Error::other)?;
     node.import.note(LOADING);
     tracing::info!("{} keys of the RDB file wait until the groups are spread", loaded.skipped);
     Ok(())
@@ -94,5 +93,5 @@ pub(super) fn load_core(node: &Node) -> io::Result<()> {
 
 /// Removes the mark of an import that is over, or that never began.
 pub(crate) fn forget(node: &Node) {
-    super::profile::forget(node, MARK);
+    crate::settings::profile::forget(node, MARK);
 }

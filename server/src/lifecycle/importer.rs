@@ -20,7 +20,7 @@ use super::agreement;
 use super::import::{MARK, VALUE_LEN_MAX, forget, read, value_len};
 use crate::node::Node;
 use crate::node::import::{DONE, LOADING, SETTING};
-use crate::route::cluster::shared;
+use crate::settings::shared;
 
 const FOUNDER_ID: u64 = 1;
 /// A batch ends at this many bytes or keys.

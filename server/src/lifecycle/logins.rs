@@ -11,7 +11,7 @@ use holdfast_cluster::{ReadLocation, Restart};
 use tokio::time::{sleep, timeout};
 
 use crate::node::Node;
-use crate::route::cluster::shared::end_refused_logins;
+use crate::settings::shared::end_refused_logins;
 use crate::task;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -14,10 +14,9 @@ use holdfast_engine::CommandError;
 use holdfast_store::files;
 use tokio::runtime::Handle;
 
-use super::shared_settings;
 use crate::node::Node;
 use crate::node::lost_locks::{MESSAGES_DUE, SETTING, is_waived};
-use crate::route::cluster::shared;
+use crate::settings::{early, shared};
 
 const FILE: &str = "holdfast-lost-locks";
 /// The first line of that file.
@@ -105,12 +104,12 @@ fn load(node: &Node, path: &Path) -> io::Result<()> {
     let end_ms = if is_waived(node) { end_ms.min(node.clock.date_ms()) } else { end_ms };
     let end = end_ms.to_string();
     let pairs = [SETTING, &end, MESSAGES_DUE, due].map(str::as_bytes);
-    shared_settings::set(node, &pairs, Origin::Local).map(drop).map_err(io::Error::other)
+    early::set(node, &pairs, Origin::Local).map(drop).map_err(io::Error::other)
 }
 
 fn set_here(node: &Node, end_ms: u64) -> Result<(), CommandError> {
     let end = end_ms.to_string();
-    shared_settings::set(node, &[SETTING.as_bytes(), end.as_bytes()], Origin::Local).map(drop)
+    early::set(node, &[SETTING.as_bytes(), end.as_bytes()], Origin::Local).map(drop)
 }
 
 /// Calls `correct`, which sets a single server's dates by `by_ms`, and keeps what is left of its wait.

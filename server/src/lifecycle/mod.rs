@@ -1,7 +1,6 @@
 //! The start and the end of a node, and what changes of its settings cause.
 
 mod agreement;
-pub(crate) mod backup;
 pub mod clock;
 pub(crate) mod clock_watch;
 pub(crate) mod deleted_files;
@@ -12,23 +11,17 @@ pub mod groups;
 mod ignored_files;
 mod import;
 mod importer;
-pub(crate) mod last_cut_over;
-pub mod limits;
 pub mod locks;
 pub(crate) mod logins;
 pub(crate) mod lost_locks;
-pub mod placement;
-pub mod profile;
 pub mod raft;
 pub mod recovery;
 pub mod redis_aof;
 pub mod replicas;
 pub(crate) mod rescue;
 pub mod saves;
-pub mod shared_settings;
 mod start;
 pub(crate) mod stored_data;
-pub mod tls;
 mod users;
 pub mod warnings;
 

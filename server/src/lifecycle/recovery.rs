@@ -16,9 +16,10 @@ use holdfast_store::files;
 use holdfast_store::rdb::{self, Expired, Joined, Loaded, Pick, ReadOptions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 
-use super::{lost_locks, profile, rescue, start};
+use super::{lost_locks, rescue, start};
 use crate::node::{Node, tokens};
 use crate::route::live::Live;
+use crate::settings::profile;
 
 /// `--restore FILE`: loads a backup, and writes it to the data directory as the file from which the
 /// next start loads its data. The next lock gets a token above those that have followed the

@@ -22,7 +22,7 @@ use holdfast_store::rdb::{Written, write_functions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 use holdfast_store::{Job, JobEnd, files, replay_time, tenant};
 
-use super::{deleted_files, profile};
+use super::deleted_files;
 use crate::context::next_sequence;
 use crate::node::Node;
 use crate::observe::CommandId;
@@ -30,6 +30,7 @@ use crate::route::deliver;
 use crate::route::live::Live;
 use crate::route::table::table;
 use crate::session::SnapshotContent;
+use crate::settings::profile;
 
 /// Delay before the next save after one that failed.
 const RETRY_AFTER_US: u64 = 5_000_000;

@@ -11,15 +11,13 @@ use holdfast_config::Config;
 use holdfast_store::claim::Claims;
 use tokio::time::timeout;
 
-use super::{
-    failure, feeds, groups, ignored_files, importer, last_cut_over, limits, logins, raft,
-    stored_data, users,
-};
+use super::{failure, feeds, groups, ignored_files, importer, logins, raft, stored_data, users};
 use crate::acl::{Catalogue, edits};
 use crate::node::{Node, random_u64};
 use crate::observe::foreground;
 use crate::process::restart::{Files, restart};
 use crate::route::{memory, table};
+use crate::settings::{last_cut_over, limits};
 use crate::task;
 
 /// How often a member that catches up looks whether its Raft has stopped.

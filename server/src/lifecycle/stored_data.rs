@@ -13,9 +13,10 @@ use holdfast_store::load::Survey;
 use holdfast_store::sharing::keeps_data;
 
 use super::saves::on_failure;
-use super::{clock, ignored_files, import, limits, redis_aof};
+use super::{clock, ignored_files, import, redis_aof};
 use crate::node::Node;
 use crate::route::live::Live;
+use crate::settings::limits;
 
 fn journaling(node: &Node) -> Journaling {
     match (node.settings.appendonly(), node.config.is_given("appendonly")) {

@@ -9,8 +9,8 @@ use super::error::MigrationError::{self, Stopped, Unanswered};
 use super::info::Info;
 use super::progress::report;
 use super::remote::Remote;
-use crate::lifecycle::last_cut_over::SETTING;
 use crate::node::source::Address;
+use crate::settings::last_cut_over::SETTING;
 
 const FROM: &str = "from";
 const TO: &str = "to";

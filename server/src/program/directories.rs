@@ -12,7 +12,7 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::image;
 use crate::forming;
-use crate::lifecycle::backup;
+use crate::settings::backup;
 
 /// Enters the data directory.
 pub(super) fn enter_dir(settings: &Settings) -> Result<(), String> {

@@ -13,12 +13,13 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::directories::claim_dirs;
 use super::image;
-use crate::lifecycle::{self, deleted_files, locks, raft, rescue, saves, tls, warnings};
+use crate::lifecycle::{self, deleted_files, locks, raft, rescue, saves, warnings};
 use crate::net::bind::Listeners;
 use crate::net::workers::Workers;
 use crate::node::{Node, Shutdown};
 use crate::observe::{foreground, logging};
 use crate::process::{descriptors, supervise};
+use crate::settings::{profile, tls};
 use crate::{backup, forming, task};
 
 /// If loading takes longer than this, clients can connect and get the error `LOADING`.
@@ -47,7 +48,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
         tracing::error!("Aborting Redis startup because of ACL errors: {error}");
         return ExitCode::FAILURE;
     }
-    if let Err(error) = lifecycle::profile::begin(&node) {
+    if let Err(error) = profile::begin(&node) {
         tracing::error!("{error}");
         return ExitCode::FAILURE;
     }

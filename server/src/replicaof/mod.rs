@@ -27,7 +27,7 @@ use holdfast_raft::runtime::threads::run_long;
 use crate::node::Node;
 use crate::node::source::Address;
 use crate::observe::logging::{self, Role};
-use crate::route::cluster::masterauth;
+use crate::settings::masterauth;
 use crate::task;
 
 /// Applies changes of the settings of this module. Called once, at the start.

@@ -9,12 +9,10 @@ pub mod factory;
 pub mod forwarded;
 pub mod groups;
 pub(super) mod libraries;
-pub mod masterauth;
 pub mod member;
 pub mod peers;
 pub mod redirect;
 pub mod repropose;
-pub mod shared;
 
 use bytes::Bytes;
 use holdfast_cluster::entry::batch::{Items, Seen, Sender, Tag};
@@ -39,6 +37,7 @@ use super::table::{At, CommandEntry, RunBy, table};
 use crate::node::Node;
 use crate::session::tracking::Reads;
 use crate::session::{PackedCommand, Queue, Session};
+use crate::settings::shared;
 
 /// How a command runs in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -42,6 +42,7 @@ use crate::node::Node;
 use crate::route::cluster::{self, Kind};
 use crate::route::{self, CommandEntry, Flow, Waiting, admit};
 use crate::session::{Kill, Session};
+use crate::settings::shared;
 
 /// What a command waits for.
 pub(super) enum Wait {
@@ -190,8 +191,7 @@ impl ReplicatedExecutor {
         let examiner =
             Examiner { node, cluster: &self.cluster, session: parts.session, queue, state };
         let (facts, command) = examiner.examine(kind, entry, args);
-        if logins::need_review(node)
-            && (kind != Kind::Local || cluster::shared::proposes(node, entry, args))
+        if logins::need_review(node) && (kind != Kind::Local || shared::proposes(node, entry, args))
         {
             return Submitted::Wait(Wait::LoginReview(kind));
         }

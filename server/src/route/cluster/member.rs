@@ -26,7 +26,7 @@ use holdfast_engine::script::Sha;
 use holdfast_engine::time::ClockMillis;
 use parking_lot::Mutex;
 
-use super::{forwarded, shared};
+use super::forwarded;
 use crate::acl::{User, Users};
 use crate::context;
 use crate::node::{CHANGES, Node, steady_us};
@@ -36,6 +36,7 @@ use crate::route::table::table;
 use crate::route::track::{each_use, track_reads};
 use crate::route::{cluster, deliver, memory};
 use crate::session::tracking::{Reads, Tracked};
+use crate::settings::shared;
 
 /// This node, as the state machine sees it.
 pub struct Member {

@@ -18,11 +18,12 @@ use holdfast_raft::types::NodeId;
 use holdfast_raft::wire::{Malformed, Reader};
 use tokio::time::{Instant, sleep};
 
-use super::{agreement, masterauth, redirect, shared};
+use super::{agreement, redirect};
 use crate::node::sentinel::Ports;
 use crate::node::{Node, backup};
 use crate::pubsub::census::Report;
 use crate::route::memory::members;
+use crate::settings::{masterauth, shared};
 
 /// Asks for [`Ports`]. No client can send it, because it is in no table.
 const PORTS: &[u8] = b"member.ports";

@@ -17,6 +17,7 @@ use crate::net::connection::state::{Connection, End};
 use crate::route::exec::Transaction;
 use crate::route::exec::scripts::Change;
 use crate::route::{self, At, CommandEntry, cluster};
+use crate::settings::shared;
 
 /// Limit on the wait until this node has applied the leader's changes of the cache.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -90,7 +91,7 @@ impl Connection {
         let Some(raft) = self.node.replica.raft().map(Arc::clone) else { return Ok(()) };
         let next = raft.known().answered();
         if changes.contains(&Change::Flush) {
-            self.finishing(route::cluster::shared::others_reach(&raft, next)).await?;
+            self.finishing(shared::others_reach(&raft, next)).await?;
         }
         let limit = if raft.is_stuck() { Duration::ZERO } else { CATCH_UP_TIMEOUT };
         let applied = timeout(limit, raft.applied().reaches(next));

@@ -8,7 +8,7 @@ use std::io::Write;
 use holdfast_config::settings::Origin;
 use holdfast_store::files;
 
-use super::shared_settings;
+use super::early;
 use crate::node::Node;
 
 /// The name of the setting.
@@ -18,11 +18,11 @@ const FILE: &str = "holdfast-cut-over";
 const VERSION: &[u8] = b"holdfast-cut-over 1\n";
 
 /// Loads the record, and saves each later one. Called once, at the start.
-pub(super) fn keep(node: &Node) {
+pub(crate) fn keep(node: &Node) {
     // A single server that founds a cluster takes the record along.
     let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());
     if !is_member && let Ok(text) = fs::read(node.persist.state_dir().join(FILE)) {
-        let set = |record| shared_settings::set(node, &[SETTING.as_bytes(), record], Origin::Local);
+        let set = |record| early::set(node, &[SETTING.as_bytes(), record], Origin::Local);
         if text.strip_prefix(VERSION).is_none_or(|record| set(record).is_err()) {
             tracing::warn!("{FILE} is ignored, because it is damaged or of a later release");
         }

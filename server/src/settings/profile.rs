@@ -21,10 +21,9 @@ use holdfast_config::words;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_store::files;
 
-use super::{placement, shared_settings};
+use super::{early, placement, shared};
 use crate::acl::{self, User};
 use crate::node::Node;
-use crate::route::cluster::shared;
 use crate::task;
 
 /// The AUX field of an RDB file.
@@ -211,7 +210,7 @@ fn apply_settings(node: &Node, path: &Path, items: &mut Items) -> Result<(), Str
             items.settings(&[name, value]);
             // A member takes settings only from its log.
             if !Identity::is_in(&node.settings.raft_dir()) {
-                shared_settings::set(node, &[name, value], Origin::Local)
+                early::set(node, &[name, value], Origin::Local)
                     .map_err(|error| format!("line {number}: {error}"))?;
             }
         }
