@@ -4,8 +4,8 @@
 use std::io::Read;
 use std::sync::{Arc, OnceLock};
 
-use holdfast::lifecycle::redis_aof::{Damage, End, files_of, run_commands};
 use holdfast::node::Node;
+use holdfast::persistence::redis_aof::{Damage, End, files_of, run_commands};
 use holdfast::route::replay::Replay;
 use holdfast_config::{Config, Request};
 use holdfast_engine::source_time::SourceTime;

@@ -18,6 +18,7 @@ pub mod net;
 pub mod node;
 pub mod observe;
 mod outbound;
+pub mod persistence;
 pub mod process;
 pub mod program;
 pub mod pubsub;

@@ -22,11 +22,11 @@ use super::raft::later;
 use super::server::timeout;
 use crate::backup;
 use crate::lifecycle::replicas;
-use crate::lifecycle::saves::{
+use crate::node::Node;
+use crate::persistence::saves::{
     After, DeletedJournal, Purpose, in_background, kept_by_raft, lacks_journal, on_failure,
     prepare_end, save_now, save_once, wait_for_place,
 };
-use crate::node::Node;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, WantedCopies, deliver};
 use crate::settings::limits;
 

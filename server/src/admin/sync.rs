@@ -11,10 +11,10 @@ use holdfast_engine::{CommandError, Reply};
 use tokio::sync::oneshot;
 
 use super::current::wait_until_current;
-use crate::lifecycle::saves::{Reader, functions_for_client, snapshot_for_client};
 use crate::node::backlog::{Named, Place};
 use crate::node::source::Stage;
 use crate::node::{Node, random_hex};
+use crate::persistence::saves::{Reader, functions_for_client, snapshot_for_client};
 use crate::replicaof::cluster::shown_link;
 use crate::replicaof::promotion;
 use crate::route::waiting::{Feeding, LaterFile};

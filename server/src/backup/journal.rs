@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 
 use super::format::{Position, Records};
 use super::history::History;
-use crate::lifecycle::saves::{Reader, snapshot_for_client};
 use crate::node::{Node, random_u64};
+use crate::persistence::saves::{Reader, snapshot_for_client};
 
 /// Has the id by which a backup knows its server.
 const ID_FILE: &str = "holdfast-backup-id";

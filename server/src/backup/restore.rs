@@ -27,8 +27,9 @@ use holdfast_store::rdb::{self, Joined, ReadOptions};
 use parking_lot::Mutex;
 
 use super::format::{About, Origin, Position, Records};
-use crate::lifecycle::{lost_locks, node_with_seed, recovery};
+use crate::lifecycle::{node_with_seed, recovery};
 use crate::node::{Node, tokens};
+use crate::persistence::lost_locks;
 use crate::route::cluster::factory::NodeFactory;
 use crate::route::cluster::member::Member;
 use crate::settings::backup::{key, location};

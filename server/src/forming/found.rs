@@ -8,8 +8,8 @@ use holdfast_store::quarantine::HOW_TO_END;
 
 use super::enter::{Entering, enrollment, enter};
 use super::predecessor::Lookup;
-use crate::lifecycle::deleted_files;
 use crate::node::{Node, steady_us, tokens};
+use crate::persistence::deleted_files;
 use crate::settings::{placement, profile};
 
 /// `local` is an address at which this node was reached. Returns the id of the cluster, or the error for a client.

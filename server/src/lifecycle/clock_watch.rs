@@ -3,8 +3,8 @@
 use holdfast_cluster::DATES_GAP_MAX_MS;
 use holdfast_store::clock::Clock;
 
-use super::clock::GAP_MAX_MS;
 use crate::node::Node;
+use crate::persistence::clock::GAP_MAX_MS;
 
 /// An offset counts after this many looks in a row. Members learn each other's clocks by messages, which can be late.
 const LOOKS_MIN: u32 = 3;

@@ -17,9 +17,9 @@ use holdfast_store::rdb::Pick;
 use tokio::runtime::Handle;
 
 use super::agreement;
-use super::import::{MARK, VALUE_LEN_MAX, forget, read, value_len};
 use crate::node::Node;
 use crate::node::import::{DONE, LOADING, SETTING};
+use crate::persistence::import::{MARK, VALUE_LEN_MAX, forget, read, value_len};
 use crate::settings::shared;
 
 const FOUNDER_ID: u64 = 1;

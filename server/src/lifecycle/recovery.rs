@@ -16,8 +16,9 @@ use holdfast_store::files;
 use holdfast_store::rdb::{self, Expired, Joined, Loaded, Pick, ReadOptions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 
-use super::{lost_locks, rescue, start};
+use super::{rescue, start};
 use crate::node::{Node, tokens};
+use crate::persistence::lost_locks;
 use crate::route::live::Live;
 use crate::settings::profile;
 

@@ -23,8 +23,8 @@ use holdfast_store::rdb::{self, Joined};
 use tokio::sync::OnceCell;
 use tokio::time::sleep;
 
-use super::deleted_files;
 use crate::node::Node;
+use crate::persistence::deleted_files;
 use crate::settings::profile;
 
 /// The delay after a save that failed. By then the other members no longer count this one toward a majority.

@@ -11,10 +11,11 @@ use holdfast_config::Config;
 use holdfast_store::claim::Claims;
 use tokio::time::timeout;
 
-use super::{failure, feeds, groups, ignored_files, importer, logins, raft, stored_data, users};
+use super::{failure, groups, importer, logins, raft, users};
 use crate::acl::{Catalogue, edits};
 use crate::node::{Node, random_u64};
 use crate::observe::foreground;
+use crate::persistence::{feeds, ignored_files, stored_data};
 use crate::process::restart::{Files, restart};
 use crate::route::{memory, table};
 use crate::settings::{last_cut_over, limits};
@@ -72,7 +73,7 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
     task::spawn(logins::follow_contact(Arc::clone(node)));
     before_data();
     last_cut_over::keep(node);
-    super::lost_locks::keep(node)?;
+    crate::persistence::lost_locks::keep(node)?;
     if has_peers && marks::is_returning(&node.settings.raft_dir()) {
         // Other files are backups, or from before the node's first membership.
         ignored_files::warn_on_member(node);

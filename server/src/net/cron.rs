@@ -22,11 +22,11 @@ use super::excess::Excess;
 use super::workers::Workers;
 use crate::admin::sentinel;
 use crate::lifecycle::clock_watch::ClockWatch;
-use crate::lifecycle::deleted_files::DeletionWatch;
-use crate::lifecycle::{clock, locks};
 use crate::node::{Node, Shutdown};
 use crate::observe::stats::Totals;
 use crate::observe::{Counter, logging};
+use crate::persistence::deleted_files::DeletionWatch;
+use crate::persistence::{clock, locks};
 use crate::route::cluster::groups;
 use crate::route::live::Live;
 use crate::route::{deliver, memory};
@@ -83,7 +83,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
             pressure = if has_backlog { pressure + 1 } else { pressure - 1 }.clamp(1, PRESSURE_MAX);
         }
         crate::lifecycle::failure::end_if_stopped(&node, || forming::dispensable(&node)).await;
-        crate::lifecycle::saves::tick(&node);
+        crate::persistence::saves::tick(&node);
         note_pauses(&node);
         node.observe.hot_keys.stop_if_due(node.clock.date_ms());
         // Evicts what commands had no time for, and what a lower `maxmemory` requires.

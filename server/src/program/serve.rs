@@ -13,11 +13,12 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::directories::claim_dirs;
 use super::image;
-use crate::lifecycle::{self, deleted_files, locks, raft, rescue, saves, warnings};
+use crate::lifecycle::{self, raft, rescue, warnings};
 use crate::net::bind::Listeners;
 use crate::net::workers::Workers;
 use crate::node::{Node, Shutdown};
 use crate::observe::{foreground, logging};
+use crate::persistence::{deleted_files, feeds, locks, saves};
 use crate::process::{descriptors, supervise};
 use crate::settings::{profile, tls};
 use crate::{backup, forming, task};
@@ -193,7 +194,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     let whole = saves::at_end(&node);
     locks::close(&node, whole && node.settings.appendonly());
     if whole {
-        lifecycle::feeds::close(&node);
+        feeds::close(&node);
     }
     tracing::warn!("Holdfast is now ready to exit, bye bye...");
     if whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -9,7 +9,8 @@ use holdfast_store::journal::{Location, Names};
 use super::directories::{check_raft_dir, enter_dir};
 use crate::acl::{Catalogue, Users};
 use crate::forming;
-use crate::lifecycle::{feeds, raft, warnings};
+use crate::lifecycle::{raft, warnings};
+use crate::persistence::feeds;
 use crate::settings::{backup, tls};
 
 /// `--check`: checks whether the server would start with the configuration. Opens no ports and

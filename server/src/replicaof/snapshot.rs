@@ -25,9 +25,9 @@ use super::kept::Progress;
 use super::push::{Received, push};
 use super::wire::{Failure, Wire};
 use super::withheld;
-use crate::lifecycle::saves::replace_data;
 use crate::node::source::{Address, Stage, Turn};
 use crate::node::{Node, random_hex};
+use crate::persistence::saves::replace_data;
 
 /// How often a busy replica shows its source that it is alive.
 const SIGN_EVERY: Duration = Duration::from_secs(1);

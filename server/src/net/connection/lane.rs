@@ -13,14 +13,14 @@ use holdfast_engine::time::DbIndex;
 use holdfast_raft::runtime::threads::park_while;
 use holdfast_resp::Output;
 
+use holdfast_engine::keyspace::ANY_RECORD;
+
 use super::disk;
 use super::presence::{Delay, Stage, Verdict};
 use super::state::{Connection, End, OwnedCommand};
-use holdfast_engine::keyspace::ANY_RECORD;
-
-use crate::lifecycle::saves;
 use crate::net::gather;
 use crate::node::Node;
+use crate::persistence::saves;
 use crate::route::table::At;
 use crate::route::{self, Flow, Scratch, Waiting};
 use crate::session::{PackedCommand, Session};

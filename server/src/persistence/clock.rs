@@ -13,7 +13,7 @@ use crate::observe::Counter;
 use crate::route::live::Live;
 
 /// Dates that are this far from wall time are corrected at once. A smaller gap is closed by slewing.
-pub(super) const GAP_MAX_MS: i64 = 1_000;
+pub(crate) const GAP_MAX_MS: i64 = 1_000;
 
 /// Takes another offset of dates if the wall clock was set. Must be called periodically.
 pub fn correct_dates(node: &Arc<Node>) {

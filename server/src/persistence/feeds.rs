@@ -57,7 +57,7 @@ fn trust_journal(dir: &Path) {
 ///
 /// # Errors
 /// If the file cannot be removed.
-pub(super) fn open(node: &Arc<Node>) -> io::Result<()> {
+pub(crate) fn open(node: &Arc<Node>) -> io::Result<()> {
     let (dir, keyspace) = (node.persist.state_dir(), node.replica.engine.keyspace());
     let is_whole = node.persist.replayed_whole() && dir.join(FILE).exists();
     if !is_whole || !is_synced(&node.settings) {

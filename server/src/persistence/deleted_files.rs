@@ -19,7 +19,7 @@ fn is_member(node: &Node) -> bool {
 }
 
 /// A deleted file of the Raft directory or the journal. This waits for the disk.
-pub(super) fn missing(node: &Node) -> Option<PathBuf> {
+pub(crate) fn missing(node: &Node) -> Option<PathBuf> {
     let look = || match node.groups.get() {
         Some(cluster) if is_member(node) => {
             cluster.groups.replicas().iter().find_map(|replica| deletion::missing_file(replica))

@@ -59,7 +59,7 @@ pub(crate) fn note_restore(node: &Node, backup_ms: u64) -> io::Result<String> {
 ///
 /// # Errors
 /// A text for the operator, if the file is damaged or cannot be read.
-pub(super) fn keep(node: &Arc<Node>) -> Result<(), String> {
+pub(crate) fn keep(node: &Arc<Node>) -> Result<(), String> {
     let (weak, runtime) = (Arc::downgrade(node), Handle::current());
     node.config.on_change(&["lock-quarantine"], move |_| {
         // A hook must not change settings itself.

@@ -18,7 +18,7 @@ const ADVICE: &str = "To import it, start a single server on a copy in an empty 
      and move the data from there with holdfast-server --migrate. If it is imported already, move it away";
 
 /// For a node that belongs to a cluster, or returns to one.
-pub(super) fn warn_on_member(node: &Node) {
+pub(crate) fn warn_on_member(node: &Node) {
     let dir = node.settings.raft_dir();
     let cluster = Identity::load(&dir).ok().flatten().map(|own| format!("{:016x}", own.cluster));
     let is_own = |head: &Loaded| {
