@@ -7,6 +7,7 @@ pub mod agreement;
 pub mod backlog;
 pub mod backup;
 pub mod eviction;
+pub mod groups;
 pub mod holders;
 pub mod import;
 pub mod lost_locks;

@@ -17,8 +17,7 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
 use crate::context;
-use crate::node::Node;
-use crate::route::cluster::groups;
+use crate::node::{Node, groups};
 use crate::route::waiting::Later;
 use crate::route::{Answer, Call, Waiting};
 

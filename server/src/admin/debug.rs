@@ -14,8 +14,7 @@ use holdfast_engine::value::number::parse_f64;
 use holdfast_engine::{Blob, CommandError, Reply};
 
 use crate::context;
-use crate::node::Node;
-use crate::route::cluster::groups;
+use crate::node::{Node, groups};
 use crate::route::live::Live;
 use crate::route::{Answer, At, Call, Runner, ServerCommand, Waiting, deliver, table};
 

@@ -19,10 +19,9 @@ use self::Writer::{Plain, WithSizes};
 use super::sentinel::is_on_own_port;
 use super::sizes;
 use crate::acl::User;
-use crate::node::{Node, lost_locks};
+use crate::node::{Node, groups, lost_locks};
 use crate::observe::Counter;
 use crate::process::supervise;
-use crate::route::cluster::groups;
 use crate::route::{Answer, At, Call, ServerCommand, table};
 
 /// A section: its name, whether INFO without arguments shows it, and what writes it.

@@ -10,8 +10,7 @@ use holdfast_engine::time::{ClockMillis, DbIndex};
 use holdfast_engine::value::Object;
 
 use crate::context;
-use crate::node::Node;
-use crate::route::cluster::groups;
+use crate::node::{Node, groups};
 
 /// The types with a histogram, and what it counts.
 const TYPES: [&str; 5] =

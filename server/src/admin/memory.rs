@@ -13,9 +13,8 @@ use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::time::DbIndex;
 
 use super::sizes;
-use crate::node::Node;
+use crate::node::{Node, groups};
 use crate::observe::system;
-use crate::route::cluster::groups;
 use crate::route::{Answer, At, Call, ServerCommand, lazyfree};
 
 /// Bytes, by what they are used for.

@@ -21,8 +21,8 @@ use super::current::{is_rescue, wait_until_current};
 use super::raft::later;
 use super::server::timeout;
 use crate::backup;
-use crate::lifecycle::replicas;
 use crate::node::Node;
+use crate::node::backlog::catch_up;
 use crate::persistence::saves::{
     After, DeletedJournal, Purpose, in_background, kept_by_raft, lacks_journal, on_failure,
     prepare_end, save_now, save_once, wait_for_place,
@@ -194,7 +194,7 @@ fn shutdown(call: &mut Call<'_>) -> Answer {
     let flags = ShutdownFlags { save, nosave, now, force };
     let journal = if nosave { DeletedJournal::GivenUp } else { DeletedJournal::Replaced };
     // Whoever sends this may start the server again once the connection closes, so a long wait comes before that.
-    let catch_up = replicas::let_catch_up(call.node, replicas::deadline(call.node));
+    let catch_up = catch_up::let_catch_up(call.node, catch_up::deadline(call.node));
     let skips_wait = now || !run_long(|| tokio::runtime::Handle::current().block_on(catch_up));
     if !run_long(|| prepare_end(call.node, flags, journal)) {
         return CommandError::known("ERR Errors trying to SHUTDOWN. Check logs.").into();

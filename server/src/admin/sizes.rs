@@ -12,8 +12,7 @@ use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::runtime::threads::park_while;
 
-use crate::node::Node;
-use crate::route::cluster::groups;
+use crate::node::{Node, groups};
 use crate::route::waiting::{Continuation, Later};
 use crate::route::{Answer, Call, Waiting};
 

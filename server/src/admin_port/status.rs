@@ -15,10 +15,10 @@ use crate::admin::autopilot;
 use crate::admin::jobs::JobStats;
 use crate::backup;
 use crate::node::source::Stage;
-use crate::node::{Node, lost_locks};
+use crate::node::{Node, groups, lost_locks};
 use crate::observe::panics;
 use crate::replicaof::cluster::shown_link;
-use crate::route::cluster::{agreement, groups, peers};
+use crate::route::cluster::{agreement, peers};
 
 /// Seconds of a day: the console shows the elections of the last one.
 const DAY_S: u64 = 86_400;

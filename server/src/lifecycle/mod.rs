@@ -9,7 +9,6 @@ mod importer;
 pub(crate) mod logins;
 pub mod raft;
 pub mod recovery;
-pub mod replicas;
 pub(crate) mod rescue;
 mod start;
 mod users;

@@ -12,9 +12,8 @@ use tokio::sync::oneshot;
 
 use super::excess::purge_all;
 use super::workers::Workers;
-use crate::node::{DefragRound, Node};
+use crate::node::{DefragRound, Node, groups};
 use crate::observe::Counter;
-use crate::route::cluster::groups;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The same while it is off, or no client sends anything.

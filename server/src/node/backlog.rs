@@ -4,6 +4,8 @@
 //! follows it; any other one gets a new snapshot. Memory is bounded: a replica that is too far
 //! behind is disconnected.
 
+pub mod catch_up;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -16,6 +16,7 @@ use super::image;
 use crate::lifecycle::{self, raft, rescue, warnings};
 use crate::net::bind::Listeners;
 use crate::net::workers::Workers;
+use crate::node::backlog::catch_up;
 use crate::node::{Node, Shutdown};
 use crate::observe::{foreground, logging};
 use crate::persistence::{deleted_files, feeds, locks, saves};
@@ -177,10 +178,10 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     raft::hand_over_before_end(&node).await;
     let term = raft::term(&node);
     node.begin_shutdown();
-    let until = lifecycle::replicas::deadline(&node);
+    let until = catch_up::deadline(&node);
     lifecycle::drain::close_clients(&node).await;
     if !node.backlog.skips_wait.load(Relaxed) {
-        lifecycle::replicas::let_catch_up(&node, until).await;
+        catch_up::let_catch_up(&node, until).await;
     }
     backup::finish(&node).await;
     if raft::term(&node) != term {

@@ -9,10 +9,10 @@ use holdfast_engine::time::DbIndex;
 
 use super::handshake::Position;
 use super::kept::{Kept, Progress, SETTING};
+use super::repropose::{NotCommitted, Repropose};
 use super::wire::Failure;
 use crate::node::Node;
 use crate::node::source::Address;
-use crate::route::cluster::repropose::{NotCommitted, Repropose};
 use crate::route::replay::{NotReplayed, Replay};
 
 /// Applies the changes of a source, in order.

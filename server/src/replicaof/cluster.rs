@@ -13,9 +13,9 @@ use tokio::task::JoinHandle;
 
 use super::kept::{Kept, Progress, SETTING};
 use super::link;
+use super::repropose::{NotCommitted, submit};
 use crate::node::source::{Address, Link, Stage};
 use crate::node::{Node, Shutdown};
-use crate::route::cluster::repropose::{NotCommitted, submit};
 
 /// The shared setting by which followers know the state of the link: `up`, or `down` and why.
 const LINK: &[u8] = b"replicaof-link";

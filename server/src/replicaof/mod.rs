@@ -15,6 +15,7 @@ mod kept;
 mod link;
 pub mod promotion;
 mod push;
+pub mod repropose;
 mod snapshot;
 mod stream;
 mod wire;

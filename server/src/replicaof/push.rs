@@ -21,10 +21,10 @@ use holdfast_engine::{CommandError, Reply};
 use holdfast_store::rdb::{self, Pick, ReadOptions};
 
 use super::kept::{Kept, Progress, SETTING};
+use super::repropose::{is_full, submit};
 use super::wire::Failure;
 use crate::node::Node;
 use crate::node::source::{Address, Turn};
-use crate::route::cluster::repropose::{is_full, submit};
 
 /// Keys that have expired are copied too: a change that extends their life may be on its way.
 const BEFORE_ALL_EXPIRIES: ClockMillis = ClockMillis(0);

@@ -15,12 +15,12 @@ use holdfast_resp::CommandReader;
 use super::apply::Applier;
 use super::handshake::{Position, REPLCONF};
 use super::kept::{Kept, Progress};
+use super::repropose::submit;
 use super::snapshot::Sequel;
 use super::wire::{Arrived, Failure, Wire};
 use super::withheld;
 use crate::node::Node;
 use crate::node::source::{Address, Stage, Turn};
-use crate::route::cluster::repropose::submit;
 use crate::session::Sender;
 
 /// How often the source is told the position.

@@ -14,10 +14,10 @@ use holdfast_engine::time::Date;
 use holdfast_store::rdb::Loaded;
 use tokio::runtime::Handle;
 
+use super::repropose::submit;
 use super::wire::Failure;
-use crate::node::lost_locks::MESSAGES_DUE;
-use crate::node::{Node, lost_locks, tokens};
-use crate::route::cluster::repropose::submit;
+use crate::node::lost_locks::{self, MESSAGES_DUE};
+use crate::node::{Node, tokens};
 
 /// Times are rounded up to this, so that a busy source changes a setting about once a second.
 const STEP_MS: u64 = 1000;

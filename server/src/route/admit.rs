@@ -194,7 +194,7 @@ const NO_DEBUGGER: CommandError = CommandError::known(
      scripts again",
 );
 
-pub(super) fn enqueue(
+pub(crate) fn enqueue(
     node: &Node,
     session: &mut Session,
     entry: &CommandEntry,

@@ -24,13 +24,12 @@ use smallvec::SmallVec;
 
 use self::scripts::{Cache, Change};
 use super::admit::{IS_LOADING, discarded};
-use super::cluster::libraries;
 use super::live::Live;
 use super::run::{Scratch, subscriber_pong};
 use super::table::{Answer, At, Call, CommandEntry, RunBy, table};
 use super::track::track_reads;
 use super::waiting::Waiting;
-use super::{deliver, measure, memory, rights};
+use super::{deliver, libraries, measure, memory, rights};
 use crate::context;
 use crate::node::Node;
 use crate::session::tracking::{Reads, Tracked};

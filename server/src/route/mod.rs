@@ -13,6 +13,7 @@ pub mod deliver;
 pub mod exec;
 pub mod from_script;
 pub mod lazyfree;
+pub(crate) mod libraries;
 pub mod live;
 pub mod measure;
 pub mod memory;

@@ -117,7 +117,7 @@ impl Replay {
 }
 
 /// A command's name, for errors.
-pub(super) fn named(args: Args<'_>) -> String {
+pub(crate) fn named(args: Args<'_>) -> String {
     /// Maximum length in bytes.
     const LEN_MAX: usize = 64;
     args[0][..args[0].len().min(LEN_MAX)].escape_ascii().to_string()
@@ -128,7 +128,7 @@ pub(super) fn named(args: Args<'_>) -> String {
 ///
 /// # Errors
 /// If it cannot run here.
-pub(super) fn resolve(args: Args<'_>) -> Result<Option<&'static CommandEntry>, NotReplayed> {
+pub(crate) fn resolve(args: Args<'_>) -> Result<Option<&'static CommandEntry>, NotReplayed> {
     let of_cluster = |name| matches!(args, [one, two, ..] if is(one, "CLUSTER") && is(two, name));
     if of_cluster("SYNCSLOTS") {
         // The progress of a migration of slots, whose keys come as ordinary commands.

@@ -7,10 +7,9 @@ use holdfast_engine::Reply;
 use super::family::{Families, Sample};
 use crate::admin::jobs::JobStats;
 use crate::backup;
-use crate::node::{Node, lost_locks};
+use crate::node::{Node, groups, lost_locks};
 use crate::observe::histogram::Histogram;
 use crate::observe::{CommandId, panics};
-use crate::route::cluster::groups;
 use crate::route::table;
 
 /// The first limit of the latency buckets, in ns; each further one is twice the one before it. The

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use super::Replica;
 use crate::node::Node;
-use crate::node::backlog::Replica;
 
 /// How often their offsets are looked at.
 const STEP: Duration = Duration::from_millis(5);

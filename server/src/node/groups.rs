@@ -12,8 +12,8 @@ use holdfast_engine::keyspace::locks::LockCounts;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
 
-use crate::node::Node;
-use crate::node::replica::Replica;
+use super::Node;
+use super::replica::Replica;
 
 /// The node with the data of a replica.
 pub fn node_of(home: &Node, replica: &LocalGroup) -> Arc<Node> {
