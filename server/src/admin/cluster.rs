@@ -15,12 +15,11 @@ use holdfast_cluster::membership::status::{MemberStatus, Status};
 use holdfast_raft::transport::links::{Direction, open_links};
 
 use super::cluster_groups::Shard;
-use super::cluster_keys::raft_of;
 use super::cluster_keys::{
-    cluster_scan, count_keys_in_slot, get_keys_in_slot, key_slot, slot_stats,
+    cluster_scan, count_keys_in_slot, get_keys_in_slot, key_slot, raft_of, slot_stats,
 };
 use super::{help_reply, help_texts};
-use crate::route::cluster::host_and_port;
+use crate::member::propose::host_and_port;
 use crate::route::{Answer, At, Call, ServerCommand};
 
 /// A node's id for clients of Redis Cluster: 40 hex digits.

@@ -12,9 +12,9 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::run_long;
 
+use crate::member::peers::agreement;
 use crate::node::memory_limits::MemoryLimit;
 use crate::persistence::stored_data;
-use crate::route::cluster::agreement;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, lazyfree};
 use crate::settings::{early, masterauth, profile, shared};

@@ -20,12 +20,12 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::Member;
 
-use crate::lifecycle::logins;
+use crate::member::propose::host_and_port;
+use crate::member::{forming, logins};
 use crate::node::Node;
-use crate::route::cluster::host_and_port;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting};
-use crate::{forming, task};
+use crate::task;
 
 const OFF: CommandError =
     CommandError::known("ERR Raft is off on this node: start it with --raft yes");
@@ -304,7 +304,7 @@ fn once(call: &mut Call<'_>) -> Answer {
     if let Err(error) = raft_of(call) {
         return error.into();
     }
-    match crate::route::cluster::tagged(call.args) {
+    match crate::member::propose::tagged(call.args) {
         Ok(_) => CommandError::known("ERR not allowed here").into(),
         Err(error) => error.into(),
     }
@@ -360,7 +360,7 @@ pub(super) fn info(node: &Node, raft: &LocalGroup, out: &mut String) {
     );
     lines!(out, "raft_unchanged_replies_waited": copy.unchanged_waits);
     let differing: Vec<_> =
-        crate::route::cluster::agreement::differences(node).iter().map(|one| one.name).collect();
+        crate::member::peers::agreement::differences(node).iter().map(|one| one.name).collect();
     lines!(out, "raft_differing_settings": differing.join(","));
     let stuck: Vec<_> = raft.peers().stuck_links().iter().map(ToString::to_string).collect();
     lines!(out, "raft_stuck_links": stuck.join(","));

@@ -10,7 +10,7 @@ use holdfast_cluster::protocol::rpc::{Rpc, RpcError};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::NodeId;
 
-use crate::route::cluster::peers;
+use crate::member::peers;
 use crate::route::waiting::Later;
 use crate::route::{Answer, Call, Waiting};
 use crate::session::ids::may_belong_to;

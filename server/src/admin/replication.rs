@@ -10,10 +10,10 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
 use super::sentinel::is_on_own_port;
+use crate::member::propose::host_and_port;
 use crate::node::Node;
 use crate::node::backlog::{Replica, Status};
 use crate::node::source::{Address, Link, Stage};
-use crate::route::cluster::host_and_port;
 use crate::route::{Answer, At, Call, ServerCommand};
 use crate::{replicaof, task};
 

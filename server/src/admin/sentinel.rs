@@ -16,9 +16,9 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
 
 use self::entrance::Entrance;
+use crate::member::propose::host_and_port;
 use crate::node::Node;
 use crate::node::sentinel::{Ports, is_on};
-use crate::route::cluster::host_and_port;
 use crate::route::{Answer, At, Call, ServerCommand};
 
 const UNKNOWN_MASTER: CommandError = CommandError::known("ERR No such master with that name");

@@ -13,8 +13,8 @@ use holdfast_engine::value::glob::Glob;
 use holdfast_engine::{CommandError, Reply};
 
 use super::remote_clients;
+use crate::member::peers::forwarded::look_for_listeners;
 use crate::pubsub::census::Elsewhere;
-use crate::route::cluster::forwarded::look_for_listeners;
 use crate::route::{Answer, At, Call, ServerCommand};
 
 /// The three kinds of subscription.

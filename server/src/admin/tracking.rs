@@ -10,9 +10,9 @@ use holdfast_raft::types::NodeId;
 
 use super::config::switch;
 use super::remote_clients::Members;
+use crate::member::peers;
+use crate::member::peers::redirect::{self, Location};
 use crate::node::Node;
-use crate::route::cluster::peers;
-use crate::route::cluster::redirect::{self, Location};
 use crate::route::waiting::{Continuation, Later};
 use crate::route::{Answer, Call, Waiting};
 use crate::session::Session;

@@ -14,11 +14,11 @@ use super::health;
 use crate::admin::autopilot;
 use crate::admin::jobs::JobStats;
 use crate::backup;
+use crate::member::peers::{self, agreement};
 use crate::node::source::Stage;
 use crate::node::{Node, groups, lost_locks};
 use crate::observe::panics;
 use crate::replicaof::cluster::shown_link;
-use crate::route::cluster::{agreement, peers};
 
 /// Seconds of a day: the console shows the elections of the last one.
 const DAY_S: u64 = 86_400;

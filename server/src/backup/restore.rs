@@ -28,10 +28,10 @@ use parking_lot::Mutex;
 
 use super::format::{About, Origin, Position, Records};
 use crate::lifecycle::{node_with_seed, recovery};
+use crate::member::factory::NodeFactory;
+use crate::member::host::Member;
 use crate::node::{Node, tokens};
 use crate::persistence::lost_locks;
-use crate::route::cluster::factory::NodeFactory;
-use crate::route::cluster::member::Member;
 use crate::settings::backup::{key, location};
 use crate::settings::profile;
 

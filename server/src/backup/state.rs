@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use crate::member::peers::ask_about_backup;
 use crate::node::Node;
 use crate::node::backup::Report;
-use crate::route::cluster::peers::ask_about_backup;
 use crate::settings::backup::NO_JOURNAL;
 
 /// A backup that is this much older than `backup-lag` fails, even if nobody names a cause.

@@ -16,7 +16,8 @@ use holdfast_store::files;
 use holdfast_store::rdb::{self, Expired, Joined, Loaded, Pick, ReadOptions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 
-use super::{rescue, start};
+use super::start;
+use crate::member::rescue;
 use crate::node::{Node, tokens};
 use crate::persistence::lost_locks;
 use crate::route::live::Live;

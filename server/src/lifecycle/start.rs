@@ -11,8 +11,8 @@ use holdfast_config::Config;
 use holdfast_store::claim::Claims;
 use tokio::time::timeout;
 
-use super::{failure, groups, importer, logins, raft, users};
 use crate::acl::{Catalogue, edits};
+use crate::member::{failure, import, logins, raft, tasks, users};
 use crate::node::{Node, random_u64};
 use crate::observe::foreground;
 use crate::persistence::{feeds, ignored_files, stored_data};
@@ -64,7 +64,7 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
         restart(Files::SetAside);
     }
     started.map_err(|error| format!("Raft could not be started: {error}"))?;
-    groups::start(node);
+    tasks::start(node);
     if node.settings.raft() {
         // The rest may wait for members that a script starts only after this one.
         foreground::note_started();
@@ -89,7 +89,7 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
             .and_then(|()| feeds::open(node))
             .map_err(|error| format!("Fatal error loading the data set: {error}. Exiting."))?;
     }
-    importer::start(node);
+    import::start(node);
     if !is_member {
         memory::warn_if_data_does_not_fit(node);
     }

@@ -21,7 +21,9 @@ use super::connection::eviction::limit_clients;
 use super::excess::Excess;
 use super::workers::Workers;
 use crate::admin::sentinel;
-use crate::lifecycle::clock_watch::ClockWatch;
+use crate::context;
+use crate::member::clock_watch::ClockWatch;
+use crate::member::forming;
 use crate::node::{Node, Shutdown, groups};
 use crate::observe::stats::Totals;
 use crate::observe::{Counter, logging};
@@ -30,7 +32,6 @@ use crate::persistence::{clock, locks};
 use crate::route::live::Live;
 use crate::route::{deliver, memory};
 use crate::session::Kill;
-use crate::{context, forming};
 
 /// Time between two rounds. The averages in INFO are those of the last 16.
 const ROUND: Duration = Duration::from_millis(100);
@@ -81,7 +82,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
             let has_backlog = expire(&node, pressure).await;
             pressure = if has_backlog { pressure + 1 } else { pressure - 1 }.clamp(1, PRESSURE_MAX);
         }
-        crate::lifecycle::failure::end_if_stopped(&node, || forming::dispensable(&node)).await;
+        crate::member::failure::end_if_stopped(&node, || forming::dispensable(&node)).await;
         crate::persistence::saves::tick(&node);
         note_pauses(&node);
         node.observe.hot_keys.stop_if_due(node.clock.date_ms());

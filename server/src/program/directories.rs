@@ -11,7 +11,7 @@ use holdfast_store::tenant::{self, Tenant};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::image;
-use crate::forming;
+use crate::member::forming;
 use crate::settings::backup;
 
 /// Enters the data directory.

@@ -13,7 +13,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::directories::claim_dirs;
 use super::image;
-use crate::lifecycle::{self, raft, rescue, warnings};
+use crate::lifecycle::{self, warnings};
+use crate::member::{forming, raft, rescue};
 use crate::net::bind::Listeners;
 use crate::net::workers::Workers;
 use crate::node::backlog::catch_up;
@@ -22,7 +23,7 @@ use crate::observe::{foreground, logging};
 use crate::persistence::{deleted_files, feeds, locks, saves};
 use crate::process::{descriptors, supervise};
 use crate::settings::{profile, tls};
-use crate::{backup, forming, task};
+use crate::{backup, task};
 
 /// If loading takes longer than this, clients can connect and get the error `LOADING`.
 const ADMIT_AFTER: Duration = Duration::from_millis(100);

@@ -8,8 +8,8 @@ use holdfast_store::journal::{Location, Names};
 
 use super::directories::{check_raft_dir, enter_dir};
 use crate::acl::{Catalogue, Users};
-use crate::forming;
-use crate::lifecycle::{raft, warnings};
+use crate::lifecycle::warnings;
+use crate::member::{forming, raft};
 use crate::persistence::feeds;
 use crate::settings::{backup, tls};
 

@@ -3,7 +3,7 @@
 //!
 //! Each node sends every other one a series of [`Report`]s, one at a time. A series begins with all
 //! counts and goes on with those that change. After any failure a new series begins. This module
-//! knows no connection: `route::cluster::census` carries the reports.
+//! knows no connection: `member::peers::census` carries the reports.
 
 mod elsewhere;
 mod report;

@@ -15,11 +15,12 @@ use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, Reply};
 
+use crate::member::propose;
 use crate::node::Node;
 use crate::route::admit::enqueue;
+use crate::route::exec;
 use crate::route::replay::{NotReplayed, named, resolve};
 use crate::route::table::{At, Call, RunBy};
-use crate::route::{cluster, exec};
 use crate::session::{Client, Session};
 
 /// Collects the commands of one source.
@@ -96,11 +97,11 @@ impl Repropose {
             return enqueue(node, session, entry, args).map(drop).map_err(|error| failed(&error));
         }
         match (entry.run, entry.at) {
-            (RunBy::Engine | RunBy::Script, _) => cluster::propose(
+            (RunBy::Engine | RunBy::Script, _) => propose::propose(
                 node,
                 session,
                 (entry, args),
-                cluster::Scripts::ByText,
+                propose::Scripts::ByText,
                 &mut self.items,
             )
             .map_err(|error| failed(&error)),
@@ -114,7 +115,7 @@ impl Repropose {
                     Reply::Error(error) => failed(&error),
                     _ => failed(&CommandError::known("ERR the transaction was discarded")),
                 })?;
-                crate::route::cluster::propose_transaction(
+                crate::member::propose::propose_transaction(
                     node,
                     session,
                     &transaction,
@@ -124,7 +125,7 @@ impl Repropose {
                 Ok(())
             }
             (_, At::ScriptLoad | At::ScriptFlush) => {
-                cluster::propose_script(entry, args, &mut self.items);
+                propose::propose_script(entry, args, &mut self.items);
                 Ok(())
             }
             (RunBy::Server(run), _) => {

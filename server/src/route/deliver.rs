@@ -151,7 +151,7 @@ fn publish(node: &Node, audience: Audience, (channel, payload): (&[u8], &[u8]), 
 
 /// Disconnects the subscribers that were connected `ago`, because they may have missed a message that
 /// was published until then. Their libraries subscribe again, and look at what they waited for.
-pub(super) fn end_subscribers(node: &Node, ago: Duration) {
+pub(crate) fn end_subscribers(node: &Node, ago: Duration) {
     let ago_us = u64::try_from(ago.as_micros()).unwrap_or(u64::MAX);
     let missed_us = node.clock.monotonic_us().saturating_sub(ago_us);
     let mut count = 0;
@@ -168,7 +168,7 @@ pub(super) fn end_subscribers(node: &Node, ago: Duration) {
 }
 
 /// Disconnects the clients that wait for a message, a key or an invalidation, so that they can go to another node.
-pub(super) fn end_waiting_clients(node: &Node) {
+pub(crate) fn end_waiting_clients(node: &Node) {
     // For the connections to which invalidations are redirected.
     node.tracking.flushed(&node.clients);
     end_subscribers(node, Duration::ZERO);
@@ -198,7 +198,7 @@ fn invalidate(node: &Node, notices: &[Notice], by: Option<&Tracked>) {
 
 /// Adds the keys that changed to `changes`, for the tracking clients of other nodes. `None` if it tells nothing.
 #[cold]
-pub(super) fn with_changed_keys(notices: &[Notice], mut changes: Changes) -> Option<Changes> {
+pub(crate) fn with_changed_keys(notices: &[Notice], mut changes: Changes) -> Option<Changes> {
     let changed = notices.iter().filter_map(changed_key);
     changes.changed.extend(changed.map(|(key, cause)| (key, cause == Cause::Server)));
     changes.is_flush = has_flush(notices);

@@ -1,7 +1,7 @@
 //! EXEC: runs the queue of a transaction, the same way on one server and in a cluster.
 //!
 //! [`prepare`] takes the queue from the session and checks it. The engine's commands run as one
-//! transaction, either at once ([`run`]) or through the log (`route::cluster`). Then [`finish`] runs the
+//! transaction, either at once ([`run`]) or through the log (`member::propose`). Then [`finish`] runs the
 //! server's commands (SELECT, CLIENT, SUBSCRIBE, …) on the session, and puts all replies in the
 //! order of the queue. In a cluster each change of users or shared settings is committed there in its turn.
 

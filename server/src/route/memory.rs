@@ -7,9 +7,7 @@
 //! Source: <https://redis.io/docs/latest/develop/reference/eviction/>
 
 mod expired;
-pub mod members;
 pub mod messages;
-pub mod uses;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -147,7 +145,7 @@ fn exceeded_limit(node: &Node) -> Option<MemoryLimit> {
 
 /// How full a member is.
 #[inline]
-pub(super) fn level(node: &Node) -> Memory {
+pub(crate) fn level(node: &Node) -> Memory {
     let Some(limit) = exceeded_limit(node) else {
         return Memory::Available;
     };

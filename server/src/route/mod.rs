@@ -8,7 +8,6 @@
 
 pub mod admit;
 pub mod client_line;
-pub mod cluster;
 pub mod deliver;
 pub mod exec;
 pub mod from_script;
@@ -25,7 +24,7 @@ pub mod run;
 mod stale;
 pub mod table;
 pub mod tally;
-mod track;
+pub(crate) mod track;
 pub mod transaction;
 mod unknown;
 pub mod waiting;

@@ -20,7 +20,7 @@ use crate::session::{Caller, Client, Session};
 
 /// Whether a denial is recorded in ACL LOG and the statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(crate) enum Heard {
     /// Record it.
     Yes,
     /// Do not record it: the command is only being checked, not run.
@@ -29,7 +29,7 @@ pub(super) enum Heard {
 
 /// Checks that the session has authenticated and that its user may run the command.
 #[cold]
-pub(super) fn check(
+pub(crate) fn check(
     node: &Node,
     session: &Session,
     entry: &CommandEntry,
@@ -61,7 +61,7 @@ pub(super) fn check(
 
 /// Whether the user's permissions still matter while a command runs, and not only before.
 #[inline]
-pub(super) fn apply_while_running(entry: &CommandEntry, args: Args<'_>) -> bool {
+pub(crate) fn apply_while_running(entry: &CommandEntry, args: Args<'_>) -> bool {
     matches!(entry.run, RunBy::Script)
         || entry.row.flags.has(Flags::FILTERS_KEYS)
         || matches!(entry.row.lease, Some(LeaseUse::Renews | LeaseUse::Revokes))

@@ -10,12 +10,12 @@ use crate::session::tracking::{Cause, Reads, Tracked};
 
 /// Records the keys that a command is about to read or change. In a transaction or script, call
 /// this in the order in which the commands run.
-pub(super) fn track_reads(node: &Node, tracked: &Tracked, row: &Command, args: Args<'_>) {
+pub(crate) fn track_reads(node: &Node, tracked: &Tracked, row: &Command, args: Args<'_>) {
     each_use(row, args, |used| track_key(node, tracked, used));
 }
 
 /// Calls `visit` with each key of a command, and with whether the command only reads.
-pub(super) fn each_use(row: &Command, args: Args<'_>, mut visit: impl FnMut((&[u8], bool))) {
+pub(crate) fn each_use(row: &Command, args: Args<'_>, mut visit: impl FnMut((&[u8], bool))) {
     // A script's keys are those of the commands it calls.
     if matches!(row.handler, Handler::Script(_)) {
         return;
@@ -39,7 +39,7 @@ fn track_key(node: &Node, tracked: &Tracked, (key, is_read): (&[u8], bool)) {
 }
 
 /// Enters and invalidates keys of a group that this node lacks, in the order of its log, as a replica does.
-pub(super) fn replay(home: &Node, changes: Changes) {
+pub(crate) fn replay(home: &Node, changes: Changes) {
     let this = home.replica.raft().and_then(|raft| raft.running()).map(|running| running.id);
     let client =
         changes.client.filter(|(node, id)| Some(*node) == this && home.tracking.is_on(*id));

@@ -1,4 +1,4 @@
-//! Invalidations that wait to be sent to a client of another node. `route::cluster::redirect` sends them.
+//! Invalidations that wait to be sent to a client of another node. `member::peers::redirect` sends them.
 
 use std::sync::Arc;
 

@@ -24,7 +24,7 @@ use crate::session::{Client, Kill};
 const REQUIREPASS: &[u8] = b"requirepass";
 const PREFERRED_ZONE: &[u8] = b"raft-preferred-zone";
 const REDELIVER_KEYS: &[u8] = b"redeliver-keys";
-/// Brings a new `requirepass` for CONFIG GET, outside the log. See [`peers`](crate::route::cluster::peers).
+/// Brings a new `requirepass` for CONFIG GET, outside the log. See [`peers`](crate::member::peers).
 pub(crate) const PASSWORD: &[u8] = b"member.requirepass";
 
 /// Whether a command would propose a change of users or settings.

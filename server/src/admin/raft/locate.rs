@@ -5,9 +5,9 @@ use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
 
-use crate::forming::locate::{PROOFS_MAX, WRONG_SECRET};
-use crate::forming::logins::{self, WRONG_PASSWORD, proof_of};
-use crate::forming::terms::Terms;
+use crate::member::forming::locate::{PROOFS_MAX, WRONG_SECRET};
+use crate::member::forming::logins::{self, WRONG_PASSWORD, proof_of};
+use crate::member::forming::terms::Terms;
 use crate::observe::Counter;
 use crate::route::{Answer, At, Call, ServerCommand};
 

@@ -11,9 +11,9 @@ use holdfast_cluster::LocalGroup;
 use holdfast_raft::types::{Member, NodeId};
 
 use super::entrance::Entrance;
+use crate::member::peers;
 use crate::node::Node;
 use crate::node::sentinel::is_on;
-use crate::route::cluster::peers;
 use crate::task;
 
 /// The channel that clients of Sentinel subscribe to.

@@ -4,9 +4,9 @@
 use holdfast_config::Settings;
 use holdfast_raft::types::{Member, NodeId};
 
+use crate::member::propose::host_and_port;
 use crate::node::Node;
 use crate::node::sentinel::Ports;
-use crate::route::cluster::host_and_port;
 use crate::session::Client;
 
 /// Where a client has connected.

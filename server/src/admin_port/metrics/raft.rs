@@ -7,8 +7,8 @@ use holdfast_cluster::{Cluster, LocalGroup, Route};
 use holdfast_raft::peers::contacts::Lag;
 
 use super::family::{Families, Labels, Sample};
+use crate::member::peers::agreement;
 use crate::node::Node;
-use crate::route::cluster::agreement;
 
 /// The codes of errors that say that a write was not committed, or may not have been.
 const FAILED: [&str; 3] = ["CLUSTERDOWN", "MISCONF", "UNKNOWN"];

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use bytes::Buf;
 
 use super::state::Connection;
-use crate::route::cluster::census;
+use crate::member::peers::census;
 
 impl Connection {
     /// Sends the output up to the first confirmation that is held. Returns whether there is one. Otherwise it sends nothing.

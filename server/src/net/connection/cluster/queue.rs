@@ -14,11 +14,10 @@ use holdfast_engine::time::DbIndex;
 
 use super::plan::Way;
 use super::sent_exec::SentExec;
+use crate::member::propose::{self, Kind, Scripts};
 use crate::node::Node;
-use crate::route::cluster::{self, Kind, Scripts};
 use crate::route::{At, CommandEntry, exec};
-use crate::session::PackedCommand;
-use crate::session::Session;
+use crate::session::{PackedCommand, Session};
 
 /// A batch is complete once it has this many commands, or the bytes below.
 const BATCH_COUNT_MAX: usize = 1024;
@@ -269,33 +268,33 @@ impl CommandQueue {
         args: &[&[u8]],
         scripts: Scripts,
     ) -> Next {
-        let sender = cluster::track(node, session, (kind, entry), args);
+        let sender = propose::track(node, session, (kind, entry), args);
         self.batch.items.sent_by(sender);
         let mut next = Next::Commands;
         let mut exec = None;
         let added = match kind {
             Kind::Publish if self.batch.way == Some(Way::Publish) => {
-                self.batch.publications.push(cluster::publication(entry, args));
+                self.batch.publications.push(propose::publication(entry, args));
                 Ok(())
             }
             Kind::Read | Kind::ReadAtLeader | Kind::Write | Kind::Publish => {
                 if may_block(entry.row, args) {
                     next = Next::Batch;
                 }
-                cluster::propose(node, session, (entry, args), scripts, &mut self.batch.items)
+                propose::propose(node, session, (entry, args), scripts, &mut self.batch.items)
                     .map_err(Reply::error)
             }
-            Kind::Once => cluster::propose_once(node, session, args, &mut self.batch.items)
+            Kind::Once => propose::propose_once(node, session, args, &mut self.batch.items)
                 .map_err(Reply::error),
             Kind::Script => {
-                cluster::propose_script(entry, args, &mut self.batch.items);
+                propose::propose_script(entry, args, &mut self.batch.items);
                 // Later commands may name the script.
                 next = Next::Reply;
                 self.run_batch_alone();
                 Ok(())
             }
             Kind::Exec => exec::prepare(node, session).map(|prepared| {
-                crate::route::cluster::propose_transaction(
+                crate::member::propose::propose_transaction(
                     node,
                     session,
                     &prepared,

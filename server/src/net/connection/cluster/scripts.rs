@@ -13,10 +13,11 @@ use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, Reply};
 use tokio::time::{Instant, timeout};
 
+use crate::member::propose;
 use crate::net::connection::state::{Connection, End};
 use crate::route::exec::Transaction;
 use crate::route::exec::scripts::Change;
-use crate::route::{self, At, CommandEntry, cluster};
+use crate::route::{self, At, CommandEntry};
 use crate::settings::shared;
 
 /// Limit on the wait until this node has applied the leader's changes of the cache.
@@ -54,7 +55,7 @@ impl Connection {
         args: Args<'_>,
         reply: &Reply,
     ) -> Result<(), End> {
-        let once = (entry.at == At::Once).then(|| cluster::tagged(args).ok()).flatten();
+        let once = (entry.at == At::Once).then(|| propose::tagged(args).ok()).flatten();
         let once = once.and_then(|(_, args)| Some((route::table().resolve(args).ok()?, args)));
         let (entry, args) = once.unwrap_or((entry, args));
         match Change::of(entry, args) {

@@ -54,7 +54,7 @@ impl SentExec {
                 self.repetitions_left -= 1;
                 let mut items = Items::default();
                 items.sent_by(self.sender);
-                crate::route::cluster::propose_transaction(
+                crate::member::propose::propose_transaction(
                     &connection.node,
                     &connection.session,
                     &self.transaction,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::{Applied, BuildReplica, LocalGroup, ReplicaFactory};
 
-use super::member::Member;
+use super::host::Member;
 use crate::node::Node;
 use crate::node::replica::Replica;
 

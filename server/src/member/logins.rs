@@ -25,7 +25,7 @@ pub(crate) fn distrust(node: &Arc<Node>) {
 }
 
 /// Waits for the cluster's users, however long that takes, and checks every login against them.
-pub(super) async fn review(node: Arc<Node>) {
+pub(crate) async fn review(node: Arc<Node>) {
     let member = loop {
         match node.replica.raft().and_then(Restart::of) {
             Some(member) => break member,
@@ -55,7 +55,7 @@ pub(crate) async fn wait_for_review(node: &Node) -> bool {
 }
 
 /// Keeps the time of this node's last contact with its cluster, until the process ends.
-pub(super) async fn follow_contact(node: Arc<Node>) {
+pub(crate) async fn follow_contact(node: Arc<Node>) {
     let Some(raft) = node.replica.raft() else { return };
     let contact = &node.replica.contact;
     contact.note(Instant::now());

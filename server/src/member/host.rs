@@ -26,7 +26,8 @@ use holdfast_engine::script::Sha;
 use holdfast_engine::time::ClockMillis;
 use parking_lot::Mutex;
 
-use super::forwarded;
+use super::peers::{forwarded, uses};
+use super::propose;
 use crate::acl::{User, Users};
 use crate::context;
 use crate::node::{CHANGES, Node, steady_us};
@@ -34,7 +35,7 @@ use crate::pubsub::Carrier;
 use crate::route::live::Live;
 use crate::route::table::table;
 use crate::route::track::{each_use, track_reads};
-use crate::route::{cluster, deliver, memory};
+use crate::route::{deliver, memory};
 use crate::session::tracking::{Reads, Tracked};
 use crate::settings::shared;
 
@@ -188,7 +189,7 @@ impl holdfast_cluster::host::Host for Member {
         let Some(raft) = node.replica.raft() else {
             return (CommandError::from(Refusal::NoQuorum).into(), Lookups::default());
         };
-        if cluster::lacks_script(node, row, args) {
+        if propose::lacks_script(node, row, args) {
             // Each group has a cache of its own.
             match Sha::parse(args[1])
                 .and_then(|sha| node.groups.get()?.home().engine().scripts().find(&sha))
@@ -227,7 +228,7 @@ impl holdfast_cluster::host::Host for Member {
                 }
                 let Lookups { hits, misses, .. } = lookups;
                 if decoder.touch == Touch::Counts && hits > 0 {
-                    memory::uses::note(node, decoder.db, row, args);
+                    uses::note(node, decoder.db, row, args);
                 }
                 if misses > 0 && matches!(row.handler, Handler::Read(_)) {
                     deliver::note_misses(node, decoder.db, row, args, effects);

@@ -180,7 +180,7 @@ fn latest(parts: &[Part]) -> Result<Vec<Part>, Unusable> {
 ///
 /// # Errors
 /// If the folder cannot be read, lacks some slots, or has files of two clusters.
-pub(super) fn latest_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn latest_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut parts = Vec::new();
     for entry in fs::read_dir(folder)? {
         parts.extend(entry?.file_name().to_str().and_then(Part::parse));
@@ -202,7 +202,7 @@ pub(super) fn latest_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
 ///
 /// # Errors
 /// If one is damaged, and I/O errors.
-pub(super) fn join(paths: &[PathBuf], out: &File) -> io::Result<()> {
+pub(crate) fn join(paths: &[PathBuf], out: &File) -> io::Result<()> {
     /// "REDIS" and four digits of version.
     const HEAD_LEN: u64 = 9;
     /// The end mark and the checksum.

@@ -6,10 +6,10 @@ use std::time::Duration;
 use holdfast_cluster::Cluster;
 use holdfast_config::table::rows;
 
+use super::peers::agreement;
+use super::peers::members::ANNOUNCE_EVERY;
 use crate::node::Node;
-use crate::route::cluster::agreement;
 use crate::route::memory;
-use crate::route::memory::members::ANNOUNCE_EVERY;
 
 /// Eviction waits for the first comparison, so that is tried more often.
 const START_RETRY: Duration = Duration::from_millis(100);

@@ -15,13 +15,13 @@ use holdfast_raft::transport::handshake::Secret;
 use holdfast_raft::transport::socket::{Encryption, Mode};
 use tokio::net::TcpListener;
 
+use super::factory::{NodeFactory, attach};
+use super::host::Member;
+use super::peers;
 use super::users::Configured;
 use crate::node::{Node, sentinel};
 use crate::observe::elections::Election;
 use crate::process::bind_error::advice;
-use crate::route::cluster::factory::{NodeFactory, attach};
-use crate::route::cluster::member::Member;
-use crate::route::cluster::peers;
 use crate::task;
 
 /// The seed that determines the order of keys. It must be the same on all members, so it is the

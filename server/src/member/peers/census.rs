@@ -15,7 +15,7 @@ use holdfast_raft::types::NodeId;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::peers::{SUBSCRIBERS, patience};
+use super::{SUBSCRIBERS, patience};
 use crate::node::{Node, random_u64};
 use crate::pubsub::census::{Report, Reporter, Unsent};
 use crate::task;

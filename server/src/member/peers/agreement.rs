@@ -8,9 +8,9 @@ use holdfast_config::table::is_sensitive;
 use holdfast_engine::Reply;
 use holdfast_raft::transport::handshake::Secret;
 
+use super::members::{self, ANNOUNCE_EVERY};
 use crate::node::Node;
 use crate::node::agreement::{Difference, USERS, Values};
-use crate::route::memory::members::{self, ANNOUNCE_EVERY};
 
 /// Brings the id of a member, and then names and values. The answer has the receiver's names and values.
 pub(crate) const SETTINGS: &[u8] = b"member.settings";

@@ -9,7 +9,7 @@ use holdfast_config::settings::EvictionPolicy;
 use crate::node::Node;
 use crate::node::memory_limits::MemoryLimit;
 
-/// Brings the id of a member, its `maxmemory` and its policy. See [`peers`](crate::route::cluster::peers).
+/// Brings the id of a member, its `maxmemory` and its policy. See [`peers`](crate::member::peers).
 pub(crate) const LIMIT: &[u8] = b"member.maxmemory";
 /// A member that has just started learns the limits within this time.
 pub const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);

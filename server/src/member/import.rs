@@ -16,7 +16,7 @@ use holdfast_raft::runtime::notices;
 use holdfast_store::rdb::Pick;
 use tokio::runtime::Handle;
 
-use super::agreement;
+use super::disagreement;
 use crate::node::Node;
 use crate::node::import::{DONE, LOADING, SETTING};
 use crate::persistence::import::{MARK, VALUE_LEN_MAX, forget, read, value_len};
@@ -31,7 +31,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(300);
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// Begins to send, if this start or one before it has left keys in the file.
-pub(super) fn start(node: &Arc<Node>) {
+pub(crate) fn start(node: &Arc<Node>) {
     let is_marked = fs::exists(node.settings.dir().join(MARK)).unwrap_or(false);
     let Some(cluster) = node.groups.get().filter(|_| is_marked) else { return };
     let importer = Importer {
@@ -59,7 +59,7 @@ struct Importer {
 impl Importer {
     fn run(&self) {
         let home = self.cluster.home();
-        self.runtime.block_on(agreement::catch_up(&self.cluster));
+        self.runtime.block_on(disagreement::catch_up(&self.cluster));
         let is_done =
             self.node.agreement.is_logged(SETTING) && *self.node.settings.restore_state() == *DONE;
         if !is_done && home.running().is_some_and(|running| running.id == FOUNDER_ID) {

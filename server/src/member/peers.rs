@@ -3,6 +3,13 @@
 //! These requests travel as commands ([`Request::Run`]). A member of a release that lacks one
 //! refuses it and keeps the connection, so they need no version of the protocol.
 
+pub mod agreement;
+pub mod census;
+pub mod forwarded;
+pub mod members;
+pub mod redirect;
+pub mod uses;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -18,11 +25,9 @@ use holdfast_raft::types::NodeId;
 use holdfast_raft::wire::{Malformed, Reader};
 use tokio::time::{Instant, sleep};
 
-use super::{agreement, redirect};
 use crate::node::sentinel::Ports;
 use crate::node::{Node, backup};
 use crate::pubsub::census::Report;
-use crate::route::memory::members;
 use crate::settings::{masterauth, shared};
 
 /// Asks for [`Ports`]. No client can send it, because it is in no table.

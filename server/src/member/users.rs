@@ -18,7 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// Names the users, and the command that changes them.
-pub(super) fn check_edits(node: &Node) -> Result<(), String> {
+pub(crate) fn check_edits(node: &Node) -> Result<(), String> {
     let in_files = node.acl.at_start();
     let mut ignored = in_files.to_vec();
     match Record::read(&node.settings.dir()) {

@@ -10,7 +10,7 @@ use holdfast_engine::effects::Audience;
 use holdfast_engine::value::glob::Glob;
 use holdfast_engine::{CommandError, Reply};
 
-use super::peers;
+use crate::member::peers;
 use crate::node::Node;
 use crate::route::table::{Answer, At, Call, RunBy, table};
 use crate::route::waiting::Waiting;

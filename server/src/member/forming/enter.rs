@@ -12,7 +12,7 @@ use holdfast_config::commands;
 use holdfast_config::settings::Origin;
 use holdfast_config::table::rows;
 
-use crate::lifecycle::logins;
+use crate::member::logins;
 use crate::node::Node;
 use crate::settings::early::is_member;
 use crate::settings::{limits, masterauth, shared};

@@ -7,9 +7,9 @@ use std::time::Duration;
 use holdfast_cluster::Cluster;
 use holdfast_cluster::protocol::requests::{GetHolders, LockHolders};
 
-use super::agreement;
+use super::disagreement;
+use super::peers::census;
 use crate::node::Node;
-use crate::route::cluster::census;
 use crate::route::memory;
 use crate::task;
 
@@ -21,8 +21,8 @@ pub fn start(home: &Arc<Node>) {
     if let Some(cluster) = home.groups.get() {
         task::spawn(Arc::clone(&cluster.subscribers).watch_for_missed_messages());
         task::spawn(memory::relieve(Arc::clone(home), Arc::clone(cluster)));
-        task::spawn(agreement::run(Arc::clone(home)));
-        task::spawn(agreement::check_start(Arc::clone(home), Arc::clone(cluster)));
+        task::spawn(disagreement::run(Arc::clone(home)));
+        task::spawn(disagreement::check_start(Arc::clone(home), Arc::clone(cluster)));
         task::spawn(census::run(Arc::clone(home), Arc::clone(cluster)));
         task::spawn(check_spread_keys(Arc::clone(home), Arc::clone(cluster)));
         task::spawn(follow_holders(Arc::clone(home), Arc::clone(cluster)));

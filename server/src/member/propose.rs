@@ -3,14 +3,6 @@
 //! Used only on nodes that run Raft. Commands of the engine go through the log or a read barrier,
 //! whichever node leads. Commands that touch only the session or this node run on this node.
 
-pub mod agreement;
-pub mod census;
-pub mod factory;
-pub mod forwarded;
-pub mod member;
-pub mod peers;
-pub mod redirect;
-
 use bytes::Bytes;
 use holdfast_cluster::entry::batch::{Items, Seen, Sender, Tag};
 use holdfast_cluster::host::Memory;
@@ -25,13 +17,13 @@ use holdfast_engine::slots::slot_of;
 use holdfast_engine::{CommandError, Reply};
 use smallvec::SmallVec;
 
-use super::admit::IS_LOADING;
-use super::exec::Transaction;
-use super::exec::scripts::{is_flush, manages_cache};
-use super::rights::{self, Heard};
-use super::table::{At, CommandEntry, RunBy, table};
-use super::{libraries, memory};
 use crate::node::Node;
+use crate::route::admit::IS_LOADING;
+use crate::route::exec::Transaction;
+use crate::route::exec::scripts::{is_flush, manages_cache};
+use crate::route::rights::{self, Heard};
+use crate::route::table::{At, CommandEntry, RunBy, table};
+use crate::route::{libraries, memory};
 use crate::session::tracking::Reads;
 use crate::session::{PackedCommand, Queue, Session};
 use crate::settings::shared;
