@@ -118,7 +118,7 @@ pub struct Local {
 
 impl Default for Local {
     fn default() -> Self {
-        holdfast::commands::install();
+        holdfast::commands::table::install();
         Self::on(lifecycle::node(Config::default(), Claims::default()))
     }
 }

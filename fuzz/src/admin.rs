@@ -19,7 +19,7 @@ const RULES: [&str; 8] = ["--user", "default", "on", "nopass", "~*", "-@all", "+
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn begin() -> (Runtime, Arc<Node>, Arc<Workers>) {
-    holdfast::commands::install();
+    holdfast::commands::table::install();
     let args = ["holdfast-server"].iter().chain(&RULES).copied();
     let Ok(Request::Serve(config)) = Config::from_args(args) else { panic!("valid arguments") };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

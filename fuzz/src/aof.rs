@@ -15,7 +15,7 @@ use holdfast_store::claim::Claims;
 fn node() -> &'static Arc<Node> {
     static NODE: OnceLock<Arc<Node>> = OnceLock::new();
     NODE.get_or_init(|| {
-        holdfast::commands::install();
+        holdfast::commands::table::install();
         let dir = std::env::temp_dir();
         let args =
             ["fuzz", "--lua-instruction-limit", "10000", "--dir", dir.to_str().unwrap_or(".")];

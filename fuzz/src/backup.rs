@@ -23,7 +23,7 @@ fn objects_in(root: &Path, dir: &Path) -> Vec<(String, Vec<u8>)> {
 /// The first byte chooses a backup. Each four bytes after it change a byte of an object, or cut it.
 pub fn run(data: &[u8]) {
     let Some((choice, edits)) = data.split_first() else { return };
-    holdfast::commands::install();
+    holdfast::commands::table::install();
     let root = Path::new(FIXTURES)
         .join(["backup-1", "backup-2"][usize::from(choice >> 1 & 1)])
         .join(["server", "groups"][usize::from(choice & 1)]);

@@ -6,7 +6,6 @@
 //! packages, and the order in which modules may import one another.
 
 pub mod acl;
-pub mod admin;
 pub mod admin_port;
 pub mod backup;
 pub mod commands;

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 
 use super::peer::Peer;
 use crate::acl::User;
-use crate::admin::info;
+use crate::commands::info;
 use crate::net::bind::is_exposed;
 use crate::node::Node;
 use crate::observe::Counter;

@@ -15,7 +15,7 @@ use prometheus_client::registry::Registry;
 
 use self::family::Families;
 use super::page::{Page, answer, text};
-use crate::admin::info;
+use crate::commands::info;
 use crate::node::Node;
 
 /// The path of this page.

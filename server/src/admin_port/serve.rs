@@ -138,7 +138,7 @@ async fn respond_to(
             Ok(body) => break_lock::run(server, peer, user, &body).await,
             Err((status, reason)) => text(status, reason),
         },
-        _ if !crate::admin::info::is_open_to(&user) => refuse(Denied::Forbidden),
+        _ if !crate::commands::info::is_open_to(&user) => refuse(Denied::Forbidden),
         metrics::PATH => metrics::page(node),
         events::PATH => events::open(node, peer, request.headers(), user),
         _ => json(StatusCode::OK, &status::of(node).await),

@@ -11,9 +11,9 @@ use holdfast_store::durations::{Counts, Durations};
 use serde_json::{Value, json};
 
 use super::health;
-use crate::admin::autopilot;
-use crate::admin::jobs::JobStats;
 use crate::backup;
+use crate::commands::info::jobs::JobStats;
+use crate::commands::raft::autopilot;
 use crate::member::peers::{self, agreement};
 use crate::node::source::Stage;
 use crate::node::{Node, groups, lost_locks};

@@ -20,7 +20,7 @@ use super::balance::Balance;
 use super::connection::eviction::limit_clients;
 use super::excess::Excess;
 use super::workers::Workers;
-use crate::admin::sentinel;
+use crate::commands::replication::sentinel;
 use crate::context;
 use crate::member::clock_watch::ClockWatch;
 use crate::member::forming;

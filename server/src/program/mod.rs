@@ -29,7 +29,7 @@ const DRAIN: Duration = Duration::from_millis(200);
 /// Runs the program to its end.
 pub fn main() -> ExitCode {
     let argv = command_line::hide_secrets();
-    crate::commands::install();
+    crate::commands::table::install();
     restart::origin();
     let config = match argv.and_then(Config::from_args) {
         Ok(Request::Serve(config)) => *config,

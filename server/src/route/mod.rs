@@ -25,7 +25,6 @@ mod stale;
 pub mod table;
 pub mod tally;
 pub(crate) mod track;
-pub mod transaction;
 mod unknown;
 pub mod waiting;
 pub mod wake;

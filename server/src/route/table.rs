@@ -246,7 +246,7 @@ pub fn table() -> &'static Table {
 pub(super) fn families() -> &'static [&'static [ServerCommand]] {
     // Unit tests have no `main` that installs the rows.
     #[cfg(test)]
-    crate::commands::install();
+    crate::commands::table::install();
     FAMILIES.get().expect("Invariant: the server's rows are installed first")
 }
 

@@ -308,7 +308,7 @@ fn all_commands() -> BTreeSet<String> {
     for row in holdfast_commands::table().rows() {
         leaves(row, &mut rows);
     }
-    holdfast::commands::install();
+    holdfast::commands::table::install();
     entries(holdfast::route::table().entries(), &mut rows);
     rows
 }

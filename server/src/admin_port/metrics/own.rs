@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_engine::Reply;
 
 use super::family::{Families, Sample};
-use crate::admin::jobs::JobStats;
 use crate::backup;
+use crate::commands::info::jobs::JobStats;
 use crate::node::{Node, groups, lost_locks};
 use crate::observe::histogram::Histogram;
 use crate::observe::{CommandId, panics};

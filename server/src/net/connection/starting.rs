@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::lane::{Lane, Parts, Submitted};
 use super::presence::{Delay, Stage, Verdict};
 use super::state::{Connection, End, OwnedCommand};
-use crate::admin::info;
+use crate::commands::info;
 use crate::route::admit::IS_LOADING;
 use crate::route::{self, At, CommandEntry, Flow, Waiting};
 

@@ -114,7 +114,7 @@ fn commands_of_redis(entries: Vec<&CommandEntry>) -> String {
 }
 
 pub(super) fn reference() -> String {
-    holdfast::commands::install();
+    holdfast::commands::table::install();
     let mut entries = Vec::new();
     for entry in table().entries() {
         if entry.children.is_empty() {

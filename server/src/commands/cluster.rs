@@ -3,6 +3,9 @@
 //! Each Raft group is a shard. Its leader is the master and its other members are the
 //! replicas, so that cluster clients go straight to the leader and may read from the others.
 
+pub(crate) mod groups;
+pub(crate) mod keys;
+
 use std::fmt::Write;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -14,8 +17,8 @@ use holdfast_engine::{CommandError, Reply};
 use holdfast_cluster::membership::status::{MemberStatus, Status};
 use holdfast_raft::transport::links::{Direction, open_links};
 
-use super::cluster_groups::Shard;
-use super::cluster_keys::{
+use self::groups::Shard;
+use self::keys::{
     cluster_scan, count_keys_in_slot, get_keys_in_slot, key_slot, raft_of, slot_stats,
 };
 use super::{help_reply, help_texts};

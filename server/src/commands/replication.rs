@@ -1,5 +1,8 @@
 //! ROLE, REPLICAOF and FAILOVER, and what INFO says of the source and of replicas.
 
+pub mod sentinel;
+pub mod sync;
+
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -9,7 +12,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
-use super::sentinel::is_on_own_port;
+use self::sentinel::is_on_own_port;
 use crate::member::propose::host_and_port;
 use crate::node::Node;
 use crate::node::backlog::{Replica, Status};

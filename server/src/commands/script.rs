@@ -6,7 +6,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::host::ScriptKind;
 use holdfast_engine::{CommandError, Reply};
 
-use super::remote_clients;
+use super::client::remote_clients;
 use crate::route::exec::scripts::{Cache, SHOW, is_flush};
 use crate::route::{Answer, At, Call, ServerCommand};
 

@@ -1,4 +1,7 @@
-//! Commands about sessions and the server rather than about keys.
+//! The commands on sessions and on the server. Those on keys are in `holdfast_commands`.
+//!
+//! A file has the rows and the handlers of one family, and `table` lists the families. A handler must never touch the
+//! socket or block its worker: it returns its reply, or what the connection is to wait for.
 
 /// Writes `name:value` lines of INFO.
 macro_rules! lines {
@@ -8,38 +11,23 @@ macro_rules! lines {
 }
 
 pub mod acl;
-pub mod autopilot;
 pub mod client;
-mod client_filter;
 pub mod cluster;
-mod cluster_groups;
-mod cluster_keys;
 pub mod command;
 pub mod config;
-pub mod connection;
 mod current;
 pub mod debug;
-pub mod groups;
 mod help_texts;
-pub mod hot_keys;
 pub mod info;
-pub mod jobs;
-mod key_sizes;
-pub mod memory;
 pub mod migrate;
 pub mod persistence;
 pub mod raft;
-pub mod raft_status;
-mod remote_clients;
 pub mod replication;
-pub mod reports;
 pub mod script;
-pub mod sentinel;
 pub mod server;
-mod sizes;
 pub mod subscribe;
-pub mod sync;
-mod tracking;
+pub mod table;
+pub mod transaction;
 
 use holdfast_engine::Reply;
 

@@ -12,8 +12,8 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::GroupId;
 
-use super::cluster_keys::slot_argument;
-use super::raft::{OPERATOR, groups_of, later, node_id, yes_no};
+use super::{OPERATOR, groups_of, later, node_id, yes_no};
+use crate::commands::cluster::keys::slot_argument;
 use crate::route::{Answer, At, Call, ServerCommand};
 
 type Answered = Result<Answer, CommandError>;
@@ -99,7 +99,7 @@ fn transfer(call: &Call<'_>) -> Answered {
 }
 
 /// The lines of INFO's section `raft` about groups.
-pub(super) fn info(cluster: &Cluster, out: &mut String) {
+pub(crate) fn info(cluster: &Cluster, out: &mut String) {
     let (map, replicas) = (cluster.groups.map(), cluster.groups.replicas());
     let open = replicas.iter().map(|replica| replica.open_transactions());
     let (prepared, decided) = open.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
@@ -155,7 +155,7 @@ const GROUP: &[ServerCommand] = &[
             "Returns helpful text about the different subcommands.",
         ),
         At::Here,
-        |_| super::help_reply(super::help_texts::RAFT_GROUP),
+        |_| crate::commands::help_reply(crate::commands::help_texts::RAFT_GROUP),
     ),
     ServerCommand::new(
         sub("list", 2).flags(ANY_TIME.with(Flags::NOSCRIPT)).doc(

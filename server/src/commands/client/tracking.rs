@@ -8,8 +8,8 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::NodeId;
 
-use super::config::switch;
 use super::remote_clients::Members;
+use crate::commands::config::switch;
 use crate::member::peers;
 use crate::member::peers::redirect::{self, Location};
 use crate::node::Node;

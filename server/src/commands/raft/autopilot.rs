@@ -7,8 +7,8 @@ use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
 
-use super::config::proposed;
-use super::raft::{OPERATOR, groups_of, raft_of};
+use super::{OPERATOR, groups_of, raft_of};
+use crate::commands::config::proposed;
 use crate::node::Node;
 use crate::route::{Answer, At, Call, ServerCommand};
 use crate::settings::shared;
@@ -69,7 +69,7 @@ const AUTOPILOT: &[ServerCommand] = &[
     ServerCommand::new(
         sub("help", ANY_TIME, "Returns helpful text about the different subcommands."),
         At::Here,
-        |_| super::help_reply(super::help_texts::RAFT_AUTOPILOT),
+        |_| crate::commands::help_reply(crate::commands::help_texts::RAFT_AUTOPILOT),
     ),
     ServerCommand::new(
         sub("pause", OPERATOR, "Lets the autopilot begin no further change."),

@@ -3,8 +3,11 @@
 //! The names are those of RedisRaft. Commands that take time answer later; their connection waits
 //! without holding a thread.
 
+pub mod autopilot;
+pub mod groups;
 mod identify;
 mod locate;
+pub mod status;
 
 use std::fmt::Write;
 use std::sync::Arc;

@@ -1,5 +1,10 @@
 //! CLIENT: a client's own settings, and commands about other clients.
 
+pub mod connection;
+pub(crate) mod filter;
+pub(crate) mod remote_clients;
+pub(crate) mod tracking;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -11,11 +16,10 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
-use super::client_filter::Filter;
+use self::connection::{invalid_name, is_valid_name};
+use self::filter::Filter;
+use self::remote_clients::Members;
 use super::config::switch;
-use super::connection::{invalid_name, is_valid_name};
-use super::remote_clients::Members;
-use super::tracking;
 use crate::route::client_line::{self, Kind};
 use crate::route::{Answer, At, Call, ServerCommand};
 use crate::session::client::Unblock;

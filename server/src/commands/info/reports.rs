@@ -122,7 +122,7 @@ fn commandlog_reset(call: &mut Call<'_>) -> Answer {
 
 /// `COMMANDLOG HELP`
 fn commandlog_help(_call: &mut Call<'_>) -> Answer {
-    super::help_reply(&[
+    crate::commands::help_reply(&[
         "COMMANDLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
         "GET <count> <type>",
         "    Return the latest <count> entries (-1: all), in the form of SLOWLOG GET. The type",

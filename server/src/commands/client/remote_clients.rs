@@ -111,7 +111,7 @@ impl Members {
 }
 
 /// Answers with what `merge` makes of the replies of these nodes, unless those are only a part.
-pub(super) fn ask<Q: Rpc + Send + Sync + 'static>(
+pub(crate) fn ask<Q: Rpc + Send + Sync + 'static>(
     call: &Call<'_>,
     ids: Vec<NodeId>,
     request: Q,
@@ -127,7 +127,7 @@ pub(super) fn ask<Q: Rpc + Send + Sync + 'static>(
 
 /// As [`ask`], for the commands with which an operator inspects and ends clients and scripts. They are needed most
 /// without a majority, so they then cover the nodes that still answer.
-pub(super) fn ask_reachable(
+pub(crate) fn ask_reachable(
     call: &Call<'_>,
     ids: Vec<NodeId>,
     request: RunCommand,
@@ -154,7 +154,7 @@ pub(super) fn ask_reachable(
 }
 
 /// The other members.
-pub(super) fn others(call: &Call<'_>) -> Vec<NodeId> {
+pub(crate) fn others(call: &Call<'_>) -> Vec<NodeId> {
     // A command that another member has passed on goes no further.
     let Some(cluster) = call.node.groups.get().filter(|_| !call.session.client.is_stand_in())
     else {

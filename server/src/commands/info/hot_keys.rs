@@ -10,7 +10,7 @@ use holdfast_engine::slots::SLOTS;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
-use super::cluster_keys::slot_argument;
+use crate::commands::cluster::keys::slot_argument;
 use crate::node::Node;
 use crate::observe::heaviest::Heaviest;
 use crate::observe::hot_keys::{ALREADY_ACTIVE, Collected, HotKeys, Plan, Reading};
@@ -183,7 +183,7 @@ pub(super) fn info(node: &Node, out: &mut String) {
 
 /// `HOTKEYS HELP`
 fn help(_call: &mut Call<'_>) -> Answer {
-    super::help_reply(&[
+    crate::commands::help_reply(&[
         "HOTKEYS <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
         "START METRICS <count> [CPU] [NET] [COUNT <k>] [DURATION <seconds>] [SAMPLE <ratio>]",
         "      [SLOTS <count> <slot> ...]",

@@ -1,5 +1,12 @@
 //! INFO: the state of the server. Every number is counted or read, none is made up.
 
+pub mod hot_keys;
+pub mod jobs;
+pub(crate) mod key_sizes;
+pub mod memory;
+pub mod reports;
+pub(crate) mod sizes;
+
 use std::cell::LazyCell;
 use std::ffi::CStr;
 use std::fmt::Write;
@@ -16,8 +23,7 @@ use holdfast_engine::time::DbIndex;
 use holdfast_store::clock::Clock;
 
 use self::Writer::{Plain, WithSizes};
-use super::sentinel::is_on_own_port;
-use super::sizes;
+use super::replication::sentinel::is_on_own_port;
 use crate::acl::User;
 use crate::node::{Node, groups, lost_locks};
 use crate::observe::Counter;
@@ -47,7 +53,7 @@ const SECTIONS: &[Section] = &[
         name: "memory",
         title: "Memory",
         default: true,
-        write: WithSizes(super::memory::info),
+        write: WithSizes(self::memory::info),
     },
     Section {
         name: "persistence",
@@ -81,13 +87,13 @@ const SECTIONS: &[Section] = &[
         name: HOT_KEYS,
         title: "Hotkeys",
         default: false,
-        write: Plain(super::hot_keys::info),
+        write: Plain(self::hot_keys::info),
     },
     Section {
         name: KEY_SIZES,
         title: "Keysizes",
         default: false,
-        write: WithSizes(super::key_sizes::write),
+        write: WithSizes(self::key_sizes::write),
     },
 ];
 
@@ -129,7 +135,7 @@ fn of_sentinel(call: &Call<'_>, names: &[&[u8]]) -> String {
     let plain = ["clients", "cpu", "stats"].into_iter().filter(|name| all || named(name));
     sections.extend(plain.map(|name| text(call.node, None, &[name.as_bytes()])));
     if all || named("sentinel") {
-        sections.push(super::sentinel::info(call));
+        sections.push(super::replication::sentinel::info(call));
     }
     sections.join("\r\n")
 }
@@ -177,7 +183,7 @@ pub fn text(node: &Node, reader: Option<&User>, names: &[&[u8]]) -> String {
             WithSizes(write) => write(node, &sizes, &mut text),
         }
         if section.name == "stats" {
-            super::jobs::info(node, reader, &mut text);
+            self::jobs::info(node, reader, &mut text);
         }
     }
     text
@@ -433,7 +439,7 @@ fn raft(node: &Node, out: &mut String) {
     if let Some(raft) = node.replica.raft() {
         super::raft::info(node, raft, out);
         if let Some(groups) = node.cluster() {
-            super::groups::info(groups, out);
+            super::raft::groups::info(groups, out);
         }
         let of_members = groups::sum(node, |replica| replica.blocked.remote_waiters());
         lines!(out, "raft_waiting_clients_of_members": of_members);

@@ -43,7 +43,7 @@ pub(super) fn key_slot(call: &mut Call<'_>) -> Answer {
     }
 }
 
-pub(super) fn slot_argument(text: &[u8]) -> Result<u16, CommandError> {
+pub(crate) fn slot_argument(text: &[u8]) -> Result<u16, CommandError> {
     let slot = integer_text(text).and_then(|slot| u16::try_from(slot).ok());
     slot.filter(|slot| *slot < SLOTS).ok_or(CommandError::known("ERR Invalid or out of range slot"))
 }

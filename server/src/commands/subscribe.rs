@@ -12,7 +12,7 @@ use holdfast_engine::handler::{Channels, Command};
 use holdfast_engine::value::glob::Glob;
 use holdfast_engine::{CommandError, Reply};
 
-use super::remote_clients;
+use super::client::remote_clients;
 use crate::member::peers::forwarded::look_for_listeners;
 use crate::pubsub::census::Elsewhere;
 use crate::route::{Answer, At, Call, ServerCommand};

@@ -7,8 +7,8 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_resp::Protocol;
 
-use super::sentinel::is_on_own_port;
 use crate::acl::Login;
+use crate::commands::replication::sentinel::is_on_own_port;
 use crate::node::Node;
 use crate::route::{Answer, At, Call, ServerCommand, rights};
 use crate::session::{ReplyMode, Session};
@@ -110,7 +110,8 @@ fn hello(call: &mut Call<'_>) -> Answer {
     set_protocol(call.session, protocol);
     let redis = redis_version(call.node.settings.compat_version());
     let version = if protocol == Protocol::Resp3 { 3 } else { 2 };
-    let mode = if is_on_own_port(call) { "sentinel" } else { super::server::mode(call.node) };
+    let mode =
+        if is_on_own_port(call) { "sentinel" } else { crate::commands::server::mode(call.node) };
     let pair = |name: &str, value| (Reply::bulk(name.as_bytes()), value);
     let mut fields = vec![
         pair("server", Reply::bulk(b"redis")),

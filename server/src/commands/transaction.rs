@@ -1,14 +1,14 @@
-//! MULTI, EXEC, DISCARD, WATCH, UNWATCH. How EXEC runs the queue is in [`exec`](mod@super::exec).
+//! MULTI, EXEC, DISCARD, WATCH, UNWATCH. How EXEC runs the queue is in [`exec`](mod@crate::route::exec).
 
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::watched::WatchedKeys;
 use holdfast_engine::{CommandError, Reply};
 
-use super::live::Live;
-use super::table::{Answer, At, Call, ServerCommand};
-use super::{Scratch, exec};
 use crate::context;
+use crate::route::live::Live;
+use crate::route::table::{Answer, At, Call, ServerCommand};
+use crate::route::{Scratch, exec};
 use crate::session::Queue;
 
 /// `MULTI`: starts a transaction.

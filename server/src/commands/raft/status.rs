@@ -10,7 +10,7 @@ use holdfast_engine::handler::options::is;
 use holdfast_engine::{CommandError, Reply};
 
 use super::groups::{group_id, number};
-use super::raft::{groups_of, leader_addr, raft_of, yes_no};
+use super::{groups_of, leader_addr, raft_of, yes_no};
 use crate::route::{At, Call, ServerCommand};
 
 /// This node's replica of the group that the arguments name, by default of group 0.

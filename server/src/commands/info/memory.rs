@@ -284,7 +284,7 @@ fn memory_purge(call: &mut Call<'_>) -> Answer {
 }
 
 fn memory_help(_call: &mut Call<'_>) -> Answer {
-    super::help_reply(super::help_texts::MEMORY)
+    crate::commands::help_reply(crate::commands::help_texts::MEMORY)
 }
 
 const HELP_FLAGS: Flags = Flags::LOADING.with(Flags::STALE);

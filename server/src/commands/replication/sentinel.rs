@@ -266,12 +266,12 @@ fn own_id(node: &Node) -> u64 {
 }
 
 /// Whether the client has connected to `sentinel-port`, where this node says that it is a Sentinel.
-pub(super) fn is_on_own_port(call: &Call<'_>) -> bool {
+pub(crate) fn is_on_own_port(call: &Call<'_>) -> bool {
     Entrance::of(call.node, &call.session.client) == Entrance::SentinelPort
 }
 
 /// INFO's section `sentinel`.
-pub(super) fn info(call: &Call<'_>) -> String {
+pub(crate) fn info(call: &Call<'_>) -> String {
     let service = only_service(call).ok();
     let mut out = "# Sentinel\r\n".to_owned();
     lines!(out, "sentinel_masters": u8::from(service.is_some()), "sentinel_tilt": 0);

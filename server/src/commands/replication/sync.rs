@@ -10,7 +10,7 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use tokio::sync::oneshot;
 
-use super::current::wait_until_current;
+use crate::commands::current::wait_until_current;
 use crate::node::backlog::{Named, Place};
 use crate::node::source::Stage;
 use crate::node::{Node, random_hex};
