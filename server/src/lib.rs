@@ -26,3 +26,4 @@ pub mod route;
 pub mod session;
 pub mod settings;
 mod task;
+pub mod upkeep;

@@ -9,7 +9,7 @@ const SPARE_ROUNDS: u32 = 20;
 
 /// The state between two rounds.
 #[derive(Debug, Default)]
-pub(super) struct Balance {
+pub(crate) struct Balance {
     used: usize,
     now_us: u64,
     busy_us: u64,

@@ -11,7 +11,7 @@ mod confirm;
 mod departure;
 mod disk;
 mod ending;
-pub(super) mod eviction;
+pub(crate) mod eviction;
 mod feed;
 mod io;
 mod jobs;

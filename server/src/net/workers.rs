@@ -159,17 +159,17 @@ impl Workers {
     }
 
     /// The runtimes, for statistics.
-    pub(super) fn handles(&self) -> &[Handle] {
+    pub(crate) fn handles(&self) -> &[Handle] {
         &self.handles
     }
 
     /// The runtimes that have had work. The others have no threads for blocking work, and must start none.
-    pub(super) fn handles_with_reserves(&self) -> Vec<Handle> {
+    pub(crate) fn handles_with_reserves(&self) -> Vec<Handle> {
         self.reserves.provided()
     }
 
     /// For how long all threads together have worked. Never decreases.
-    pub(super) fn busy_us(&self) -> u64 {
+    pub(crate) fn busy_us(&self) -> u64 {
         let mut busy = Duration::ZERO;
         for metrics in self.handles.iter().map(Handle::metrics) {
             let of_each =
@@ -180,7 +180,7 @@ impl Workers {
     }
 
     /// Lets clients move if the load since the last call needs more or fewer threads. Called every 100 ms.
-    pub(super) fn follow_load(&self, node: &Node, balance: &mut Balance) {
+    pub(crate) fn follow_load(&self, node: &Node, balance: &mut Balance) {
         let count = self.handles.len();
         if count < 2 {
             return;

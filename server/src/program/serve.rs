@@ -146,8 +146,8 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     if let Some(listeners) = listeners {
         listeners.accept(&node, &workers);
     }
-    task::spawn(crate::net::cron::run(Arc::clone(&node), Arc::clone(&workers)));
-    task::spawn(crate::net::defrag::run(Arc::clone(&node), Arc::clone(&workers)));
+    task::spawn(crate::upkeep::cron::run(Arc::clone(&node), Arc::clone(&workers)));
+    task::spawn(crate::upkeep::defrag::run(Arc::clone(&node), Arc::clone(&workers)));
     task::spawn(crate::route::wake::run_timer(Arc::clone(&node)));
     forming::start(&node);
     backup::start(&node);

@@ -59,7 +59,7 @@ impl Connection {
 
 /// Enforces `maxmemory-clients` after the buffers of `client` have changed.
 #[inline]
-pub(in crate::net) fn limit_clients(node: &Node, client: &Client) {
+pub(crate) fn limit_clients(node: &Node, client: &Client) {
     if let Some(bytes_max) = node.settings.clients_bytes_max() {
         client.recount();
         let count = node.clients.evict(bytes_max);

@@ -16,14 +16,14 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::balance::Balance;
-use super::connection::eviction::limit_clients;
 use super::excess::Excess;
-use super::workers::Workers;
 use crate::commands::replication::sentinel;
 use crate::context;
 use crate::member::clock_watch::ClockWatch;
 use crate::member::forming;
+use crate::net::balance::Balance;
+use crate::net::connection::eviction::limit_clients;
+use crate::net::workers::Workers;
 use crate::node::{Node, Shutdown, groups};
 use crate::observe::stats::Totals;
 use crate::observe::{Counter, logging};

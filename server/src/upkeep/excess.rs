@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use super::workers::Workers;
+use crate::net::workers::Workers;
 
 /// Smaller amounts are not worth the milliseconds that returning them may take.
 const BYTES_MIN: u64 = 32 << 20;

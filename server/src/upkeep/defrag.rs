@@ -11,7 +11,7 @@ use holdfast_engine::keyspace::DefragCursor;
 use tokio::sync::oneshot;
 
 use super::excess::purge_all;
-use super::workers::Workers;
+use crate::net::workers::Workers;
 use crate::node::{DefragRound, Node, groups};
 use crate::observe::Counter;
 
