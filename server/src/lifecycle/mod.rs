@@ -1,8 +1,12 @@
 //! The start and the end of a node, and what changes of its settings cause.
 
+pub(crate) mod directories;
 pub mod drain;
+pub(crate) mod image;
 pub mod recovery;
+pub(crate) mod serve;
 mod start;
+pub(crate) mod status;
 pub mod warnings;
 
 pub use start::{load, node, node_with_seed};

@@ -2,11 +2,7 @@
 //!
 //! It is in the library, because a binary compiles every `async fn` that it awaits once more.
 
-mod directories;
-mod image;
 mod new_cluster;
-mod serve;
-mod status;
 mod tools;
 
 use std::process::ExitCode;
@@ -16,11 +12,11 @@ use holdfast_config::{Config, Request, help};
 
 use crate::backup;
 use crate::lifecycle::recovery;
+use crate::lifecycle::serve::serve;
 use crate::migration::migrate;
 use crate::net::workers::Runtimes;
 use crate::observe::logging;
 use crate::process::{command_line, daemon, restart};
-use serve::serve;
 use tools::{check, check_migration, repair_journal, told};
 
 /// Time for sending pending replies before the process ends.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use holdfast_config::Config;
 use holdfast_store::journal::{Location, Names};
 
-use super::directories::{check_raft_dir, enter_dir};
 use crate::acl::{Catalogue, Users};
+use crate::lifecycle::directories::{check_raft_dir, enter_dir};
 use crate::lifecycle::warnings;
 use crate::member::{forming, raft};
 use crate::persistence::feeds;

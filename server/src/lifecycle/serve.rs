@@ -12,8 +12,7 @@ use holdfast_store::tenant;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::directories::claim_dirs;
-use super::image;
-use crate::lifecycle::{self, warnings};
+use super::{image, warnings};
 use crate::member::{forming, raft, rescue};
 use crate::net::bind::Listeners;
 use crate::net::workers::Workers;
@@ -23,7 +22,7 @@ use crate::observe::{foreground, logging};
 use crate::persistence::{deleted_files, feeds, locks, saves};
 use crate::process::{descriptors, supervise};
 use crate::settings::{profile, tls};
-use crate::{backup, task};
+use crate::{backup, lifecycle, task};
 
 /// If loading takes longer than this, clients can connect and get the error `LOADING`.
 const ADMIT_AFTER: Duration = Duration::from_millis(100);
@@ -31,7 +30,7 @@ const ADMIT_AFTER: Duration = Duration::from_millis(100);
 /// the write fails with an error instead, as on a full disk.
 const FILE_SIZE_EXCEEDED: SignalKind = SignalKind::from_raw(25);
 
-pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode {
+pub(crate) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode {
     let _listened_to = signal(FILE_SIZE_EXCEEDED);
     task::spawn(log_hangups());
     // Comes before anything is read from these directories.

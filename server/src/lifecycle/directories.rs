@@ -15,14 +15,14 @@ use crate::member::forming;
 use crate::settings::backup;
 
 /// Enters the data directory.
-pub(super) fn enter_dir(settings: &Settings) -> Result<(), String> {
+pub(crate) fn enter_dir(settings: &Settings) -> Result<(), String> {
     let dir = settings.dir();
     std::env::set_current_dir(&dir)
         .map_err(|error| format!("can't change to directory {}: {error}", dir.display()))
 }
 
 /// Refuses to start without Raft on the data of a cluster member.
-pub(super) fn check_raft_dir(settings: &Settings) -> Result<(), String> {
+pub(crate) fn check_raft_dir(settings: &Settings) -> Result<(), String> {
     let raft_dir = settings.raft_dir();
     if !settings.raft() && Identity::is_in(&raft_dir) {
         return Err(format!(
