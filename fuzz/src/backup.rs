@@ -47,6 +47,6 @@ pub fn run(data: &[u8]) {
             .expect("a store"),
         None,
     );
-    let (listed, verified) = (archive.ranges(), holdfast::backup::verify(&archive, None));
+    let (listed, verified) = (archive.ranges(), holdfast::tools::restore::verify(&archive, None));
     assert!(!edits.is_empty() || listed.is_ok() && verified.is_ok(), "{verified:?}");
 }

@@ -4,26 +4,26 @@ use holdfast_raft::wire::{self, Malformed, Reader};
 
 /// What the records of a backup are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     Journal = 1,
     Cluster = 2,
 }
 
 /// What a restore must know before it loads a snapshot.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct About {
-    pub(super) origin: Origin,
-    pub(super) databases: u16,
-    pub(super) hash_seed: u64,
+pub(crate) struct About {
+    pub(crate) origin: Origin,
+    pub(crate) databases: u16,
+    pub(crate) hash_seed: u64,
 }
 
 impl About {
-    pub(super) fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(self) -> Vec<u8> {
         [&[self.origin as u8][..], &self.databases.to_le_bytes(), &self.hash_seed.to_le_bytes()]
             .concat()
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = Reader::new(bytes);
         let origin = match from.u8("origin")? {
             1 => Origin::Journal,
@@ -36,18 +36,18 @@ impl About {
 
 /// A place in a journal: the bytes since the process with this run began. Digests count, so that they are uploaded.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Position {
-    pub(super) run: u64,
-    pub(super) offset: u64,
-    pub(super) digests: u64,
+pub(crate) struct Position {
+    pub(crate) run: u64,
+    pub(crate) offset: u64,
+    pub(crate) digests: u64,
 }
 
 impl Position {
-    pub(super) fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(self) -> Vec<u8> {
         [self.run, self.offset, self.digests].map(u64::to_le_bytes).concat()
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = Reader::new(bytes);
         Ok(Self {
             run: from.u64("run")?,
@@ -58,17 +58,17 @@ impl Position {
 }
 
 /// A segment of one server.
-pub(super) struct Records<'a> {
+pub(crate) struct Records<'a> {
     /// Where they begin.
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
     /// Of shards, each with the offset at which it was taken.
-    pub(super) digests: Vec<(u64, Vec<u8>)>,
+    pub(crate) digests: Vec<(u64, Vec<u8>)>,
     /// As in a frame of the journal.
-    pub(super) bytes: &'a [u8],
+    pub(crate) bytes: &'a [u8],
 }
 
 impl<'a> Records<'a> {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = self.offset.to_le_bytes().to_vec();
         wire::put_u32(&mut out, self.digests.len() as u32);
         for (offset, digest) in &self.digests {
@@ -79,7 +79,7 @@ impl<'a> Records<'a> {
         out
     }
 
-    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut from = Reader::new(bytes);
         let (offset, count) = (from.u64("offset")?, from.count(12, "digests")?);
         let digests = (0..count)

@@ -3,9 +3,8 @@
 pub(crate) mod directories;
 pub mod drain;
 pub(crate) mod image;
-pub mod recovery;
 pub(crate) mod serve;
-mod start;
+pub(crate) mod start;
 pub(crate) mod status;
 pub mod warnings;
 

@@ -30,7 +30,8 @@ const ADMIT_AFTER: Duration = Duration::from_millis(100);
 /// the write fails with an error instead, as on a full disk.
 const FILE_SIZE_EXCEEDED: SignalKind = SignalKind::from_raw(25);
 
-pub(crate) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode {
+pub(crate) async fn serve(config: Config, workers: Arc<Workers>) -> ExitCode {
+    let count = config.settings().worker_threads();
     let _listened_to = signal(FILE_SIZE_EXCEEDED);
     task::spawn(log_hangups());
     // Comes before anything is read from these directories.

@@ -51,7 +51,7 @@ impl Kit {
 }
 
 /// Returns the next steps.
-pub(super) fn write_folders(plan: &Plan) -> Result<String, String> {
+pub(crate) fn write_folders(plan: &Plan) -> Result<String, String> {
     match plan {
         Plan::NewCluster(folders, cluster) => create(folders, cluster),
         Plan::AddMachines(folders) => add(folders),

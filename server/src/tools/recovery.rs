@@ -16,7 +16,7 @@ use holdfast_store::files;
 use holdfast_store::rdb::{self, Expired, Joined, Loaded, Pick, ReadOptions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 
-use super::start;
+use crate::lifecycle::start;
 use crate::member::rescue;
 use crate::node::{Node, tokens};
 use crate::persistence::lost_locks;

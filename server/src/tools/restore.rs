@@ -26,8 +26,9 @@ use holdfast_store::journal::{self, Player};
 use holdfast_store::rdb::{self, Joined, ReadOptions};
 use parking_lot::Mutex;
 
-use super::format::{About, Origin, Position, Records};
-use crate::lifecycle::{node_with_seed, recovery};
+use super::recovery;
+use crate::backup::format::{About, Origin, Position, Records};
+use crate::lifecycle::node_with_seed;
 use crate::member::factory::NodeFactory;
 use crate::member::host::Member;
 use crate::node::{Node, tokens};
