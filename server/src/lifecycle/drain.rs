@@ -25,7 +25,7 @@ const OTHERS_TIMEOUT: Duration = Duration::from_secs(3);
 const FOLLOW_UP_TIME: Duration = Duration::from_millis(100);
 
 /// Lets no connection begin a further command, and waits until all have sent their replies.
-pub async fn close_clients(node: &Node) {
+pub(super) async fn close_clients(node: &Node) {
     if let Some(cluster) = node.groups.get()
         && cluster.home().leader.redelivery().state() == RedeliveryState::On
         && (withdraw_blocked_pops(node) || cluster.home().peers().workers().any())

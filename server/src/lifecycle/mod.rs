@@ -1,11 +1,17 @@
-//! The start and the end of a node, and what changes of its settings cause.
+//! The start and the stop of a server: `serve` calls `prepare`, `load`, `run` and `stop`.
+//!
+//! This folder decides only the order. It must never let a client at the data before all of it is loaded.
 
 pub(crate) mod directories;
-pub mod drain;
-pub(crate) mod image;
+mod drain;
+mod image;
+mod load;
+mod prepare;
+mod run;
 pub(crate) mod serve;
-pub(crate) mod start;
-pub(crate) mod status;
+mod signals;
+mod status;
+mod stop;
 pub mod warnings;
 
-pub use start::{load, node, node_with_seed};
+pub use prepare::{node, node_with_seed};

@@ -16,7 +16,7 @@ use holdfast_store::files;
 use holdfast_store::rdb::{self, Expired, Joined, Loaded, Pick, ReadOptions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 
-use crate::lifecycle::start;
+use crate::lifecycle;
 use crate::member::rescue;
 use crate::node::{Node, tokens};
 use crate::persistence::lost_locks;
@@ -137,7 +137,7 @@ pub fn vacant(config: Config) -> Result<Arc<Node>, String> {
             dir.display()
         ));
     }
-    let node = start::node(config, claims);
+    let node = lifecycle::node(config, claims);
     let (target, journal) = (node.persist.rdb_path(), node.persist.location().dir);
     if let Some(taken) = [&target, &journal].into_iter().find(|path| path.exists()) {
         return Err(format!(

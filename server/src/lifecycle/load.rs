@@ -1,4 +1,4 @@
-//! Creates a node, and loads its data.
+//! The second step: starts Raft, and loads the data and the state of the locks.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -7,52 +7,90 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use holdfast_cluster::{Restart, marks};
-use holdfast_config::Config;
-use holdfast_store::claim::Claims;
+use holdfast_store::sharing::keeps_data;
+use holdfast_store::tenant;
 use tokio::time::timeout;
 
-use crate::acl::{Catalogue, edits};
-use crate::member::{failure, import, logins, raft, tasks, users};
-use crate::node::{Node, random_u64};
+use super::signals::Ends;
+use crate::acl::edits;
+use crate::member::{failure, forming, import, logins, raft, tasks, users};
+use crate::net::bind::Listeners;
+use crate::net::workers::Workers;
+use crate::node::Node;
 use crate::observe::foreground;
-use crate::persistence::{feeds, ignored_files, stored_data};
+use crate::persistence::{deleted_files, feeds, ignored_files, locks, lost_locks, stored_data};
 use crate::process::restart::{Files, restart};
-use crate::route::{memory, table};
-use crate::settings::{last_cut_over, limits};
-use crate::task;
+use crate::route::memory;
+use crate::settings::last_cut_over;
+use crate::{replicaof, task};
 
+/// If loading takes longer than this, clients can connect and get the error `LOADING`.
+const ADMIT_AFTER: Duration = Duration::from_millis(100);
 /// How often a member that catches up looks whether its Raft has stopped.
 const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Creates a node without clients. Its process has locked the directories in `claims`.
-#[must_use]
-pub fn node(config: Config, claims: Claims) -> Arc<Node> {
-    let hash_seed = match config.settings().raft() {
-        // All members must keep their keys in the same order. If the seed cannot be read, the start
-        // of Raft fails and says so.
-        true => raft::seed(config.settings()).unwrap_or_default(),
-        false => random_u64(),
+/// How the loading has ended.
+pub(super) enum Loaded {
+    /// With the sockets, unless they accept clients already.
+    Whole(Option<Listeners>),
+    /// The process is to end.
+    Interrupted,
+}
+
+/// An error is a text for the operator.
+pub(super) async fn load(
+    node: &Arc<Node>,
+    workers: &Arc<Workers>,
+    listeners: Listeners,
+    ends: &mut Ends,
+) -> Result<Loaded, String> {
+    let loader = Arc::clone(node);
+    let mut loading = tokio::task::spawn_blocking(move || load_data(&loader));
+    let mut listeners = Some(listeners);
+    let loaded = loop {
+        tokio::select! {
+            loaded = &mut loading => break loaded,
+            () = tokio::time::sleep(ADMIT_AFTER), if listeners.is_some() => {
+                // From now on clients can connect and are told why they must wait.
+                if let Some(listeners) = listeners.take() {
+                    listeners.accept(node, workers);
+                }
+            }
+            _ = ends.next() => return Ok(Loaded::Interrupted),
+        }
     };
-    node_with_seed(config, claims, hash_seed)
+    loaded.map_err(|error| format!("loading the data set failed: {error}. Exiting."))??;
+    open_locks(node)?;
+    if keeps_data(&node.settings) {
+        let dir = node.persist.dir();
+        tenant::note_running(&dir);
+        node.persist.claims.tenant().note_owner(&dir).map_err(|error| error.to_string())?;
+    }
+    Ok(Loaded::Whole(listeners))
 }
 
-/// As [`node`], with the seed that determines the order of keys.
-pub fn node_with_seed(config: Config, claims: Claims, hash_seed: u64) -> Arc<Node> {
-    let commands = (Catalogue::new(table().rows()), table().names().len());
-    let node = Arc::new(Node::new(config, claims, hash_seed, commands));
-    node.replica.engine.keyspace().tell_to(Arc::clone(&node.backlog) as _);
-    node.quarantine.claim_with(Arc::clone(&node.persist.claims));
-    limits::keep(&node);
-    node.refresh_events();
-    node
+fn open_locks(node: &Arc<Node>) -> Result<(), String> {
+    // A cluster member has its locks and tokens in the Raft log, so it has lost none.
+    let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());
+    // Nor has one that comes back empty, whose old tokens would pass for data.
+    let returns = !node.settings.raft_peers().is_empty()
+        && node.replica.engine.keyspace().is_pristine(node.now());
+    if is_member || returns {
+        return Ok(());
+    }
+    locks::open(node).map_err(|error| {
+        format!(
+            "Can't read what the last run left of its locks: {error}. To start without it, move \
+             the file away and give lock-quarantine the longest time to live of your locks in ms, \
+             and lock-token-floor a number above every token that was given out."
+        )
+    })
 }
 
-/// Starts Raft, if the node runs it, and loads the data. Blocks its thread, which must have entered
-/// the runtime. `before_data` is called between the two.
-///
-/// # Errors
-/// The reason, as a text for the operator.
-pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> {
+/// Starts Raft, if the node runs it, and loads the data. Blocks its thread, which must have entered the runtime.
+fn load_data(node: &Arc<Node>) -> Result<(), String> {
+    deleted_files::warn_at_start(node);
+    forming::set_aside_if_due(node)?;
     let started = tokio::runtime::Handle::current().block_on(raft::start(node));
     let has_peers = !node.settings.raft_peers().is_empty();
     if let Some(error) = started.as_ref().err().filter(|error| has_peers && error.is_damage()) {
@@ -71,9 +109,9 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
     }
     tokio::runtime::Handle::current().block_on(catch_up(node))?;
     task::spawn(logins::follow_contact(Arc::clone(node)));
-    before_data();
+    replicaof::follow_settings(node);
     last_cut_over::keep(node);
-    crate::persistence::lost_locks::keep(node)?;
+    lost_locks::keep(node)?;
     if has_peers && marks::is_returning(&node.settings.raft_dir()) {
         // Other files are backups, or from before the node's first membership.
         ignored_files::warn_on_member(node);
