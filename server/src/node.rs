@@ -12,6 +12,7 @@ pub mod holders;
 pub mod import;
 pub mod lost_locks;
 pub mod memory_limits;
+pub mod mode;
 pub mod monitors;
 pub mod replica;
 pub mod scripts;
@@ -46,6 +47,7 @@ use self::backlog::Backlog;
 use self::eviction::Eviction;
 use self::holders::Holders;
 use self::memory_limits::{MemberLimits, MemoryLimit};
+use self::mode::Mode;
 use self::monitors::Monitors;
 use self::replica::Replica;
 use self::scripts::Scripts;
@@ -272,6 +274,13 @@ impl Node {
         Self { replica, process: Arc::clone(&self.process) }
     }
 
+    /// Whether this node is in a cluster, at this moment.
+    #[inline]
+    #[must_use]
+    pub fn mode(&self) -> Mode<'_> {
+        self.replica.mode()
+    }
+
     /// The cluster, once this node knows who owns its slots.
     #[must_use]
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
@@ -281,27 +290,28 @@ impl Node {
     /// Whether Raft has not started on this member yet.
     #[must_use]
     pub fn is_starting(&self) -> bool {
-        self.replica.log_time().is_some() && self.groups.get().is_none()
+        !self.mode().is_single() && self.groups.get().is_none()
     }
 
     /// Whether this member has not learned the cluster's users yet, and knows only those of its own files.
     #[must_use]
     pub fn lacks_users(&self) -> bool {
-        self.replica.log_time().is_some() && !self.replica.has_users.load(Acquire)
+        !self.mode().is_single() && !self.replica.has_users.load(Acquire)
     }
 
     /// Whether this node tells its clients that it is a node of a Redis Cluster.
     #[must_use]
     pub fn shows_cluster(&self) -> bool {
-        self.replica.log_time().is_some() && self.settings.raft_client_mode() == ClientMode::Cluster
+        !self.mode().is_single() && self.settings.raft_client_mode() == ClientMode::Cluster
     }
 
     /// An id for a new client, which no client of another member has.
     #[must_use]
     pub fn next_client_id(&self) -> u64 {
-        let owner = match self.replica.raft() {
-            None => self.replica.log_time().map_or(0, |_| self.provisional_id),
-            Some(raft) => raft.running().map_or(self.provisional_id, |running| running.id),
+        let owner = match self.mode() {
+            Mode::Single => 0,
+            Mode::Opening(_) | Mode::Unformed(_) => self.provisional_id,
+            Mode::Member(_, running) => running.id,
         };
         client_id(owner, self.clients.next_id())
     }
@@ -338,7 +348,7 @@ impl Node {
     #[inline]
     #[must_use]
     pub fn now(&self) -> ClockMillis {
-        match self.replica.log_time() {
+        match &self.replica.log_time {
             None => ClockMillis(self.clock.now_ms() as i64),
             Some(applied) => applied.now(),
         }
@@ -368,7 +378,7 @@ impl Node {
     /// [`Node::now`].
     #[must_use]
     pub fn proposal_time(&self) -> ClockMillis {
-        match self.replica.raft() {
+        match self.mode().raft() {
             Some(raft) if raft.leads() => raft.clock(),
             _ => self.now(),
         }
@@ -389,7 +399,7 @@ impl Node {
         let applies = |other: &MemoryLimit| {
             own.is_none_or(|own| other.bytes < own.bytes)
                 && !self.replica.engine.keyspace().is_partial()
-                && self.replica.raft().is_some_and(|raft| raft.leads())
+                && self.mode().leads()
         };
         self.member_limits.lowest().filter(applies).or(own)
     }
@@ -397,7 +407,7 @@ impl Node {
     /// The clock of this server, or that of its cluster.
     #[must_use]
     pub fn running_time(&self) -> ClockMillis {
-        self.replica.raft().map_or_else(|| self.now(), |raft| raft.clock())
+        self.mode().raft().map_or_else(|| self.now(), |raft| raft.clock())
     }
 
     /// What has happened to the data of this node's replicas.

@@ -52,6 +52,7 @@ pub use node::restart::Restart;
 pub use peers::outages;
 pub use replica::deletion;
 pub use replica::majority::Majority;
+pub use replica::running::Running;
 pub use request::blocked::delegated::Queued;
 pub use request::blocked::{BlockedCommand, KeyWait, WaitResult};
 pub use request::deliveries::{Deliveries, Delivery, DeliveryEnd};

@@ -6,6 +6,7 @@ use hyper::{Response, StatusCode};
 
 use super::page::{Page, text};
 use crate::backup;
+use crate::node::mode::Mode;
 use crate::node::{Node, Shutdown};
 use crate::process::restart::{self, Files};
 
@@ -38,7 +39,7 @@ pub(super) fn ready(node: &Node) -> Response<Page> {
 pub(super) fn leader(node: &Node) -> Response<Page> {
     match unready(node) {
         Some(reason) => not_ready(&reason),
-        None if node.replica.raft().is_some_and(|raft| raft.role() != Role::Leading) => {
+        None if node.mode().raft().is_some_and(|raft| raft.role() != Role::Leading) => {
             text(StatusCode::SERVICE_UNAVAILABLE, "not the leader\n")
         }
         None => text(StatusCode::OK, "leader\n"),
@@ -75,12 +76,12 @@ fn obstacle(node: &Node) -> Option<&'static str> {
     if *node.shutdown_signal().borrow() == Shutdown::Requested {
         return Some("it is shutting down");
     }
-    // A server without a cluster needs nothing else.
-    node.replica.log_time()?;
-    let Some(raft) = node.replica.raft() else { return Some("Raft has not started") };
-    if raft.running().is_none() {
-        return Some("it belongs to no cluster");
-    }
+    let raft = match node.mode() {
+        Mode::Single => return None,
+        Mode::Opening(_) => return Some("Raft has not started"),
+        Mode::Unformed(_) => return Some("it belongs to no cluster"),
+        Mode::Member(raft, _) => raft,
+    };
     if raft.role() == Role::Held {
         return Some("it is held at an entry of the log; see docs/recovery.md");
     }

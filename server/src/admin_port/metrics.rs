@@ -30,7 +30,7 @@ pub(super) fn page(node: &Node) -> Response<Page> {
     let mut families = Families::default();
     names::collect(&info::text(node, None, SECTIONS), node.clock.date_ms() / 1000, &mut families);
     own::collect(node, &mut families);
-    if let Some(raft) = node.replica.raft() {
+    if let Some(raft) = node.mode().raft() {
         raft::collect(node, raft, &mut families);
     }
     let mut registry = Registry::default();

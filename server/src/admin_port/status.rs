@@ -65,13 +65,13 @@ pub(super) async fn of(node: &Node) -> Value {
         "jobs": jobs(node),
         "journal": node.persist.journal.is_on().then(|| syncs(&node.persist.journal.syncs)),
         "backup": backup::state(node).map(|of| json!({ "url": of.url, "age_s": of.age_s, "branch": of.branch, "error": of.error })),
-        "raft": node.replica.raft().map(|raft| self::raft(node, raft, &clients)),
+        "raft": node.mode().raft().map(|raft| self::raft(node, raft, &clients)),
     })
 }
 
 /// How many clients each member has. Members that are silent are left out.
 async fn client_counts(node: &Node) -> BTreeMap<NodeId, usize> {
-    let Some(raft) = node.replica.raft() else { return BTreeMap::new() };
+    let Some(raft) = node.mode().raft() else { return BTreeMap::new() };
     let status = raft.monitor.status();
     let others = status.members.iter().filter(|member| member.id != status.id && !member.is_lost);
     let calls = others.map(|member| async move {
@@ -149,8 +149,7 @@ fn timings(all: impl IntoIterator<Item = Counts>) -> Value {
 fn raft(node: &Node, raft: &LocalGroup, clients: &BTreeMap<NodeId, usize>) -> Value {
     let mut commits = Vec::new();
     groups::each(node, |group| {
-        commits
-            .extend(group.replica.raft().and_then(|raft| Some(raft.running()?.commits.counts())));
+        commits.extend(group.mode().raft().and_then(|raft| Some(raft.running()?.commits.counts())));
     });
     let status = raft.monitor.status();
     let members = status.members.iter().map(|other| {

@@ -24,7 +24,7 @@ pub(super) struct Audit {
 impl Audit {
     /// Follows the leader's claim, and reads the store if that is due. Blocks meanwhile.
     pub(super) fn step(&mut self, node: &Node, archive: &Archive) {
-        let Some(raft) = node.replica.raft().filter(|raft| !raft.leads()) else { return };
+        let Some(raft) = node.mode().raft().filter(|raft| !raft.leads()) else { return };
         let Some(running) = raft.running() else { return };
         let term = raft.known().leadership().term;
         if term != self.term {

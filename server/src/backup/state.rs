@@ -32,7 +32,7 @@ pub fn state(node: &Node) -> Option<State> {
     let age_s = Some(node.backup.restorable_ms.load(Relaxed))
         .filter(|ms| *ms > 0)
         .map(|ms| (node.date().0 - ms).max(0) as f64 / 1000.0);
-    let Report { branch, error } = match node.replica.raft() {
+    let Report { branch, error } = match node.mode().raft() {
         Some(raft) if !raft.leads() => node.backup.report_of_follower(),
         _ => node.backup.report(),
     };
@@ -46,7 +46,7 @@ pub fn state(node: &Node) -> Option<State> {
 
 /// Keeps a member's copy of the leader's report.
 pub(super) async fn follow_leader(node: Arc<Node>) {
-    while let Some(raft) = node.replica.raft() {
+    while let Some(raft) = node.mode().raft() {
         let report = if raft.leads() {
             Some(node.backup.report())
         } else {

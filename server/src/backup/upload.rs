@@ -75,7 +75,7 @@ pub async fn finish(node: &Node) {
         !node.settings.backup_url().is_empty()
             && !node.backup.status.is_stalled()
             && node
-                .replica
+                .mode()
                 .raft()
                 .map_or(node.settings.appendonly(), |raft| raft.leads() && raft.has_quorum())
     };
@@ -256,7 +256,7 @@ impl Source for Server<'_> {
     fn note_backed_up(&self, time: Option<Time>) {
         let time_ms = time.map_or(-1, |time| time.0);
         self.node.backup.restorable_ms.store(time_ms, Relaxed);
-        if let Some(raft) = self.node.replica.raft() {
+        if let Some(raft) = self.node.mode().raft() {
             raft.operations.backed_up_ms.store(time_ms, Relaxed);
         }
     }

@@ -69,7 +69,7 @@ fn getuser(call: &mut Call<'_>) -> Answer {
 
 /// The node's Raft, if it is a member of a cluster, which shares users through the Raft log.
 fn sharing(call: &Call<'_>) -> Option<Arc<LocalGroup>> {
-    call.node.replica.raft().filter(|raft| raft.running().is_some()).map(Arc::clone)
+    call.node.mode().member().map(Arc::clone)
 }
 
 /// Proposes changes of users. The reply is sent once all nodes that can be reached have applied them.

@@ -274,7 +274,7 @@ fn refused(call: &mut Call<'_>) -> Answer {
 /// between stale and linearizable reads.
 fn check_read_modes(call: &Call<'_>) -> Result<(), CommandError> {
     let may_read_stale = call.node.settings.raft_stale_reads() || call.session.readonly;
-    match call.node.replica.raft() {
+    match call.node.mode().raft() {
         Some(_) if may_read_stale => Ok(()),
         _ => raft_of(call).map(drop),
     }

@@ -53,9 +53,8 @@ fn set(call: &mut Call<'_>) -> Answer {
     if let Err(error) = shared::check_redelivery(call.node, args) {
         return error.into();
     }
-    let raft = match call.node.replica.raft() {
-        Some(raft) if raft.running().is_some() => Arc::clone(raft),
-        _ => return early::set(call.node, args, origin(call)).into(),
+    let Some(raft) = call.node.mode().member().map(Arc::clone) else {
+        return early::set(call.node, args, origin(call)).into();
     };
     let mut split = match commands::split(&call.node.config, args, origin(call)) {
         Ok(split) => split,

@@ -19,7 +19,7 @@ const STALE: CommandError = CommandError::known(
 
 /// Whether SAVE is how an operator rescues what is left of a cluster. A held node leads only if all members are held.
 pub(super) fn is_rescue(node: &Node) -> bool {
-    node.replica.raft().is_some_and(|raft| {
+    node.mode().raft().is_some_and(|raft| {
         node.settings.raft_stale_reads() && !raft.monitor.sees_quorum()
             || raft.leads() && raft.monitor.status().held.is_some()
     })
@@ -30,7 +30,7 @@ pub(super) fn is_rescue(node: &Node) -> bool {
 /// # Errors
 /// If it is no member, reaches no majority, or does not catch up within `raft-wait-timeout`.
 pub(super) fn wait_until_current(node: &Node) -> Result<(), CommandError> {
-    let Some(raft) = node.replica.raft() else { return Ok(()) };
+    let Some(raft) = node.mode().raft() else { return Ok(()) };
     // A backup of several groups goes through their logs.
     if node.replica.engine.keyspace().is_partial() {
         return Ok(());

@@ -103,7 +103,7 @@ fn crash_from_script(node: &Node, args: Args<'_>) {
 fn from_script(node: &Arc<Node>, args: Args<'_>, runner: Runner) -> Option<Reply> {
     crash_from_script(node, args);
     let is_allowed = runner == Runner::ThisNode && node.debug_in_scripts.load(Relaxed);
-    if !is_debug(args) || !is_allowed && node.replica.log_time().is_none() {
+    if !is_debug(args) || !is_allowed && node.mode().is_single() {
         return None;
     }
     let answer = match (args[1].to_ascii_lowercase().as_slice(), &args[2..]) {
@@ -142,7 +142,7 @@ fn sleep(seconds: &[u8], in_transaction: bool) -> Answer {
 /// `DEBUG POPULATE count [prefix] [size]`: creates `count` keys `prefix:n` with the values
 /// `value:n`, cut or padded with zeros to `size`. Existing keys do not change.
 fn populate(call: &Call<'_>, count: &[u8], rest: Args<'_>) -> Answer {
-    if call.node.replica.log_time().is_some() {
+    if !call.node.mode().is_single() {
         return CommandError::known("ERR DEBUG POPULATE is not allowed in a cluster").into();
     }
     let number = |text: &[u8]| integer_text(text).and_then(|number| usize::try_from(number).ok());

@@ -168,7 +168,7 @@ pub fn text(node: &Node, reader: Option<&User>, names: &[&[u8]]) -> String {
     let sizes = LazyCell::new(|| sizes::measure(node));
     let mut text = String::new();
     for section in selected(names) {
-        if section.name == "raft" && node.replica.raft().is_none() {
+        if section.name == "raft" && node.mode().raft().is_none() {
             continue;
         }
         if section.name == "tls" && node.tls.current().is_none() {
@@ -384,7 +384,7 @@ fn stats(node: &Node, sizes: &Sizes, out: &mut String) {
 }
 
 fn replication(node: &Node, out: &mut String) {
-    let raft = node.replica.raft();
+    let raft = node.mode().raft();
     if let Some(link) = crate::replicaof::cluster::shown_link(node) {
         return super::replication::info(node, &link, out);
     }
@@ -436,7 +436,7 @@ fn cluster(node: &Node, out: &mut String) {
 }
 
 fn raft(node: &Node, out: &mut String) {
-    if let Some(raft) = node.replica.raft() {
+    if let Some(raft) = node.mode().raft() {
         super::raft::info(node, raft, out);
         if let Some(groups) = node.cluster() {
             super::raft::groups::info(groups, out);

@@ -337,7 +337,7 @@ fn migrate(call: &mut Call<'_>) -> Answer {
         Err(error) => return error.into(),
     };
     let (node, db) = (call.node, call.session.db);
-    if node.replica.log_time().is_some() {
+    if !node.mode().is_single() {
         return CommandError::known(
             "ERR MIGRATE does not run in a cluster: what it removes would not be in the log; use DUMP, \
              RESTORE and DEL",

@@ -143,7 +143,7 @@ fn waitaof(call: &mut Call<'_>) -> Answer {
     };
     let wanted =
         WantedCopies { local: Some(local.unsigned_abs()), replicas: replicas.unsigned_abs() };
-    if call.node.replica.raft().is_some() {
+    if call.node.mode().raft().is_some() {
         return match call.in_transaction {
             true => wanted.reply(0).into(),
             false => Answer::Wait(Waiting::Replicas { wanted, timeout }),
@@ -328,7 +328,7 @@ pub(super) fn info(node: &Node, out: &mut String) {
     let journal = &node.persist.journal;
     let loading = node.persist.loading.is_active();
     let is_forwarding =
-        !loading && node.replica.log_time().is_some_and(|applied| applied.is_loading());
+        !loading && node.mode().log_time().is_some_and(|applied| applied.is_loading());
     let running_s = |wanted: fn(Job) -> bool| match report.running {
         Some((job, since_us)) if wanted(job) => {
             (node.clock.monotonic_us().saturating_sub(since_us) / 1_000_000) as i64

@@ -35,7 +35,7 @@ const OFF: CommandError =
 const NOT_AN_ADDRESS: CommandError = CommandError::known("ERR not an address: give host:port");
 
 pub(super) fn raft_of(call: &Call<'_>) -> Result<Arc<LocalGroup>, CommandError> {
-    call.node.replica.raft().map(Arc::clone).ok_or(OFF)
+    call.node.mode().raft().map(Arc::clone).ok_or(OFF)
 }
 
 /// Runs `work` beside the connection, whose client waits for its reply.

@@ -29,7 +29,7 @@ fn role(call: &mut Call<'_>) -> Answer {
         let names = vec![Reply::bulk(&call.node.settings.sentinel_master_name())];
         return Reply::Array(vec![Reply::bulk(b"sentinel"), Reply::Array(names)]).into();
     }
-    let raft = call.node.replica.raft().filter(|raft| raft.running().is_some());
+    let raft = call.node.mode().member();
     if let Some(link) = replicaof::cluster::shown_link(call.node) {
         let state: &[u8] = match link.stage {
             Stage::Down | Stage::Stopped => b"connect",
@@ -124,7 +124,7 @@ fn replicaof(call: &mut Call<'_>) -> Answer {
 
 /// Replicates `address`, or nothing any more.
 fn choose(call: &Call<'_>, address: Option<Address>) -> Answer {
-    if call.node.replica.log_time().is_none() {
+    if call.node.mode().is_single() {
         replicaof::follow(call.node, address);
         return Reply::Ok.into();
     }
@@ -243,7 +243,7 @@ pub(super) fn info_of_master(node: &Node, out: &mut String) {
 
 /// `FAILOVER`: replicas of Redis's kind have no locks, so none can take over.
 fn failover(call: &mut Call<'_>) -> Answer {
-    if call.node.replica.raft().is_some() {
+    if call.node.mode().raft().is_some() {
         return CommandError::known("ERR FAILOVER not allowed in cluster mode.").into();
     }
     if let [_, option] = call.args

@@ -33,7 +33,7 @@ fn wait(call: &mut Call<'_>) -> Answer {
     match timeout(call.args[2]) {
         Err(error) => error.into(),
         Ok(_) if call.in_transaction => Reply::Integer(0).into(),
-        Ok(_) if replicas <= 0 && call.node.replica.raft().is_none() => Reply::Integer(0).into(),
+        Ok(_) if replicas <= 0 && call.node.mode().raft().is_none() => Reply::Integer(0).into(),
         Ok(timeout) => Answer::Wait(Waiting::Replicas {
             wanted: WantedCopies { local: None, replicas: u64::try_from(replicas).unwrap_or(0) },
             timeout,

@@ -71,7 +71,7 @@ pub(super) async fn load(
 
 fn open_locks(node: &Arc<Node>) -> Result<(), String> {
     // A cluster member has its locks and tokens in the Raft log, so it has lost none.
-    let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());
+    let is_member = node.mode().is_member();
     // Nor has one that comes back empty, whose old tokens would pass for data.
     let returns = !node.settings.raft_peers().is_empty()
         && node.replica.engine.keyspace().is_pristine(node.now());
@@ -117,7 +117,7 @@ fn load_data(node: &Arc<Node>) -> Result<(), String> {
         ignored_files::warn_on_member(node);
         return Ok(());
     }
-    let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());
+    let is_member = node.mode().is_member();
     if is_member {
         // A member's data is in its Raft log. Other files are from before it joined.
         ignored_files::warn_on_member(node);
@@ -136,7 +136,7 @@ fn load_data(node: &Arc<Node>) -> Result<(), String> {
 
 /// A member answers `LOADING`, as Redis does, until it has the cluster's data and settings. Clients can log in earlier.
 async fn catch_up(node: &Arc<Node>) -> Result<(), String> {
-    let returning = node.replica.raft().and_then(Restart::of);
+    let returning = node.mode().raft().and_then(Restart::of);
     let work = async {
         match &returning {
             Some(member) if member.learn_users().await => accept_files(node)?,

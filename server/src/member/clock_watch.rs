@@ -23,7 +23,7 @@ fn offset(node: &Node, least_ms: i64) -> Option<(Comparison, i64)> {
     let large = |comparison, ahead_ms: i64| {
         (ahead_ms.saturating_abs() >= least_ms).then_some((comparison, ahead_ms))
     };
-    let raft = node.replica.raft()?;
+    let raft = node.mode().raft()?;
     let timekeeper = &raft.timekeeper;
     raft.running().and(timekeeper.time())?;
     let majority = timekeeper.majority_offset_ms().and_then(|ms| large(Comparison::Majority, ms));

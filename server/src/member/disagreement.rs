@@ -18,7 +18,7 @@ const START_RETRY: Duration = Duration::from_millis(100);
 pub(super) async fn run(home: Arc<Node>) {
     let mut logged = Vec::new();
     loop {
-        if home.replica.raft().is_some_and(|raft| raft.running().is_some()) && home.is_full() {
+        if home.mode().is_member() && home.is_full() {
             // The leader evicts as soon as it hears of this limit.
             memory::warn_if_data_does_not_fit(&home);
         }

@@ -89,7 +89,7 @@ impl Member {
 
     /// The cluster and this replica, if a node without a replica needs its changes.
     fn recorded(&self) -> Option<(&Cluster, &LocalGroup)> {
-        let (cluster, raft) = (self.node.groups.get()?, self.node.replica.raft()?);
+        let (cluster, raft) = (self.node.groups.get()?, self.node.mode().raft()?);
         (raft.group() != 0 && cluster.multi.streams.records_changes()).then_some((cluster, raft))
     }
 
@@ -186,7 +186,7 @@ impl holdfast_cluster::host::Host for Member {
         now: ClockMillis,
     ) -> (Outcome, Lookups) {
         let (node, args) = (&self.node, &decoder.args[..]);
-        let Some(raft) = node.replica.raft() else {
+        let Some(raft) = node.mode().raft() else {
             return (CommandError::from(Refusal::NoQuorum).into(), Lookups::default());
         };
         if propose::lacks_script(node, row, args) {
@@ -295,7 +295,7 @@ impl holdfast_cluster::host::Host for Member {
     }
 
     fn tracked_client(&self, sender: Sender) -> Option<Arc<dyn TrackedClient + '_>> {
-        let this = self.node.replica.raft()?.running()?.id;
+        let this = self.node.mode().member_id()?;
         if sender.node != this {
             self.recorded()?;
             return Some(Arc::new(RemoteProposer { member: self, sender, used: Mutex::default() }));

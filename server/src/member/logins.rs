@@ -27,7 +27,7 @@ pub(crate) fn distrust(node: &Arc<Node>) {
 /// Waits for the cluster's users, however long that takes, and checks every login against them.
 pub(crate) async fn review(node: Arc<Node>) {
     let member = loop {
-        match node.replica.raft().and_then(Restart::of) {
+        match node.mode().raft().and_then(Restart::of) {
             Some(member) => break member,
             None => sleep(POLL_INTERVAL).await,
         }
@@ -40,8 +40,7 @@ pub(crate) async fn review(node: Arc<Node>) {
 /// Whether this node can reach a cluster whose users it does not know yet.
 #[inline]
 pub(crate) fn need_review(node: &Node) -> bool {
-    node.replica.distrusts_logins.load(Acquire)
-        && node.replica.raft().is_some_and(|raft| raft.running().is_some())
+    node.replica.distrusts_logins.load(Acquire) && node.mode().is_member()
 }
 
 /// Waits as long as a command would wait for a leader. Returns whether the review is done.
@@ -56,7 +55,7 @@ pub(crate) async fn wait_for_review(node: &Node) -> bool {
 
 /// Keeps the time of this node's last contact with its cluster, until the process ends.
 pub(crate) async fn follow_contact(node: Arc<Node>) {
-    let Some(raft) = node.replica.raft() else { return };
+    let Some(raft) = node.mode().raft() else { return };
     let contact = &node.replica.contact;
     contact.note(Instant::now());
     loop {

@@ -330,13 +330,13 @@ pub fn track(
     }
     match kind {
         Kind::Write | Kind::Exec | Kind::Once => {
-            let node = node.replica.raft()?.running()?.id;
+            let node = node.mode().member_id()?;
             Some(Sender { node, client, reads_tracked })
         }
         Kind::Read if reads_tracked => {
             remember(entry, args);
             // Only its run shows which other keys a script reads.
-            let node = node.replica.raft()?.running()?.id;
+            let node = node.mode().member_id()?;
             matches!(entry.run, RunBy::Script).then_some(Sender { node, client, reads_tracked })
         }
         _ => None,

@@ -74,7 +74,7 @@ pub fn acceptable(config: &Config) -> Result<u16, String> {
 /// The reason, as a text for the operator.
 pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     let settings = &node.settings;
-    let Some(applied) = node.replica.log_time() else { return Ok(()) };
+    let Some(applied) = node.mode().log_time() else { return Ok(()) };
     let raft_port = acceptable(&node.config).map_err(StartError::Refused)?;
     let guarded = Arc::clone(node);
     let secret = Secret::new(&settings.raft_secret())
@@ -230,7 +230,7 @@ fn bind_one(host: &str, port: u16) -> Result<TcpListener, StartError> {
 
 /// The term of group 0; `None` without Raft.
 pub fn term(node: &Node) -> Option<u64> {
-    node.replica.raft().map(|raft| raft.monitor.status().term)
+    node.mode().raft().map(|raft| raft.monitor.status().term)
 }
 
 /// Hands leadership over, so that the process can end without an election.

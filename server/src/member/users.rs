@@ -60,7 +60,7 @@ impl Configured {
 
     /// Waits until the node has the cluster's users, and logs how they differ from these.
     pub(super) async fn compare_when_caught_up(self, node: Arc<Node>) {
-        while !node.replica.raft().is_some_and(|raft| raft.monitor.has_caught_up()) {
+        while !node.mode().raft().is_some_and(|raft| raft.monitor.has_caught_up()) {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         let aclfile = node.settings.aclfile();

@@ -157,7 +157,7 @@ impl Open {
         }
         // Members announce the TLS port only if there is no other.
         let is_announced = self.layer == Layer::Plain || settings.port() == 0;
-        if is_announced && node.replica.raft().is_some_and(|raft| raft.running().is_some()) {
+        if is_announced && node.mode().is_member() {
             return Err("the other members of the cluster know this node by its address".to_owned());
         }
         let backlog = settings.tcp_backlog();

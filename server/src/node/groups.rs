@@ -47,7 +47,7 @@ pub fn sum<T: Default + std::ops::AddAssign>(home: &Node, number: impl Fn(&Repli
 #[must_use]
 pub fn lock_waiters(home: &Node) -> usize {
     let has_all_queues = |raft: &LocalGroup| raft.leads() && raft.slots() == SlotRange::ALL;
-    let raft = home.replica.raft().filter(|raft| !has_all_queues(raft));
+    let raft = home.mode().raft().filter(|raft| !has_all_queues(raft));
     let elsewhere = raft.map_or(0, |raft| raft.peers().queued_for_locks_elsewhere());
     // This node's own clients count at once, before the leader's next probe reports them.
     let own_elsewhere = sum(home, |replica| replica.blocked.elsewhere().lock_waiters());

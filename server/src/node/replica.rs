@@ -14,6 +14,8 @@ use holdfast_commands::table;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::time::DbIndex;
 
+use super::mode::Mode;
+
 /// When a member last knew that it had missed no change of users.
 #[derive(Debug, Default)]
 pub struct Contact(parking_lot::Mutex<Option<Instant>>);
@@ -55,7 +57,7 @@ pub struct Replica {
     /// The keys that clients have read here, until the leader is told.
     pub used: parking_lot::Mutex<Vec<(DbIndex, Vec<u8>)>>,
     /// The log's time, if it is replicated through Raft.
-    log_time: Option<Arc<Applied>>,
+    pub(super) log_time: Option<Arc<Applied>>,
     raft: OnceLock<Arc<LocalGroup>>,
 }
 
@@ -80,18 +82,12 @@ impl Replica {
         }
     }
 
-    /// The log's time, if it is replicated through Raft.
+    /// What replicates it at this moment.
     #[inline]
-    #[must_use]
-    pub fn log_time(&self) -> Option<&Arc<Applied>> {
-        self.log_time.as_ref()
-    }
-
-    /// The Raft node that replicates it, if any.
-    #[inline]
-    #[must_use]
-    pub fn raft(&self) -> Option<&Arc<LocalGroup>> {
-        self.raft.get()
+    pub(super) fn mode(&self) -> Mode<'_> {
+        let Some(applied) = &self.log_time else { return Mode::Single };
+        let Some(raft) = self.raft.get() else { return Mode::Opening(applied) };
+        raft.running().map_or(Mode::Unformed(raft), |running| Mode::Member(raft, running))
     }
 
     /// Sets the Raft node that replicates it. Has an effect once.

@@ -18,7 +18,7 @@ pub(crate) const GAP_MAX_MS: i64 = 1_000;
 /// Takes another offset of dates if the wall clock was set. Must be called periodically.
 pub fn correct_dates(node: &Arc<Node>) {
     let keyspace = node.replica.engine.keyspace();
-    let is_single = node.replica.log_time().is_none();
+    let is_single = node.mode().is_single();
     if is_single {
         // Data that was replaced meanwhile has brought its own offset.
         node.clock.set_date_offset(keyspace.date_offset());
@@ -71,7 +71,7 @@ pub struct Recorded {
 /// periodically.
 pub fn record_time(node: &Node, recorded: &mut Recorded) {
     const EVER: ClockMillis = ClockMillis(DateOffset::NEVER_MS);
-    if node.replica.log_time().is_some() {
+    if !node.mode().is_single() {
         return;
     }
     let (stats, keyspace) = (&node.observe.stats, node.replica.engine.keyspace());
@@ -99,7 +99,7 @@ pub(super) fn load_dump(node: &Node) -> io::Result<()> {
     let engine = &node.replica.engine;
     let (keyspace, own) = (engine.keyspace(), node.date_offset());
     let highest = keyspace.highest_date_offset();
-    let dates = node.persist.dump_dates(engine).filter(|_| node.replica.log_time().is_none());
+    let dates = node.persist.dump_dates(engine).filter(|_| node.mode().is_single());
     let Some((date, set_back)) = dates.and_then(|of| Some((of.date?, of.set_back()))) else {
         return node.persist.load_dump(engine, node.now());
     };
@@ -129,7 +129,7 @@ fn log_uncounted(uncounted_ms: i64) {
 /// Saves the clock if there is a journal, because its records use this clock. Must be called
 /// periodically.
 pub fn keep(node: &Node) {
-    if node.settings.appendonly() && node.replica.log_time().is_none() {
+    if node.settings.appendonly() && node.mode().is_single() {
         keep_for_the_next(node);
     }
 }

@@ -14,14 +14,10 @@ use crate::node::Node;
 
 const PROCEDURE: &str = "See \"Deleted files\" in docs/recovery.md";
 
-fn is_member(node: &Node) -> bool {
-    node.replica.raft().is_some_and(|raft| raft.running().is_some())
-}
-
 /// A deleted file of the Raft directory or the journal. This waits for the disk.
 pub(crate) fn missing(node: &Node) -> Option<PathBuf> {
     let look = || match node.groups.get() {
-        Some(cluster) if is_member(node) => {
+        Some(cluster) if node.mode().is_member() => {
             cluster.groups.replicas().iter().find_map(|replica| deletion::missing_file(replica))
         }
         _ if node.persist.journal.is_on() => {
@@ -95,7 +91,7 @@ impl DeletionWatch {
     /// Warns once if the files are complete, but not where the next start would look for them.
     fn look_for_rename(&mut self, node: &Node) {
         let settings = &node.settings;
-        let expected = if is_member(node) {
+        let expected = if node.mode().is_member() {
             Some(settings.raft_dir())
         } else {
             let moved_dir =
@@ -138,7 +134,7 @@ fn rewrite_if_replaced(node: &Node) {
 }
 
 fn report(node: &Node, path: &Path) {
-    let advice = if is_member(node) {
+    let advice = if node.mode().is_member() {
         // Even after a crash, the next start must not take this node for a new one.
         if node.settings.dir().is_dir() {
             let _ = files::create_dir(&marks::rescued(&node.settings.raft_dir()));

@@ -93,7 +93,7 @@ pub fn lower_bounds(node: &Node) {
 pub fn close(node: &Node, kept: bool) {
     let keyspace = node.replica.engine.keyspace();
     let kept = kept || node.quarantine.is_saved();
-    if kept && node.replica.log_time().is_none() {
+    if kept && node.mode().is_single() {
         clock::keep_for_the_next(node);
     }
     let may_hold = !kept && (lock::count() > 0 || node.settings.lock_quarantine_all());

@@ -83,7 +83,7 @@ pub(crate) fn keep(node: &Arc<Node>) -> Result<(), String> {
             Ok(())
         });
     }
-    if node.replica.raft().is_some_and(|raft| raft.running().is_some()) {
+    if node.mode().is_member() {
         return Ok(());
     }
     let path = node.persist.state_dir().join(FILE);
@@ -142,7 +142,7 @@ async fn end_now(node: Arc<Node>) {
     if node.settings.lost_locks_end_ms() <= now_ms {
         return;
     }
-    let ended = match node.replica.raft().filter(|raft| raft.running().is_some()) {
+    let ended = match node.mode().member() {
         Some(raft) => {
             let mut items = Items::default();
             items.settings(&[SETTING.as_bytes(), now_ms.to_string().as_bytes()]);

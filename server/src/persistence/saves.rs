@@ -43,7 +43,7 @@ const STEP: Duration = Duration::from_millis(5);
 
 /// The error of saves in a cluster, where the log and its snapshots keep the data set.
 pub(crate) fn kept_by_raft(node: &Node) -> Option<CommandError> {
-    node.replica.log_time().map(|_| {
+    node.mode().log_time().map(|_| {
         CommandError::known("ERR the Raft log and its snapshots keep the data set on this node")
     })
 }
@@ -83,7 +83,7 @@ type About = Vec<(&'static str, String)>;
 
 /// Holds a member between two entries of its log. `None` on a server that belongs to no cluster.
 fn between_entries(node: &Node) -> io::Result<Option<(About, Paused)>> {
-    let Some(raft) = node.replica.raft().filter(|raft| raft.running().is_some()) else {
+    let Some(raft) = node.mode().member() else {
         return Ok(None);
     };
     let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
@@ -325,7 +325,7 @@ pub(crate) fn in_background(node: &Arc<Node>, job: Job, purpose: Purpose) -> io:
 pub fn tick(node: &Arc<Node>) {
     let report = node.persist.report();
     let loading = node.persist.loading.is_active();
-    if report.running.is_some() || loading || node.replica.log_time().is_some() {
+    if report.running.is_some() || loading || !node.mode().is_single() {
         return;
     }
     let now_us = node.clock.monotonic_us();
@@ -523,7 +523,7 @@ fn save_for_end(node: &Arc<Node>, flags: ShutdownFlags, journal: DeletedJournal)
             return false;
         }
     }
-    let is_deleted = node.replica.log_time().is_none() && deleted_files::missing(node).is_some();
+    let is_deleted = node.mode().is_single() && deleted_files::missing(node).is_some();
     if is_deleted && journal == DeletedJournal::GivenUp {
         tracing::warn!("files of the journal are gone, and NOSAVE gives their data up");
     } else if is_deleted || lacks_journal(node) && !node.persist.loading.is_active() {
@@ -539,7 +539,7 @@ fn save_for_end(node: &Arc<Node>, flags: ShutdownFlags, journal: DeletedJournal)
     }
     node.persist.cancel(true);
     // An incomplete data set must not replace the file from which it is loaded.
-    if !save || node.persist.loading.is_active() || node.replica.log_time().is_some() {
+    if !save || node.persist.loading.is_active() || !node.mode().is_single() {
         return true;
     }
     tracing::warn!("Saving the final RDB snapshot before exiting.");

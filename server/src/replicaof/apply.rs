@@ -48,7 +48,7 @@ impl From<NotCommitted> for Failure {
 impl Applier {
     /// Begins in database `db`.
     pub(super) fn new(node: &Node, address: &Address, db: DbIndex) -> Self {
-        match node.replica.log_time() {
+        match node.mode().log_time() {
             Some(_) => Self::Log(address.clone(), Repropose::new(node, db)),
             None => {
                 let mut replay = Replay::new(node);

@@ -64,7 +64,7 @@ pub async fn choose(node: Arc<Node>, address: Option<Address>) -> Result<Reply, 
 
 /// REPLICAOF on any member, for a client that cannot wait for the outcome. A failure is logged.
 pub async fn change_source(node: Arc<Node>, address: Address) {
-    let Some(raft) = node.replica.raft().map(Arc::clone) else { return };
+    let Some(raft) = node.mode().raft().map(Arc::clone) else { return };
     let outcome = if raft.leads() {
         choose(node, Some(address.clone())).await
     } else {
@@ -82,7 +82,7 @@ pub async fn change_source(node: Arc<Node>, address: Address) {
 /// Brings this node in line with the source that the log names. Called when that setting changes,
 /// also while an entry is applied: it must not wait.
 pub(super) fn follow_log(node: &Node) {
-    if node.replica.log_time().is_none() {
+    if node.mode().is_single() {
         return;
     }
     let kept = Kept::of(node);
@@ -98,7 +98,7 @@ pub(super) fn follow_log(node: &Node) {
 #[must_use]
 pub fn shown_link(node: &Node) -> Option<Link> {
     let mut link = node.source.link()?;
-    if node.replica.raft().is_none_or(|raft| raft.leads()) {
+    if node.mode().raft().is_none_or(|raft| raft.leads()) {
         // The log can have the source's data before this leader's link has ever been up.
         if link.history.is_empty()
             && let Some(Kept { progress: Progress::At(position, ..), .. }) = Kept::of(node)
@@ -123,7 +123,7 @@ pub fn shown_link(node: &Node) -> Option<Link> {
 
 /// Proposes the state of this leader's link, if the log has another.
 async fn share_link(node: &Node) {
-    let (Some(raft), Some(link)) = (node.replica.raft(), node.source.link()) else { return };
+    let (Some(raft), Some(link)) = (node.mode().raft(), node.source.link()) else { return };
     let state = match (link.stage, link.failure) {
         (Stage::Up, _) => "up".to_owned(),
         (_, Some(reason)) => format!("down {reason}"),
@@ -146,7 +146,7 @@ pub(super) async fn run(node: Arc<Node>) {
             () = tokio::time::sleep(LOOK_EVERY) => {}
             _ = shutdown.changed() => continue,
         }
-        let leads = node.replica.raft().is_some_and(|raft| raft.leads());
+        let leads = node.mode().leads();
         if leads {
             share_link(&node).await;
         }

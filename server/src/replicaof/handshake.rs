@@ -61,7 +61,7 @@ pub(super) fn log_in(node: &Node, host: &str, wire: &mut Wire) -> Result<(), Fai
         &[REPLCONF, b"version", b"9.0.0"],
     ];
     let name: &[&[u8]] = &[b"CLIENT", b"SETNAME", Named::COPY];
-    let is_copy = node.replica.log_time().is_some() || node.settings.replica_priority() == 0;
+    let is_copy = !node.mode().is_single() || node.settings.replica_priority() == 0;
     for command in about.into_iter().chain(is_copy.then_some(name)) {
         wire.send(command)?;
         let answer = wire.line()?;

@@ -50,7 +50,7 @@ pub fn follow_settings(node: &Arc<Node>) {
 
 /// Begins to replicate what the configuration or the log names. Called once the data is loaded.
 pub fn start(node: &Arc<Node>) {
-    if node.replica.log_time().is_some() {
+    if !node.mode().is_single() {
         masterauth::follow(node);
         task::spawn(cluster::run(Arc::clone(node)));
     } else if let Some((host, port)) = node.config.source() {

@@ -14,7 +14,7 @@ use crate::node::source::Link;
 
 /// Why this replica must not be promoted; `None` if it may be.
 fn objection(node: &Node, link: &Link) -> Option<&'static str> {
-    if node.replica.log_time().is_some() {
+    if !node.mode().is_single() {
         // Only a whole cluster can be promoted, and the source would follow one of its nodes.
         Some("it is a member of a cluster")
     } else if node.settings.replica_priority() == 0 {

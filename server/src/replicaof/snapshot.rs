@@ -86,7 +86,7 @@ pub(super) fn sync(
         is_of_source: true,
         ..ReadOptions::new(node.now(), Expired::Kept)
     };
-    let file = node.replica.log_time().map(|_| unnamed_file(node)).transpose();
+    let file = node.mode().log_time().map(|_| unnamed_file(node)).transpose();
     let file = file.map_err(|error| not_stored(&error))?;
     let copy = file.as_ref().map(InSteps::new);
     let arriving =

@@ -84,7 +84,7 @@ impl Stream {
     /// In a cluster, reads the position from the log: the outcome of the last batch may be unknown,
     /// and another node may have led.
     pub(super) fn recall(&mut self, node: &Node) -> Result<(), Failure> {
-        if node.replica.raft().is_none() {
+        if node.mode().raft().is_none() {
             return Ok(());
         }
         // A read would not wait for a batch that is in the log but not committed. An entry does.

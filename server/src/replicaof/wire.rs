@@ -39,7 +39,7 @@ impl From<io::Error> for Failure {
 
 /// Whether a link shall go on: there was no other REPLICAOF, and in a cluster this node leads.
 pub(super) fn is_wanted(node: &Node, turn: Turn) -> bool {
-    node.source.is_current(turn) && node.replica.raft().is_none_or(|raft| raft.leads())
+    node.source.is_current(turn) && node.mode().raft().is_none_or(|raft| raft.leads())
 }
 
 /// What a read has found.

@@ -31,7 +31,7 @@ fn millis(time: Date) -> u64 {
 fn set(node: &Node, name: &str, unix_ms: u64) -> Result<(), Failure> {
     let value = i64::try_from(unix_ms).unwrap_or(i64::MAX).to_string();
     let pair = [name.as_bytes(), value.as_bytes()];
-    if node.replica.log_time().is_none() {
+    if node.mode().is_single() {
         let outcome = commands::set(&node.config, &pair, Origin::Local);
         return outcome.map(drop).map_err(|error| Failure::Lost(error.to_string()));
     }

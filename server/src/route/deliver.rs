@@ -129,7 +129,7 @@ enum Origin {
 
 /// Sends a message to the subscribers of this node, and of the nodes that do not hold its group.
 fn publish(node: &Node, audience: Audience, (channel, payload): (&[u8], &[u8]), origin: Origin) {
-    if let (Some(raft), Some(cluster)) = (node.replica.raft(), node.groups.get()) {
+    if let (Some(raft), Some(cluster)) = (node.mode().raft(), node.groups.get()) {
         let message = || Publication {
             audience,
             channel: Bytes::copy_from_slice(channel),
@@ -244,7 +244,7 @@ fn publish_event(node: &Node, event: &KeyEvent) {
 fn note_lock_event(node: &Node, event: &KeyEvent) {
     let events = &node.observe.lock_events;
     // A member that restarts or catches up applies entries long after they were made.
-    let at = node.replica.log_time().map_or_else(|| node.now(), |applied| applied.entry_time());
+    let at = node.mode().log_time().map_or_else(|| node.now(), |applied| applied.entry_time());
     events.record(
         u64::try_from(node.date_offset().date(at).0).unwrap_or(0),
         event.db.0,
@@ -332,7 +332,7 @@ fn note_holder(
     let mode = if shares { Mode::Shared } else { Mode::Exclusive };
     let token = u64::try_from(*token).unwrap_or(0);
     // The grant may be that of another group, while the log of this one is idle.
-    let now = node.replica.raft().map_or_else(|| node.now(), |raft| raft.clock());
+    let now = node.mode().raft().map_or_else(|| node.now(), |raft| raft.clock());
     node.holders.note((db, args[1]), (token, mode), client, args[2], now);
 }
 
@@ -381,7 +381,7 @@ pub fn serve_waiters(node: &Arc<Node>, ready: Vec<Key>) {
     if !node.replica.blocked.any() {
         return;
     }
-    if let Some(raft) = node.replica.raft() {
+    if let Some(raft) = node.mode().raft() {
         return raft.leader.wake(ready);
     }
     let mut effects = Effects::new(wanted_events(node));

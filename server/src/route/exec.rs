@@ -240,7 +240,7 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
             // The user's permissions may have changed since the command was queued.
             queued.refused = rights::recheck(node, session, queued.entry, &args());
         }
-        if queued.refused.is_none() && node.replica.raft().is_some() {
+        if queued.refused.is_none() && node.mode().raft().is_some() {
             queued.refused = libraries::try_out(node, queued.entry.row, &args()).err();
         }
         queued.db = db;
@@ -251,7 +251,7 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
             db = selected;
         }
     }
-    let needs_order = node.replica.raft().is_some()
+    let needs_order = node.mode().raft().is_some()
         || commands.iter().any(|queued| scripts::manages_cache(queued.entry));
     let mut transaction = Transaction { commands, watched, remembers_scripts: needs_order };
     if needs_order {

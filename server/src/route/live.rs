@@ -121,7 +121,7 @@ impl<'a> Live<'a> {
 
 impl Host for Live<'_> {
     fn time_us(&self) -> Option<i64> {
-        match self.node.replica.raft() {
+        match self.node.mode().raft() {
             Some(raft) => raft.clock_us(),
             None => Some(self.node.clock.now_us() as i64),
         }
@@ -198,7 +198,7 @@ impl Host for Live<'_> {
         if floor > last && grant.kind == GrantKind::Native && grant.token == last + 1 {
             locks.raise_token(floor);
         }
-        if self.node.replica.raft().is_some_and(|raft| raft.running().is_some()) {
+        if self.node.mode().is_member() {
             // A restart forgets nothing, because the log contains all earlier grants.
             return Ok(());
         }

@@ -111,7 +111,7 @@ pub fn evict_between_commands(node: &Arc<Node>) -> bool {
 
 #[cold]
 fn make_room(node: &Arc<Node>, effort: Effort) -> bool {
-    if node.replica.raft().is_some_and(|raft| raft.running().is_some()) {
+    if node.mode().is_member() {
         // The leader evicts when it runs the command.
         return level(node) != Memory::Closed;
     }
@@ -149,7 +149,7 @@ pub(crate) fn level(node: &Node) -> Memory {
     let Some(limit) = exceeded_limit(node) else {
         return Memory::Available;
     };
-    if node.replica.raft().is_none() {
+    if node.mode().raft().is_none() {
         Memory::Closed
     } else if !node.is_exhausted() || can_free_memory(node, limit) {
         Memory::Full
@@ -373,8 +373,7 @@ fn order(node: &Node, policy: EvictionPolicy) -> Option<(Among, First)> {
 
 /// Whether this member has just started, and does not know yet which keys the others would keep.
 fn awaits_comparison(node: &Node) -> bool {
-    node.replica.raft().is_some_and(|raft| raft.running().is_some())
-        && !node.agreement.has_compared()
+    node.mode().is_member() && !node.agreement.has_compared()
 }
 
 /// Warns if the data that a start has loaded exceeds `maxmemory`. Only the first call does anything: it comes once

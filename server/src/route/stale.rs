@@ -19,7 +19,7 @@ pub(super) fn is_stale(node: &Node) -> bool {
 
 /// Whether the link is up. A follower knows the leader's, as of the log that it has applied.
 fn is_link_up(node: &Node) -> bool {
-    match node.replica.raft().is_none_or(|raft| raft.leads()) {
+    match node.mode().raft().is_none_or(|raft| raft.leads()) {
         true => node.source.is_up(),
         false => node.settings.replicaof_link()[..] == *b"up",
     }
@@ -45,7 +45,7 @@ fn is_refused(node: &Node, entry: &CommandEntry, args: Args<'_>) -> bool {
     let flags = entry.row.flags;
     if matches!(entry.run, RunBy::Script) {
         // A leader runs the scripts that may write, and does not check their calls.
-        let is_checked = node.replica.log_time().is_none() || flags.has(Flags::READONLY);
+        let is_checked = node.mode().is_single() || flags.has(Flags::READONLY);
         let promises = node.replica.engine.promises(entry.row, args);
         return !(is_checked && promises.is_some_and(|promises| promises.allow_stale));
     }

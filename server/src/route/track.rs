@@ -40,7 +40,7 @@ fn track_key(node: &Node, tracked: &Tracked, (key, is_read): (&[u8], bool)) {
 
 /// Enters and invalidates keys of a group that this node lacks, in the order of its log, as a replica does.
 pub(crate) fn replay(home: &Node, changes: Changes) {
-    let this = home.replica.raft().and_then(|raft| raft.running()).map(|running| running.id);
+    let this = home.mode().member_id();
     let client =
         changes.client.filter(|(node, id)| Some(*node) == this && home.tracking.is_on(*id));
     let by = client.map(|(_, id)| Tracked::in_log(id, Reads::Tracked));

@@ -86,8 +86,7 @@ pub async fn run_timer(node: Arc<Node>) {
     let (mut shutdown, mut sweeps) =
         (node.shutdown_signal(), tokio::time::interval(SWEEP_INTERVAL));
     sweeps.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-    while *shutdown.borrow_and_update() != Shutdown::Requested && node.replica.log_time().is_none()
-    {
+    while *shutdown.borrow_and_update() != Shutdown::Requested && node.mode().is_single() {
         tokio::select! {
             ready = node.replica.blocked.next_due(&mut sweeps, || node.now()) => deliver::serve_waiters(&node, ready),
             _ = shutdown.changed() => continue,

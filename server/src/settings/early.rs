@@ -11,23 +11,19 @@ const ENTERING: CommandError = CommandError::known(
     "TRYAGAIN This node is founding or joining a cluster, whose members share this setting",
 );
 
-pub(crate) fn is_member(node: &Node) -> bool {
-    node.replica.raft().is_some_and(|raft| raft.running().is_some())
-}
-
 /// CONFIG SET on a node that belongs to no cluster.
 ///
 /// # Errors
 /// As CONFIG SET, and `TRYAGAIN …` while the node becomes a member.
 pub fn set(node: &Node, args: Args<'_>, origin: Origin) -> CommandResult {
-    let shared = match node.replica.log_time() {
+    let shared = match node.mode().log_time() {
         Some(_) => commands::split(&node.config, args, origin)?.shared,
         None => Vec::new(),
     };
     if shared.is_empty() {
         return commands::set(&node.config, args, origin);
     }
-    let early = node.replica.early_settings.try_lock().ok().filter(|_| !is_member(node));
+    let early = node.replica.early_settings.try_lock().ok().filter(|_| !node.mode().is_member());
     let mut early = early.ok_or(ENTERING)?;
     let reply = commands::set(&node.config, args, origin)?;
     // A password belongs to the users, which stay this node's own until the log changes them.

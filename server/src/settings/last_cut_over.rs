@@ -20,7 +20,7 @@ const VERSION: &[u8] = b"holdfast-cut-over 1\n";
 /// Loads the record, and saves each later one. Called once, at the start.
 pub(crate) fn keep(node: &Node) {
     // A single server that founds a cluster takes the record along.
-    let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());
+    let is_member = node.mode().is_member();
     if !is_member && let Ok(text) = fs::read(node.persist.state_dir().join(FILE)) {
         let set = |record| early::set(node, &[SETTING.as_bytes(), record], Origin::Local);
         if text.strip_prefix(VERSION).is_none_or(|record| set(record).is_err()) {

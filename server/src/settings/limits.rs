@@ -50,7 +50,7 @@ pub(crate) fn keep(node: &Arc<Node>) {
         }
         Ok(())
     });
-    if node.replica.log_time().is_some() {
+    if !node.mode().is_single() {
         // A founder proposes its values later; see `shared_settings`.
         node.config.use_defaults(|row| row.is_reset_on_members);
     }
@@ -64,7 +64,7 @@ pub(crate) fn keep(node: &Arc<Node>) {
     node.config.on_change(ENGINE_LIMITS, move |settings| {
         let Some(node) = weak.upgrade() else { return Ok(()) };
         // A member must not fail to apply a setting of the log, and its journal records nothing.
-        let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());
+        let is_member = node.mode().is_member();
         if is_member || !node.persist.journal.is_on() {
             hand_over(&node, settings);
             return Ok(());
@@ -89,7 +89,7 @@ pub(crate) fn hand_over(node: &Node, settings: &Settings) {
         _ => access::LAST_USE,
     };
     // In a cluster these two are the same on all members, whatever a replayed journal has set.
-    let in_cluster = node.replica.log_time().is_some();
+    let in_cluster = !node.mode().is_single();
     let string_len_max = match in_cluster {
         true => Limits::default().proto_max_bulk_len(),
         false => clamp(settings.proto_max_bulk_len()),

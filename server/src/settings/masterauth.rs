@@ -120,7 +120,7 @@ fn restore(node: &Node) {
 
 async fn ask_others(node: Arc<Node>) {
     loop {
-        if let Some(raft) = node.replica.raft().filter(|_| node.agreement.is_logged(SETTING)) {
+        if let Some(raft) = node.mode().raft().filter(|_| node.agreement.is_logged(SETTING)) {
             let request = vec![REQUEST.to_vec(), version(&node).to_string().into_bytes()];
             for reply in raft.call_others(&RunCommand(request)).await {
                 if let Reply::Bulk(bytes) = reply {

@@ -248,7 +248,7 @@ async fn share(node: Arc<Node>, items: Items) {
         let is_member =
             || Identity::load(&node.settings.raft_dir()).ok().flatten().is_some_and(|of| of.member);
         let Some(raft) =
-            node.replica.raft().filter(|raft| raft.monitor.sees_quorum() && is_member())
+            node.mode().raft().filter(|raft| raft.monitor.sees_quorum() && is_member())
         else {
             continue;
         };

@@ -29,7 +29,7 @@ pub(crate) const PASSWORD: &[u8] = b"member.requirepass";
 
 /// Whether a command would propose a change of users or settings.
 pub fn proposes(node: &Node, entry: &CommandEntry, args: &[&[u8]]) -> bool {
-    node.replica.raft().filter(|raft| raft.running().is_some()).is_some_and(|raft| match entry.at {
+    node.mode().member().is_some_and(|raft| match entry.at {
         At::Settings => commands::split(&node.config, &args[2..], Origin::Local)
             .is_ok_and(|split| !stays_here(raft, &split)),
         at => at == At::Users,

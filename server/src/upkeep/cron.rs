@@ -77,7 +77,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         workers.follow_load(&node, &mut balance);
         // In a cluster only entries of the log remove keys, so that all members have the same keys.
         // The source of a replica sends a DEL for each key that expires.
-        let decides = node.replica.log_time().is_none() && !node.source.is_set();
+        let decides = node.mode().is_single() && !node.source.is_set();
         if node.active_expire.load(Relaxed) && decides {
             let has_backlog = expire(&node, pressure).await;
             pressure = if has_backlog { pressure + 1 } else { pressure - 1 }.clamp(1, PRESSURE_MAX);
@@ -143,8 +143,7 @@ fn round_of(node: &Node) -> Duration {
 
 /// Lets the log's lines say whether this node follows another.
 fn show_role(node: &Node) {
-    let follows = node.source.is_set()
-        || node.replica.raft().is_some_and(|raft| raft.running().is_some() && !raft.leads());
+    let follows = node.source.is_set() || node.mode().member().is_some_and(|raft| !raft.leads());
     logging::set_role(if follows { logging::Role::Follower } else { logging::Role::Master });
 }
 
@@ -175,7 +174,7 @@ fn forget_holders(node: &Arc<Node>) {
 fn note_pauses(node: &Node) {
     let threshold_ms = node.settings.latency_monitor_threshold_ms();
     let unix_s = node.clock.date_ms() / 1000;
-    let raft = node.replica.raft();
+    let raft = node.mode().raft();
     for (event, durations) in [
         ("aof-fsync", Some(&node.persist.journal.syncs)),
         ("raft-fsync", raft.and_then(|raft| raft.log_syncs())),

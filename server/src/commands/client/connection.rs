@@ -133,8 +133,8 @@ fn hello(call: &mut Call<'_>) -> Answer {
 
 /// Whether this node shows itself as a replica: of a source, or of the leader of its cluster.
 fn follows(node: &Node) -> bool {
-    let raft = node.replica.raft().filter(|_| node.shows_cluster());
-    node.source.is_set() || raft.is_some_and(|raft| raft.running().is_some() && !raft.leads())
+    let raft = node.mode().member().filter(|_| node.shows_cluster());
+    node.source.is_set() || raft.is_some_and(|raft| !raft.leads())
 }
 
 fn set_protocol(session: &mut Session, protocol: Protocol) {

@@ -168,8 +168,7 @@ impl<'a> Test<'a> {
     }
 
     fn of_node(value: &[u8], node: &Node) -> Result<Self, CommandError> {
-        let own =
-            node.replica.raft().and_then(|raft| raft.running()).map_or(0, |running| running.id);
+        let own = node.mode().member_id().unwrap_or(0);
         if value.eq_ignore_ascii_case(b"myself") {
             return Ok(Self::Node { id: own, is_local: true });
         }

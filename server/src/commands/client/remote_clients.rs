@@ -76,7 +76,7 @@ impl Members {
 
     /// Lets them run the command too, and merges their replies into this node's.
     pub(super) fn pass_on(self, call: &Call<'_>, own: Reply) -> Answer {
-        let raft = call.node.replica.raft().filter(|_| !self.ids.is_empty()).map(Arc::clone);
+        let raft = call.node.mode().raft().filter(|_| !self.ids.is_empty()).map(Arc::clone);
         let Some(raft) = raft else { return own.into() };
         let request = RunCommand(call.args.iter().map(|arg| arg.to_vec()).collect());
         if self.skips_silent {

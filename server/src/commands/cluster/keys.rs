@@ -31,7 +31,7 @@ const DISABLED: CommandError =
 
 /// The Raft of a node that shows itself as a node of a Redis Cluster.
 pub(super) fn raft_of<'a>(call: &'a Call<'_>) -> Result<&'a LocalGroup, CommandError> {
-    let raft = call.node.replica.raft().filter(|_| call.node.shows_cluster());
+    let raft = call.node.mode().raft().filter(|_| call.node.shows_cluster());
     raft.map(|raft| &**raft).ok_or(DISABLED)
 }
 

@@ -78,7 +78,7 @@ fn parse_plan(call: &Call<'_>) -> Result<Plan, CommandError> {
             plan.sample_ratio = positive(value, max, "ERR SAMPLE ratio must be positive")?.into();
         } else if !is(option, "SLOTS") {
             return Err(CommandError::SYNTAX);
-        } else if call.node.replica.raft().is_none() {
+        } else if call.node.mode().raft().is_none() {
             let error = "ERR SLOTS parameter cannot be used in non-cluster mode";
             return Err(CommandError::known(error));
         } else if plan.slots.is_empty() {

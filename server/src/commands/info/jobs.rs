@@ -29,7 +29,7 @@ impl JobStats {
     #[must_use]
     pub fn of(node: &Node) -> Self {
         let is_set = node.settings.redeliver_keys().has_named();
-        let member = node.replica.raft().filter(|raft| raft.running().is_some());
+        let member = node.mode().member();
         let state = member.map(|raft| raft.leader.redelivery().state());
         let jobs = node.replica.engine.keyspace().unconfirmed();
         Self {

@@ -25,7 +25,7 @@ pub fn state(node: &Node) -> &'static str {
 /// What the autopilot has done, and what it or this node waits for.
 pub fn report(node: &Node) -> Report {
     let mut report =
-        node.replica.raft().map(|raft| raft.operations.report().clone()).unwrap_or_default();
+        node.mode().raft().map(|raft| raft.operations.report().clone()).unwrap_or_default();
     report.waits_for.extend(node.presence.waits_for());
     report
 }

@@ -15,7 +15,7 @@ use crate::route::{Answer, At, Call, ServerCommand};
 /// `RAFT.CLUSTER IDENTIFY`: `raft_state`, and after a login `run_id`, `raft_cluster_id`, the ages and
 /// the risks, in the format of INFO.
 fn identify(call: &mut Call<'_>) -> Answer {
-    let raft = call.node.replica.raft();
+    let raft = call.node.mode().raft();
     let mut text = format!("raft_state:{}\r\n", raft.map_or("off", |raft| state_of(raft)));
     if call.session.authenticated || !call.node.acl.asks_password() {
         text += &format!("run_id:{}\r\n", call.node.run_id);
@@ -45,7 +45,7 @@ fn risks(node: &Node) -> String {
     let (limit, policy) = (node.settings.maxmemory(), node.settings.maxmemory_policy().name());
     let fed = node.backlog.status().map_or(Vec::new(), |status| status.replicas);
     // A cluster fails over only to its members, which have every lock.
-    let replicas = match node.replica.raft() {
+    let replicas = match node.mode().raft() {
         Some(_) => 0,
         None => fed.iter().filter(|replica| replica.named.can_take_over()).count(),
     };

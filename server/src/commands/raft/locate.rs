@@ -14,7 +14,7 @@ use crate::route::{Answer, At, Call, ServerCommand};
 /// `RAFT.CLUSTER LOCATE proof [proof]`: the fields of INFO that a joining node needs. It sends a
 /// second proof if it has `raft-secret-alternate`, or a password and no secret.
 fn locate(call: &mut Call<'_>) -> Answer {
-    let Some(raft) = call.node.replica.raft() else {
+    let Some(raft) = call.node.mode().raft() else {
         return CommandError::known("ERR Raft is off on this node").into();
     };
     if call.args.len() > 2 + PROOFS_MAX {

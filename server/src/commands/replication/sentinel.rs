@@ -146,7 +146,7 @@ fn service(call: &Call<'_>) -> Result<Service, CommandError> {
 fn only_service(call: &Call<'_>) -> Result<Service, CommandError> {
     let node = call.node;
     let entrance = Entrance::of(node, &call.session.client);
-    let Some(raft) = node.replica.raft() else { return Ok(service_of_one(call, entrance)) };
+    let Some(raft) = node.mode().raft() else { return Ok(service_of_one(call, entrance)) };
     let status = raft.monitor.status();
     let find = |id| status.members.iter().find(|member| Some(member.id) == id);
     let master = find(node.sentinel.master()).or_else(|| find(status.last_leader));
@@ -262,7 +262,7 @@ fn myid(call: &mut Call<'_>) -> Answer {
 
 /// The id of this node; 0 outside a cluster.
 fn own_id(node: &Node) -> u64 {
-    node.replica.raft().and_then(|raft| raft.running()).map_or(0, |running| running.id)
+    node.mode().member_id().unwrap_or(0)
 }
 
 /// Whether the client has connected to `sentinel-port`, where this node says that it is a Sentinel.

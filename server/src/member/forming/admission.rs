@@ -12,6 +12,7 @@ use holdfast_tls::uncovered_names;
 
 use super::terms::{self, BACKUP_KEY, IF_UNANIMOUS, Lines, Terms, USER};
 use crate::node::Node;
+use crate::node::mode::Mode;
 
 /// What a node has answered, beside its card.
 #[derive(Debug, Clone)]
@@ -24,7 +25,7 @@ pub(super) struct Contact {
 
 /// Whether this node may found or join a cluster with these nodes. The error names the lines to correct.
 pub(super) fn check(node: &Node, contacts: &[Contact]) -> Result<(), String> {
-    let Some(raft) = node.replica.raft().filter(|raft| raft.running().is_none()) else {
+    let Mode::Unformed(raft) = node.mode() else {
         return Ok(());
     };
     let members = other_members(node, contacts);

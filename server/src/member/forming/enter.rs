@@ -14,7 +14,7 @@ use holdfast_config::table::rows;
 
 use crate::member::logins;
 use crate::node::Node;
-use crate::settings::early::is_member;
+use crate::node::mode::Mode;
 use crate::settings::{limits, masterauth, shared};
 
 /// How a node becomes a member.
@@ -36,7 +36,7 @@ pub(super) async fn enter<T>(
     start_raft: impl Future<Output = Result<T, OperationError>>,
 ) -> Result<T, OperationError> {
     let mut early = node.replica.early_settings.lock().await;
-    let Some(raft) = node.replica.raft().filter(|_| !is_member(node)) else {
+    let Mode::Unformed(raft) = node.mode() else {
         return start_raft.await;
     };
     let dropped = node.config.use_defaults(|row| row.is_reset_on_members);
@@ -45,7 +45,7 @@ pub(super) async fn enter<T>(
         logins::distrust(node);
     }
     let started = start_raft.await;
-    if !is_member(node) {
+    if !node.mode().is_member() {
         for (name, value) in early.iter() {
             // Cannot fail: the value was in force before.
             let _ = commands::set(&node.config, &[name, value], Origin::Local);

@@ -64,7 +64,7 @@ async fn fill(node: &Node, id: u64) -> Result<u64, String> {
 /// Tries the addresses in `raft-join` until this node is a member, by them or by a command.
 pub(super) async fn join_any(node: Arc<Node>) {
     let addrs = node.settings.raft_join();
-    let Some(raft) = node.replica.raft().filter(|_| !addrs.is_empty()) else { return };
+    let Some(raft) = node.mode().raft().filter(|_| !addrs.is_empty()) else { return };
     while !raft.has_joined() {
         let mut reasons = Vec::new();
         for addr in addrs.iter().take_while(|_| !raft.has_joined()) {

@@ -69,7 +69,7 @@ impl<'a> Peers<'a> {
 
     fn raft(&self) -> &Arc<LocalGroup> {
         self.node
-            .replica
+            .mode()
             .raft()
             .expect("Invariant: a node founds or joins only after its Raft has started")
     }

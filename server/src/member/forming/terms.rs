@@ -50,7 +50,7 @@ pub(crate) struct Terms {
 impl Terms {
     /// `None` unless this node is a member.
     pub(crate) fn of(node: &Node) -> Option<Self> {
-        let raft = node.replica.raft().filter(|raft| raft.running().is_some())?;
+        let raft = node.mode().member()?;
         let secret = raft.peers().secret();
         // Without a secret, anybody can ask.
         let lines = if secret.is_empty() { Lines::new() } else { lines(node, secret) };

@@ -57,7 +57,7 @@ pub async fn announce(home: &Node) {
 }
 
 async fn exchange(home: &Node) {
-    let Some(raft) = home.replica.raft().filter(|raft| raft.running().is_some()) else { return };
+    let Some(raft) = home.mode().member() else { return };
     let status = raft.monitor.status();
     let values = own_values(home, status.cluster);
     home.agreement.note(&home.config, status.id, values.clone());
@@ -94,7 +94,7 @@ async fn exchange(home: &Node) {
 pub(crate) fn accept(node: &Node, args: &[Vec<u8>]) -> Option<Reply> {
     let (id, words) = args.split_first()?;
     node.agreement.note(&node.config, str::from_utf8(id).ok()?.parse().ok()?, decode(words));
-    let own = own_values(node, node.replica.raft()?.running()?.cluster);
+    let own = own_values(node, node.mode().raft()?.running()?.cluster);
     Some(Reply::Array(encode(own).map(|word| Reply::bulk(&word)).collect()))
 }
 

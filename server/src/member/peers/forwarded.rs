@@ -29,9 +29,7 @@ pub(crate) async fn run(node: &Arc<Node>, args: &[Vec<u8>]) -> Response {
     }
     let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
     let entry = table().resolve(&args);
-    if !node.replica.raft().is_some_and(|raft| raft.leads())
-        && !entry.as_ref().is_ok_and(|entry| entry.at == At::NamedClient)
-    {
+    if !node.mode().leads() && !entry.as_ref().is_ok_and(|entry| entry.at == At::NamedClient) {
         return Response::Refused(Refusal::NotLeader);
     }
     let entry = match entry {

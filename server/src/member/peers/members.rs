@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_cluster::Running;
 use holdfast_cluster::protocol::requests::RunCommand;
 use holdfast_config::settings::EvictionPolicy;
 
 use crate::node::Node;
 use crate::node::memory_limits::MemoryLimit;
+use crate::node::mode::Mode;
 
 /// Brings the id of a member, its `maxmemory` and its policy. See [`peers`](crate::member::peers).
 pub(crate) const LIMIT: &[u8] = b"member.maxmemory";
@@ -16,8 +18,7 @@ pub const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 
 /// Returns once the members that answer know this node's limit.
 pub(crate) async fn announce(home: &Node) {
-    let Some(raft) = home.replica.raft() else { return };
-    let Some(id) = raft.running().map(|running| running.id) else { return };
+    let Mode::Member(raft, &Running { id, .. }) = home.mode() else { return };
     if !home.member_limits.must_announce(MemoryLimit::of(&home.settings)) {
         return;
     }

@@ -89,7 +89,7 @@ impl Link {
     }
 
     async fn send(&self, messages: &[Arc<PushMessage>]) -> Location {
-        let Some(raft) = self.node.replica.raft() else { return Location::Nowhere };
+        let Some(raft) = self.node.mode().raft() else { return Location::Nowhere };
         let encoded = |protocol| {
             Vec::from_iter(messages.iter().map(|message| &message.encoded(protocol)[..])).concat()
         };

@@ -26,7 +26,7 @@ const KEYS_MAX: usize = 16_384;
 pub fn note(node: &Arc<Node>, db: DbIndex, row: &Command, args: Args<'_>) {
     let limits = [MemoryLimit::of(&node.settings), node.member_limits.lowest()];
     if !limits.into_iter().flatten().any(MemoryLimit::evicts)
-        || node.replica.raft().is_none_or(|raft| raft.leads())
+        || node.mode().raft().is_none_or(|raft| raft.leads())
     {
         return;
     }

@@ -25,7 +25,7 @@ const PORTS_EVERY: Duration = Duration::from_secs(1);
 
 /// Starts the tasks of a node with Raft. They end with the process.
 pub fn start(node: &Arc<Node>) {
-    if let Some(raft) = node.replica.raft() {
+    if let Some(raft) = node.mode().raft() {
         task::spawn(follow_leader(Arc::clone(node), Arc::clone(raft)));
         task::spawn(follow_ports(Arc::clone(node), Arc::clone(raft)));
     }

@@ -55,8 +55,9 @@ impl Entrance {
 }
 
 fn ports_of(node: &Node, id: NodeId) -> Ports {
-    match node.replica.raft().and_then(|raft| raft.running()) {
-        Some(running) if running.id == id => Ports::of(&node.settings),
-        _ => node.sentinel.ports(id),
+    if node.mode().member_id() == Some(id) {
+        Ports::of(&node.settings)
+    } else {
+        node.sentinel.ports(id)
     }
 }

@@ -70,7 +70,7 @@ impl Connection {
     /// Proposes SCRIPT LOAD and SCRIPT FLUSH of a transaction that has run.
     pub(super) async fn share_scripts(&mut self, transaction: &mut Transaction) -> Result<(), End> {
         let items = transaction.script_proposals();
-        let Some(raft) = self.node.replica.raft().filter(|_| items.count() > 0).map(Arc::clone)
+        let Some(raft) = self.node.mode().raft().filter(|_| items.count() > 0).map(Arc::clone)
         else {
             return Ok(());
         };
@@ -89,7 +89,7 @@ impl Connection {
     /// Waits until this node has applied changes that the leader has acknowledged. After a flush all
     /// nodes must have, because a node asks the leader only about scripts that it does not know.
     async fn wait_for_caches(&mut self, changes: &[Change<'_>]) -> Result<(), End> {
-        let Some(raft) = self.node.replica.raft().map(Arc::clone) else { return Ok(()) };
+        let Some(raft) = self.node.mode().raft().map(Arc::clone) else { return Ok(()) };
         let next = raft.known().answered();
         if changes.contains(&Change::Flush) {
             self.finishing(shared::others_reach(&raft, next)).await?;
