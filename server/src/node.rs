@@ -7,6 +7,7 @@ pub mod agreement;
 pub mod backlog;
 pub mod backup;
 pub mod eviction;
+pub mod group_data;
 pub mod groups;
 pub mod holders;
 pub mod import;
@@ -14,7 +15,6 @@ pub mod lost_locks;
 pub mod memory_limits;
 pub mod mode;
 pub mod monitors;
-pub mod replica;
 pub mod scripts;
 pub mod sentinel;
 pub mod source;
@@ -45,11 +45,11 @@ use tokio::sync::watch;
 
 use self::backlog::Backlog;
 use self::eviction::Eviction;
+use self::group_data::GroupData;
 use self::holders::Holders;
 use self::memory_limits::{MemberLimits, MemoryLimit};
 use self::mode::Mode;
 use self::monitors::Monitors;
-use self::replica::Replica;
 use self::scripts::Scripts;
 use self::sentinel::Sentinel;
 use self::source::Source;
@@ -101,7 +101,7 @@ pub struct DefragRound {
 #[derive(Debug)]
 pub struct Node {
     /// The data, and what replicates it.
-    pub replica: Replica,
+    pub replica: GroupData,
     process: Arc<Process>,
 }
 
@@ -220,7 +220,7 @@ impl Node {
         let holders = Holders::new(settings.admin_port() != 0);
         let started_unix_s = clock.date_ms() / 1000;
         holdfast_engine::value::seed_members(hash_seed);
-        let replica = Replica::new(databases, hash_seed, log_time);
+        let replica = GroupData::new(databases, hash_seed, log_time);
         replica.engine.keyspace().set_date_offset(clock.date_offset());
         let process = Process {
             started_unix_s,
@@ -270,7 +270,7 @@ impl Node {
 
     /// The same node with the data of another group.
     #[must_use]
-    pub fn with_replica(&self, replica: Replica) -> Self {
+    pub fn with_replica(&self, replica: GroupData) -> Self {
         Self { replica, process: Arc::clone(&self.process) }
     }
 

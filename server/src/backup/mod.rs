@@ -4,7 +4,7 @@ mod audit;
 pub(crate) mod format;
 mod history;
 mod journal;
-mod state;
+pub(crate) mod state;
 mod upload;
 
 pub use state::{State, state};

@@ -15,7 +15,7 @@ use holdfast_engine::{CommandError, Reply};
 use self::sentinel::is_on_own_port;
 use crate::member::propose::host_and_port;
 use crate::node::Node;
-use crate::node::backlog::{Replica, Status};
+use crate::node::backlog::{RedisReplica, Status};
 use crate::node::source::{Address, Link, Stage};
 use crate::route::{Answer, At, Call, ServerCommand};
 use crate::{replicaof, task};
@@ -50,8 +50,8 @@ fn role(call: &mut Call<'_>) -> Answer {
     let status = call.node.backlog.status();
     let Some(raft) = raft.filter(|_| status.is_none() || call.node.shows_cluster()) else {
         let (end, fed) = status.map_or((0, Vec::new()), |now| (now.end.offset, now.replicas));
-        let replica = |replica: &Replica| {
-            let Replica { named, acknowledged, .. } = replica;
+        let replica = |replica: &RedisReplica| {
+            let RedisReplica { named, acknowledged, .. } = replica;
             let fields = [named.host.clone(), named.port.to_string(), acknowledged.to_string()];
             Reply::Array(fields.map(|field| Reply::bulk(field.as_bytes())).into())
         };
@@ -215,9 +215,9 @@ pub(super) fn backlog(node: &Node, status: Option<&Status>, out: &mut String) {
 }
 
 /// The replicas that this server feeds.
-pub(super) fn replicas(fed: &[Replica], now_us: u64, out: &mut String) {
+pub(super) fn replicas(fed: &[RedisReplica], now_us: u64, out: &mut String) {
     lines!(out, "connected_slaves": fed.len());
-    for (nth, Replica { named, acknowledged, heard_us, .. }) in fed.iter().enumerate() {
+    for (nth, RedisReplica { named, acknowledged, heard_us, .. }) in fed.iter().enumerate() {
         let state = if heard_us.is_some() { "online" } else { "send_bulk" };
         let lag_s = heard_us.map_or(0, |at| now_us.saturating_sub(at) / 1_000_000);
         let (host, port) = (&named.host, named.port);

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use holdfast_cluster::{Applied, BuildReplica, LocalGroup, ReplicaFactory};
 
-use super::host::Member;
+use super::host::ReplicaHost;
 use crate::node::Node;
-use crate::node::replica::Replica;
+use crate::node::group_data::GroupData;
 
 /// Gives a node the replica that was made from it.
 pub fn attach(node: &Arc<Node>, replica: &Arc<LocalGroup>) {
@@ -23,7 +23,7 @@ impl NodeFactory {
     #[must_use]
     pub fn empty(&self, applied: Arc<Applied>) -> Arc<Node> {
         let databases = self.0.replica.engine.keyspace().databases();
-        Arc::new(self.0.with_replica(Replica::new(databases, self.0.hash_seed, Some(applied))))
+        Arc::new(self.0.with_replica(GroupData::new(databases, self.0.hash_seed, Some(applied))))
     }
 }
 
@@ -31,7 +31,7 @@ impl ReplicaFactory for NodeFactory {
     fn create(&self, build: BuildReplica<'_>) -> Arc<LocalGroup> {
         let applied = Arc::default();
         let node = self.empty(Arc::clone(&applied));
-        let replica = build(applied, Member::environment(&node));
+        let replica = build(applied, ReplicaHost::environment(&node));
         attach(&node, &replica);
         replica
     }

@@ -40,7 +40,7 @@ use crate::session::tracking::{Reads, Tracked};
 use crate::settings::shared;
 
 /// This node, as the state machine sees it.
-pub struct Member {
+pub struct ReplicaHost {
     node: Arc<Node>,
     users: BoundUsers,
 }
@@ -68,7 +68,7 @@ impl BoundUsers {
     }
 }
 
-impl Member {
+impl ReplicaHost {
     /// What the cluster is given for the replica of this node.
     #[must_use]
     pub fn environment(node: &Arc<Node>) -> Arc<Environment> {
@@ -117,7 +117,7 @@ impl Member {
 
 /// A tracking client of this node, while its proposal is applied.
 struct Proposer<'a> {
-    member: &'a Member,
+    member: &'a ReplicaHost,
     tracked: Tracked,
 }
 
@@ -137,7 +137,7 @@ impl TrackedClient for Proposer<'_> {
 
 /// A tracking client of another node, which may lack a replica, while its proposal is applied.
 struct RemoteProposer<'a> {
-    member: &'a Member,
+    member: &'a ReplicaHost,
     sender: Sender,
     used: Mutex<Vec<(Bytes, bool)>>,
 }
@@ -160,7 +160,7 @@ impl TrackedClient for RemoteProposer<'_> {
     }
 }
 
-impl holdfast_cluster::host::Host for Member {
+impl holdfast_cluster::host::Host for ReplicaHost {
     fn with_host(&self, runner: Runner<'_>, work: &mut dyn FnMut(&dyn Host)) {
         match runner {
             Runner::ThisNode => work(&Live::new(&self.node)),

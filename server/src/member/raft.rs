@@ -16,7 +16,7 @@ use holdfast_raft::transport::socket::{Encryption, Mode};
 use tokio::net::TcpListener;
 
 use super::factory::{NodeFactory, attach};
-use super::host::Member;
+use super::host::ReplicaHost;
 use super::peers;
 use super::users::Configured;
 use crate::node::{Node, sentinel};
@@ -104,7 +104,7 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     // Before the log is applied, which changes the users.
     task::spawn(Configured::of(node).compare_when_caught_up(Arc::clone(node)));
     let enrollment =
-        Enrollment::open(options, Arc::clone(applied), Member::environment(node)).await?;
+        Enrollment::open(options, Arc::clone(applied), ReplicaHost::environment(node)).await?;
     let raft = Arc::clone(enrollment.home());
     attach(node, &raft);
     let groups = Cluster::start(enrollment, Box::new(NodeFactory(Arc::clone(node)))).await?;

@@ -47,7 +47,7 @@ impl Named {
 
 /// A replica that is being fed.
 #[derive(Debug, Clone)]
-pub struct Replica {
+pub struct RedisReplica {
     /// Its address.
     pub named: Named,
     /// Number of bytes that were sent to it.
@@ -89,7 +89,7 @@ struct Ring {
     /// The database of the last command. `None` makes the next one begin with SELECT.
     db: Option<DbIndex>,
     /// By the ids of their clients.
-    replicas: BTreeMap<u64, Replica>,
+    replicas: BTreeMap<u64, RedisReplica>,
     /// Since when there has been no replica, in monotonic µs.
     idle_since_us: Option<u64>,
     /// How far replicas were told what their snapshot lacks; `None` if they were told all.
@@ -350,7 +350,7 @@ impl Backlog {
 impl Ring {
     fn add(&mut self, client: u64, named: Named, sent: u64) {
         self.idle_since_us = None;
-        let replica = Replica { named, sent, acknowledged: sent, heard_us: None };
+        let replica = RedisReplica { named, sent, acknowledged: sent, heard_us: None };
         self.replicas.insert(client, replica);
     }
 }
@@ -365,7 +365,7 @@ pub struct Status {
     /// Whether a part of the first copy has yet to be appended, so that equal offsets prove nothing.
     pub is_syncing: bool,
     /// The replicas.
-    pub replicas: Vec<Replica>,
+    pub replicas: Vec<RedisReplica>,
 }
 
 #[cfg(test)]

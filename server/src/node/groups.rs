@@ -13,7 +13,7 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
 
 use super::Node;
-use super::replica::Replica;
+use super::group_data::GroupData;
 
 /// The node with the data of a replica.
 pub fn node_of(home: &Node, replica: &LocalGroup) -> Arc<Node> {
@@ -36,7 +36,7 @@ pub fn each(home: &Node, mut visit: impl FnMut(&Node)) {
 }
 
 /// The sum of a number over the groups that this process holds.
-pub fn sum<T: Default + std::ops::AddAssign>(home: &Node, number: impl Fn(&Replica) -> T) -> T {
+pub fn sum<T: Default + std::ops::AddAssign>(home: &Node, number: impl Fn(&GroupData) -> T) -> T {
     let mut sum = T::default();
     each(home, |node| sum += number(&node.replica));
     sum

@@ -30,7 +30,7 @@ use super::recovery;
 use crate::backup::format::{About, Origin, Position, Records};
 use crate::lifecycle::node_with_seed;
 use crate::member::factory::NodeFactory;
-use crate::member::host::Member;
+use crate::member::host::ReplicaHost;
 use crate::node::{Node, tokens};
 use crate::persistence::lost_locks;
 use crate::settings::backup::{key, location};
@@ -289,8 +289,8 @@ impl<'a> Loader<'a> {
             holdfast_alloc::purge();
             let factory = NodeFactory(empty_node(about)?);
             let new_group = |group, applied| match group {
-                0 => Member::environment(&factory.0),
-                _ => Member::environment(&factory.empty(applied)),
+                0 => ReplicaHost::environment(&factory.0),
+                _ => ReplicaHost::environment(&factory.empty(applied)),
             };
             let mut replay = passes.begin(
                 &mut self

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::Replica;
+use super::RedisReplica;
 use crate::node::Node;
 
 /// How often their offsets are looked at.
@@ -20,7 +20,7 @@ pub async fn let_catch_up(node: &Node, until: Instant) -> bool {
     node.backlog.ask_for_offsets();
     let behind = || {
         let Some(status) = node.backlog.status() else { return 0 };
-        let is_behind = |replica: &&Replica| {
+        let is_behind = |replica: &&RedisReplica| {
             status.is_syncing || replica.heard_us.is_none() || replica.acknowledged < end
         };
         status.replicas.iter().filter(is_behind).count()

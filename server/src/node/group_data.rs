@@ -38,7 +38,7 @@ impl Contact {
 
 /// One copy of a data set.
 #[derive(Debug)]
-pub struct Replica {
+pub struct GroupData {
     /// The data.
     pub engine: Arc<Engine>,
     /// Clients that wait for its keys.
@@ -61,7 +61,7 @@ pub struct Replica {
     raft: OnceLock<Arc<LocalGroup>>,
 }
 
-impl Replica {
+impl GroupData {
     /// Creates an empty data set. `hash_seed` determines the order in which keys are kept.
     #[must_use]
     pub fn new(databases: u16, hash_seed: u64, log_time: Option<Arc<Applied>>) -> Self {
