@@ -6,8 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use data_encoding::BASE64;
 use holdfast_config::Settings;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
@@ -104,7 +103,7 @@ pub(super) fn of(node: &Node, peer: &Peer, headers: &HeaderMap) -> Result<Access
         }
         return without_secret(node, peer, headers, node.acl.default_user());
     };
-    let basic = after_scheme(credentials, b"basic ").and_then(|text| STANDARD.decode(text).ok());
+    let basic = after_scheme(credentials, b"basic ").and_then(|text| BASE64.decode(text).ok());
     let basic = basic.unwrap_or_default();
     // The console has one field for a token and for a password, so a secret without a name may be either.
     let token = after_scheme(credentials, b"bearer ").or(basic.strip_prefix(b":"));

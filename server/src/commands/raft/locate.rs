@@ -1,6 +1,6 @@
 //! RAFT.CLUSTER LOCATE: what a node tells those that want to join it, or to found a cluster with it.
 
-use base64::prelude::{BASE64_STANDARD, Engine};
+use data_encoding::BASE64;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
@@ -33,7 +33,7 @@ fn locate(call: &mut Call<'_>) -> Answer {
     let (run_id, role) = (&call.node.run_id, status.role);
     let mut text = format!("run_id:{run_id}\r\nraft_role:{role}\r\nraft_leader_raft:{leader}\r\n");
     let card = call.node.presence.card(call.node.groups.get().map(|cluster| &*cluster.gossip));
-    text += &format!("raft_card:{}\r\n", BASE64_STANDARD.encode(card.to_bytes()));
+    text += &format!("raft_card:{}\r\n", BASE64.encode(&card.to_bytes()));
     // After the card, so that no card of a member comes without terms.
     if let Some(terms) = Terms::of(call.node) {
         text += &format!("raft_terms:{}\r\n", terms.encode());

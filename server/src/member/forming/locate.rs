@@ -8,8 +8,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::BytesMut;
+use data_encoding::BASE64;
 use holdfast_cluster::autopilot::Card;
 use holdfast_cluster::membership::addresses::is_loopback;
 use holdfast_cluster::{LocalGroup, OperationError};
@@ -101,7 +101,7 @@ fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
 }
 
 fn card(info: &str) -> Option<Card> {
-    Card::from_bytes(&BASE64_STANDARD.decode(field(info, "raft_card")?).ok()?)
+    Card::from_bytes(&BASE64.decode(field(info, "raft_card")?.as_bytes()).ok()?)
 }
 
 fn contact(addr: &str, info: &str) -> Contact {
