@@ -218,7 +218,7 @@ impl Node {
         let clock = Clock::resumed_from(last);
         let log_time = settings.raft().then(Arc::default);
         let holders = Holders::new(settings.admin_port() != 0);
-        let started_unix_s = clock.date_ms() / 1000;
+        let started_unix_s = clock.date().unix_s();
         holdfast_engine::value::seed_members(hash_seed);
         let replica = GroupData::new(databases, hash_seed, log_time);
         replica.engine.keyspace().set_date_offset(clock.date_offset());
@@ -371,7 +371,7 @@ impl Node {
     /// there may be no cluster to tell the time.
     #[must_use]
     pub fn wall_time(&self) -> ClockMillis {
-        self.date_offset().time(Date(self.clock.date_ms() as i64))
+        self.date_offset().time(self.clock.date())
     }
 
     /// The time that a proposal made now would get. On a leader without writes it is ahead of

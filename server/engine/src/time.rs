@@ -23,6 +23,22 @@ impl ClockMillis {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Date(pub i64);
 
+impl Date {
+    /// Its milliseconds; 0 before the epoch.
+    #[inline]
+    #[must_use]
+    pub fn unix_ms(self) -> u64 {
+        self.0.try_into().unwrap_or(0)
+    }
+
+    /// Its whole seconds; 0 before the epoch.
+    #[inline]
+    #[must_use]
+    pub fn unix_s(self) -> u64 {
+        self.unix_ms() / 1000
+    }
+}
+
 /// By how many milliseconds dates are ahead of the clock by which keys expire.
 ///
 /// It changes when the wall clock is corrected, so that no stored time has to. The time 0 and those from

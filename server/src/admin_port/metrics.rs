@@ -28,7 +28,7 @@ const SECTIONS: &[&[u8]] = &[b"everything"];
 /// The page.
 pub(super) fn page(node: &Node) -> Response<Page> {
     let mut families = Families::default();
-    names::collect(&info::text(node, None, SECTIONS), node.clock.date_ms() / 1000, &mut families);
+    names::collect(&info::text(node, None, SECTIONS), node.clock.date().unix_s(), &mut families);
     own::collect(node, &mut families);
     if let Some(raft) = node.mode().raft() {
         raft::collect(node, raft, &mut families);

@@ -34,7 +34,7 @@ pub(super) async fn of(node: &Node) -> Value {
         "version": env!("CARGO_PKG_VERSION"),
         "run_id": node.run_id,
         "port": node.settings.client_port(),
-        "time_ms": node.clock.date_ms(),
+        "time_ms": node.clock.date().unix_ms(),
         "uptime_s": node.clock.monotonic_us() / 1_000_000,
         "clock_offset_ms": node.clock.wall_offset_ms(),
         "ready": unready.is_none(),
@@ -170,7 +170,7 @@ fn raft(node: &Node, raft: &LocalGroup, clients: &BTreeMap<NodeId, usize>) -> Va
         })
     });
     let members: Vec<Value> = members.collect();
-    let now_s = node.clock.date_ms() / 1000;
+    let now_s = node.clock.date().unix_s();
     let elections = node.observe.elections.since(now_s.saturating_sub(DAY_S));
     let shown = elections.iter().rev().take(20).map(|election| {
         json!({

@@ -222,7 +222,7 @@ fn log(call: &mut Call<'_>) -> Answer {
         },
         _ => return wrong_count(call),
     };
-    let now_ms = call.node.clock.date_ms();
+    let now_ms = call.node.clock.date().unix_ms();
     let entries = call.node.acl.log.newest(count);
     Reply::Array(entries.iter().map(|entry| logged(entry, now_ms)).collect()).into()
 }

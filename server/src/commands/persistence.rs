@@ -316,7 +316,7 @@ fn empty(node: &Arc<Node>) -> io::Result<()> {
 }
 
 fn with_clients_refused<T>(node: &Node, work: impl FnOnce() -> T) -> T {
-    node.persist.loading.begin(node.clock.date_ms() / 1000);
+    node.persist.loading.begin(node.clock.date().unix_s());
     let done = run_long(work);
     node.persist.loading.end();
     done
@@ -394,7 +394,7 @@ pub(super) fn info(node: &Node, out: &mut String) {
     }
     if loading {
         let (started_s, total, done) = node.persist.loading.progress();
-        let elapsed_s = (node.clock.date_ms() / 1000).saturating_sub(started_s);
+        let elapsed_s = node.clock.date().unix_s().saturating_sub(started_s);
         let perc = done as f64 * 100.0 / total.max(1) as f64;
         let eta_s = match done {
             0 => 1,

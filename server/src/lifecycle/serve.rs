@@ -44,7 +44,7 @@ async fn load_run_and_stop(
     listeners: Listeners,
 ) -> Result<ExitCode, String> {
     let addresses = listeners.addresses();
-    node.persist.loading.begin(node.clock.date_ms() / 1000);
+    node.persist.loading.begin(node.clock.date().unix_s());
     saves::follow_settings(node);
     // Before the data is loaded, so that health checks can see that it is.
     admin_port::start(node, workers).map_err(|error| error.to_string())?;

@@ -154,7 +154,7 @@ async fn follow_elections(node: Arc<Node>, raft: Arc<LocalGroup>) {
                 let (lost_at, silence) = loss.take().unwrap_or((Instant::now(), None));
                 let took = lost_at.elapsed() + silence.unwrap_or_default();
                 let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-                let unix_s = node.clock.date_ms() / 1000;
+                let unix_s = node.clock.date().unix_s();
                 // A node that finds the same leader again, in the same term, has seen no election.
                 let elected = Some((id, raft.known().leadership().term));
                 if elected != counted {

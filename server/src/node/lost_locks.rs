@@ -4,6 +4,7 @@
 //! that the cluster can serve everything else meanwhile, whichever of them leads.
 
 use holdfast_engine::CommandError;
+use holdfast_engine::time::Date;
 use holdfast_store::quarantine::{HOW_TO_END, Policy};
 
 use super::{Node, steady_us, tokens};
@@ -17,7 +18,7 @@ fn left_ms(node: &Node) -> u64 {
     let left_ms = match node.settings.lost_locks_end_ms() {
         0 => 0,
         end_ms => {
-            let date_ms = node.clock.date_ms();
+            let date_ms = node.clock.date().unix_ms();
             // A correction of dates may move the end meanwhile, in either direction.
             end_ms.max(node.settings.lost_locks_end_ms()).saturating_sub(date_ms)
         }
@@ -50,7 +51,7 @@ pub fn check(node: &Node) -> Result<(), CommandError> {
 pub fn token_floor(node: &Node) -> u64 {
     match node.settings.lost_locks_end_ms() {
         0 => 0,
-        end_ms => tokens::at(end_ms.min(node.clock.date_ms())),
+        end_ms => tokens::at(Date(end_ms.cast_signed()).min(node.clock.date())),
     }
 }
 

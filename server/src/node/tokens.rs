@@ -5,16 +5,17 @@
 
 use holdfast_cluster::membership::disaster::TOKEN_GAP;
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
+use holdfast_engine::time::Date;
 
 use super::Node;
 
 /// A clock that is far in the future must leave tokens to grant. A correct one gets here in the year 2103.
 const CLOCK_TOKEN_MAX: u64 = TOKEN_MAX - (1 << 48);
 
-/// The token that belongs to a Unix time.
+/// The token that belongs to a date.
 #[must_use]
-pub fn at(unix_ms: u64) -> u64 {
-    unix_ms.saturating_mul(1000).min(CLOCK_TOKEN_MAX)
+pub fn at(date: Date) -> u64 {
+    date.unix_ms().saturating_mul(1000).min(CLOCK_TOKEN_MAX)
 }
 
 /// The highest token to which FENCE may raise the counter: halfway from the clock to the end of the range.
@@ -22,38 +23,38 @@ pub fn at(unix_ms: u64) -> u64 {
 /// That is decades ahead of every honest counter. It must move with the clock: once a client had raised one server to a
 /// fixed limit, the other servers of a RedLock would refuse all of that server's later tokens.
 #[must_use]
-pub fn fence_max(now_ms: u64) -> u64 {
-    at(now_ms).midpoint(TOKEN_MAX)
+pub fn fence_max(now: Date) -> u64 {
+    at(now).midpoint(TOKEN_MAX)
 }
 
 /// A token above all that a lost counter has given out since it was seen at `last`.
 ///
 /// The clock says nothing about a counter that is ahead of it, so that one skips a gap, and a further token for each
-/// microsecond since `since_ms`. That lets a second restore also pass the tokens that followed the first.
+/// microsecond since `since`. That lets a second restore also pass the tokens that followed the first.
 #[must_use]
-pub fn after_loss(last: u64, since_ms: u64, now_ms: u64) -> u64 {
-    if last < at(now_ms) {
-        return at(now_ms);
+pub fn after_loss(last: u64, since: Date, now: Date) -> u64 {
+    if last < at(now) {
+        return at(now);
     }
-    last.saturating_add(TOKEN_GAP + at(now_ms.saturating_sub(since_ms))).min(TOKEN_MAX)
+    last.saturating_add(TOKEN_GAP + at(Date(now.0.saturating_sub(since.0)))).min(TOKEN_MAX)
 }
 
 /// Where the counter of this node must begin. `None` if it has begun, or if the configuration names its beginning.
 #[must_use]
 pub fn beginning(node: &Node) -> Option<u64> {
     let is_new = node.replica.engine.keyspace().locks().token() == 0;
-    (is_new && !node.config.is_given("lock-token-floor")).then(|| at(node.clock.date_ms()))
+    (is_new && !node.config.is_given("lock-token-floor")).then(|| at(node.clock.date()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const NOW_MS: u64 = 1_800_000_000_000;
+    const NOW: Date = Date(1_800_000_000_000);
 
     #[test]
     fn a_lost_counter_continues_at_the_clock_unless_it_was_ahead() {
-        let now = at(NOW_MS);
+        let now = at(NOW);
         for (last, next) in [
             (0, now),
             (now - 1, now),
@@ -61,13 +62,13 @@ mod tests {
             (TOKEN_MAX - 1, TOKEN_MAX),
             (u64::MAX, TOKEN_MAX),
         ] {
-            assert_eq!(after_loss(last, NOW_MS - 5, NOW_MS), next, "{last}");
+            assert_eq!(after_loss(last, Date(NOW.0 - 5), NOW), next, "{last}");
         }
     }
 
     #[test]
     fn no_clock_exhausts_the_tokens() {
-        assert_eq!(at(NOW_MS), NOW_MS * 1000);
-        assert!(at(u64::MAX) + TOKEN_GAP < TOKEN_MAX);
+        assert_eq!(at(NOW), NOW.unix_ms() * 1000);
+        assert!(at(Date(i64::MAX)) + TOKEN_GAP < TOKEN_MAX);
     }
 }

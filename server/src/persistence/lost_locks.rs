@@ -43,7 +43,7 @@ fn write(dir: &Path, end_ms: u64, messages_due_ms: u64) -> io::Result<()> {
 /// # Errors
 /// If the file cannot be written.
 pub(crate) fn note_restore(node: &Node, backup_ms: u64) -> io::Result<String> {
-    let now_ms = node.clock.date_ms();
+    let now_ms = node.clock.date().unix_ms();
     let wait_ms = wait_after_restore_ms(backup_ms, now_ms);
     if wait_ms == 0 {
         return Ok(String::new());
@@ -101,7 +101,7 @@ fn load(node: &Node, path: &Path) -> io::Result<()> {
     let (end_ms, due) = times
         .and_then(|(end, due)| Some((end.parse::<u64>().ok()?, due)))
         .ok_or(io::Error::other("it is damaged, or of a later release"))?;
-    let end_ms = if is_waived(node) { end_ms.min(node.clock.date_ms()) } else { end_ms };
+    let end_ms = if is_waived(node) { end_ms.min(node.clock.date().unix_ms()) } else { end_ms };
     let end = end_ms.to_string();
     let pairs = [SETTING, &end, MESSAGES_DUE, due].map(str::as_bytes);
     early::set(node, &pairs, Origin::Local).map(drop).map_err(io::Error::other)
@@ -117,8 +117,8 @@ pub(super) fn outlast_correction(node: &Node, by_ms: i64, correct: impl FnOnce()
     let end_ms = node.settings.lost_locks_end_ms();
     // A wait that has ended moves only if the new date would make it begin again. A replica has the dates of its
     // source, which were right all along.
-    let is_moved =
-        end_ms > node.clock.date_ms().saturating_add_signed(by_ms.min(0)) && !node.source.is_set();
+    let is_moved = end_ms > node.clock.date().unix_ms().saturating_add_signed(by_ms.min(0))
+        && !node.source.is_set();
     let move_end = || {
         if is_moved && let Err(error) = set_here(node, end_ms.saturating_add_signed(by_ms).max(1)) {
             tracing::warn!(
@@ -138,7 +138,7 @@ pub(super) fn outlast_correction(node: &Node, by_ms: i64, correct: impl FnOnce()
 
 /// Ends the wait on all members, and for good: the operator may set `lock-quarantine auto` again.
 async fn end_now(node: Arc<Node>) {
-    let now_ms = node.clock.date_ms();
+    let now_ms = node.clock.date().unix_ms();
     if node.settings.lost_locks_end_ms() <= now_ms {
         return;
     }

@@ -198,7 +198,7 @@ fn save_and_tell(
         }
     });
     let now_us = node.clock.monotonic_us();
-    node.persist.finish(job, JobEnd::from(&saved), now_us, node.clock.date_ms() / 1000);
+    node.persist.finish(job, JobEnd::from(&saved), now_us, node.clock.date().unix_s());
     node.persist.update_refusal(&node.replica.engine);
     match saved {
         Ok(written) => {
@@ -247,7 +247,7 @@ fn file_for_client(
     let _ = std::fs::remove_file(&path);
     let now_us = node.clock.monotonic_us();
     // Not a save of this server: LASTSAVE stays.
-    node.persist.finish(Job::Save, JobEnd::GivenUp, now_us, node.clock.date_ms() / 1000);
+    node.persist.finish(Job::Save, JobEnd::GivenUp, now_us, node.clock.date().unix_s());
     file
 }
 
@@ -266,12 +266,7 @@ fn rewrite_now(node: &Arc<Node>) -> bool {
         node.persist.write_journal(&node.replica.engine, &Live::new(node))
     };
     let now_us = node.clock.monotonic_us();
-    node.persist.finish(
-        Job::Rewrite,
-        JobEnd::from(&rewritten),
-        now_us,
-        node.clock.date_ms() / 1000,
-    );
+    node.persist.finish(Job::Rewrite, JobEnd::from(&rewritten), now_us, node.clock.date().unix_s());
     if !node.settings.appendonly() && node.persist.journal.is_on() {
         // The journal was turned off again before it had begun.
         node.persist.stop_journal(&node.replica.engine);
@@ -315,7 +310,7 @@ pub(crate) fn in_background(node: &Arc<Node>, job: Job, purpose: Purpose) -> io:
     });
     spawned.map(|_| Cut(cut)).inspect_err(|error| {
         let now_us = node.clock.monotonic_us();
-        node.persist.finish(job, JobEnd::Failed, now_us, node.clock.date_ms() / 1000);
+        node.persist.finish(job, JobEnd::Failed, now_us, node.clock.date().unix_s());
         tracing::warn!("no thread could be started for a snapshot: {error}");
     })
 }
@@ -346,7 +341,7 @@ pub fn tick(node: &Arc<Node>) {
     }
     let changes = node.changes.load(Relaxed);
     // A system clock that was set back must not put the next save off.
-    let since_s = (node.clock.date_ms() / 1000).abs_diff(report.last_save_s);
+    let since_s = node.clock.date().unix_s().abs_diff(report.last_save_s);
     let waited = report.last_save_ok || now_us.saturating_sub(report.last_try_us) > RETRY_AFTER_US;
     for point in node.settings.save_points().iter() {
         if changes >= point.changes && since_s > point.seconds && waited {
@@ -445,7 +440,7 @@ fn switch_journal(node: &Arc<Node>, on: bool) -> Result<(), String> {
         node.persist.start_journal(&node.replica.engine, &Live::new(node), on_failure(node))
     });
     let now_us = node.clock.monotonic_us();
-    node.persist.finish(Job::Rewrite, JobEnd::from(&started), now_us, node.clock.date_ms() / 1000);
+    node.persist.finish(Job::Rewrite, JobEnd::from(&started), now_us, node.clock.date().unix_s());
     started.map(drop).map_err(|error| format!("the journal could not be started: {error}"))
 }
 
@@ -478,7 +473,7 @@ pub(crate) fn replace_data(node: &Arc<Node>, staged: &Keyspace) -> io::Result<()
         let (engine, live) = (&node.replica.engine, Live::new(node));
         let started = node.persist.start_journal(engine, &live, on_failure(node));
         let now_us = node.clock.monotonic_us();
-        let unix_s = node.clock.date_ms() / 1000;
+        let unix_s = node.clock.date().unix_s();
         node.persist.finish(Job::Rewrite, JobEnd::from(&started), now_us, unix_s);
         started?;
     }

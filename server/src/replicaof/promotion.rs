@@ -38,7 +38,7 @@ pub fn check_messages(node: &Node) -> Result<(), CommandError> {
         due_ms => Err(CommandError::new(format!(
             "ERR the master has delayed messages, which a promotion would lose. The last is due in {} s. \
              Add no more, and try again once it has arrived. CONFIG SET {MESSAGES_DUE} 0 gives them up",
-            due_ms.saturating_sub(node.clock.date_ms()).div_ceil(1000)
+            due_ms.saturating_sub(node.clock.date().unix_ms()).div_ceil(1000)
         ))),
     }
 }

@@ -34,7 +34,7 @@ const CLOCKS_DIFFER_MAX_MS: i64 = 60_000;
 
 /// The earliest time that the source's clock may show now.
 pub(super) fn earliest_at_source(node: &Node) -> Date {
-    Date(node.clock.date_ms() as i64 - CLOCKS_DIFFER_MAX_MS)
+    Date(node.clock.date().0 - CLOCKS_DIFFER_MAX_MS)
 }
 
 /// What remains of the stream from one connection to the next.

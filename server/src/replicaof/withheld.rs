@@ -50,19 +50,19 @@ pub(super) fn note_snapshot(
     if due_ms != node.settings.source_messages_due_ms() {
         set(node, MESSAGES_DUE, due_ms)?;
     }
-    let (last, now_ms) = (staged.locks().token(), node.clock.date_ms());
+    let (last, now) = (staged.locks().token(), node.clock.date());
     if last == 0 {
         return Ok(());
     }
     // Even if no lock is held, the setting makes this server's tokens pass those of the source.
     // The locks of an earlier source may outlast those of this one.
-    let known_ms = node.settings.lost_locks_end_ms().max(now_ms);
+    let known_ms = node.settings.lost_locks_end_ms().max(now.unix_ms());
     set(node, lost_locks::SETTING, loaded.left_locks_end.map_or(0, millis).max(known_ms))?;
-    if last < tokens::at(now_ms) {
+    if last < tokens::at(now) {
         return Ok(());
     }
     // It cannot do that for a counter that is ahead of the clock.
-    let token = tokens::after_loss(last, now_ms, now_ms);
+    let token = tokens::after_loss(last, now, now);
     staged.locks().raise_token(token);
     let raised = node.cluster().map(|cluster| cluster.multi.settings.raise_tokens(token));
     match raised.is_none_or(|raised| Handle::current().block_on(raised)) {
@@ -79,7 +79,7 @@ pub(super) fn note_command(node: &Node, args: Args<'_>) -> Result<bool, Failure>
         Some(Withheld::Message(due)) => (MESSAGES_DUE, due_ms, due),
         None => {
             // The clock alone would not tell: a source that is down or paused sends no message.
-            if due_ms > 0 && due_ms.saturating_add(DELIVERY_MS) < node.clock.date_ms() {
+            if due_ms > 0 && due_ms.saturating_add(DELIVERY_MS) < node.clock.date().unix_ms() {
                 set(node, MESSAGES_DUE, 0)?;
             }
             return Ok(false);

@@ -190,7 +190,7 @@ impl Host for Live<'_> {
         let floor =
             lost_locks::token_floor(self.node).max(tokens::beginning(self.node).unwrap_or(0));
         let last = locks.token();
-        if grant.token > last + 1 && grant.token > tokens::fence_max(self.node.clock.date_ms()) {
+        if grant.token > last + 1 && grant.token > tokens::fence_max(self.node.clock.date()) {
             return Err(CommandError::known(
                 "ERR token is out of range: if another server has granted it, raise lock-token-floor here",
             ));

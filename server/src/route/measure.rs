@@ -41,7 +41,7 @@ pub fn answered(
         let name = session.client.names().name;
         let sender =
             Sender { address: &session.client.addr, name: &String::from_utf8_lossy(&name) };
-        let unix_s = node.clock.date_ms() / 1000;
+        let unix_s = node.clock.date().unix_s();
         log.record(entries_max, unix_s, len as u64, &without_passwords(row, args), sender);
     };
     if is_large(settings.large_request_len_min(), request_len) {

@@ -239,7 +239,7 @@ fn evict_for_a_while(
     node.eviction.lower_ceiling(limit);
     let threshold_ms = node.settings.latency_monitor_threshold_ms();
     let elapsed_ms = (node.clock.monotonic_us() - began_us) / 1000;
-    let unix_s = node.clock.date_ms() / 1000;
+    let unix_s = node.clock.date().unix_s();
     node.observe.latency.record(threshold_ms, "eviction-cycle", unix_s, elapsed_ms);
     if is_shared {
         return !node.is_exhausted();

@@ -184,7 +184,7 @@ fn note(
 
 fn add(node: &Node, client: &Client, event: Event) {
     let line = super::client_line::line(client, node.clock.monotonic_us());
-    node.acl.log.add(event, line, node.clock.date_ms(), node.settings.acllog_max_len());
+    node.acl.log.add(event, line, node.clock.date().unix_ms(), node.settings.acllog_max_len());
 }
 
 /// Records a failed login in ACL LOG and the statistics.

@@ -235,12 +235,12 @@ fn note_slow(node: &Node, client: &Client, row: &Command, args: Args<'_>, elapse
         let name = client.names().name;
         let sender = Sender { address: &client.addr, name: &String::from_utf8_lossy(&name) };
         let len_max = node.settings.slowlog_max_len();
-        let unix_s = node.clock.date_ms() / 1000;
+        let unix_s = node.clock.date().unix_s();
         let shown = without_passwords(row, args);
         node.observe.slowlog.record(len_max, unix_s, elapsed_us, &shown, sender);
     }
     let threshold_ms = node.settings.latency_monitor_threshold_ms();
     let event = if row.flags.has(Flags::FAST) { "fast-command" } else { "command" };
-    let unix_s = node.clock.date_ms() / 1000;
+    let unix_s = node.clock.date().unix_s();
     node.observe.latency.record(threshold_ms, event, unix_s, elapsed_us / 1000);
 }

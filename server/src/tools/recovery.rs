@@ -78,8 +78,8 @@ fn restore_file(node: &Arc<Node>, file: &Path, source: &Path) -> Result<String, 
         .and_then(|backup_ms| lost_locks::note_restore(node, backup_ms))
         .map_err(|error| named(error.to_string()))?;
     let locks = engine.keyspace().locks();
-    let now_ms = node.clock.date_ms();
-    locks.raise_token(tokens::after_loss(locks.token(), now_ms, now_ms));
+    let now = node.clock.date();
+    locks.raise_token(tokens::after_loss(locks.token(), now, now));
     let written = if is_copied {
         let body = BufReader::new(open()?.take(loaded.body_len));
         files::replace(&target, |out| {

@@ -181,8 +181,8 @@ fn write_rdb(loader: &mut Loader<'_>, node: &Node, out: &mut File) -> Done<()> {
         })
     })?;
     // Not the end of the backup, which moves on while its source runs.
-    let since_ms = loader.restore.begins.0.unsigned_abs();
-    file.raise_token(tokens::after_loss(token, since_ms, node.clock.date_ms())).map_err(failed)?;
+    let since = Date(loader.restore.begins.0);
+    file.raise_token(tokens::after_loss(token, since, node.clock.date())).map_err(failed)?;
     file.end().map_err(failed)?;
     Ok(())
 }

@@ -85,7 +85,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         crate::member::failure::end_if_stopped(&node, || forming::dispensable(&node)).await;
         crate::persistence::saves::tick(&node);
         note_pauses(&node);
-        node.observe.hot_keys.stop_if_due(node.clock.date_ms());
+        node.observe.hot_keys.stop_if_due(node.clock.date().unix_ms());
         // Evicts what commands had no time for, and what a lower `maxmemory` requires.
         while memory::evict_between_commands(&node) {
             if began.elapsed() > EVICTION_MAX {
@@ -173,7 +173,7 @@ fn forget_holders(node: &Arc<Node>) {
 /// snapshots.
 fn note_pauses(node: &Node) {
     let threshold_ms = node.settings.latency_monitor_threshold_ms();
-    let unix_s = node.clock.date_ms() / 1000;
+    let unix_s = node.clock.date().unix_s();
     let raft = node.mode().raft();
     for (event, durations) in [
         ("aof-fsync", Some(&node.persist.journal.syncs)),
@@ -251,7 +251,7 @@ async fn expire(node: &Arc<Node>, pressure: usize) -> bool {
     }
     node.observe.stats.add(Counter::ExpireCycleUs, worked_us);
     let threshold_ms = node.settings.latency_monitor_threshold_ms();
-    let unix_s = node.clock.date_ms() / 1000;
+    let unix_s = node.clock.date().unix_s();
     node.observe.latency.record(threshold_ms, "expire-cycle", unix_s, worked_us / 1000);
     node.clock.monotonic_us() - began_us > budget_us
 }

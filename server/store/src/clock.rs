@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_engine::time::{ClockMillis, DateOffset, SetBack};
+use holdfast_engine::time::{ClockMillis, Date, DateOffset, SetBack};
 use holdfast_os::boot_time_ns as boot_ns;
 use kept::Moment;
 use parking_lot::Mutex;
@@ -178,11 +178,11 @@ impl Clock {
         self.advance(last, counted.wrapping_add(self.base_ns.load(Relaxed)) / 1_000_000)
     }
 
-    /// The date in milliseconds. It follows a jump of wall time within a second or two.
+    /// The date. It follows a jump of wall time within a second or two.
     #[inline]
     #[must_use]
-    pub fn date_ms(&self) -> u64 {
-        self.now_ms().saturating_add_signed(self.date_offset().0)
+    pub fn date(&self) -> Date {
+        Date(self.date_offset().0.saturating_add_unsigned(self.now_ms()))
     }
 
     /// The offset by which it tells dates, and toward which it slews.
@@ -463,7 +463,7 @@ mod tests {
             let moved = clock.now_ms() as i64 - before as i64;
             assert!((moved + offset_ms).abs() < 60_000, "{moved}");
             assert!(clock.wall_offset_ms().abs() < 1_000);
-            assert!(clock.date_ms().abs_diff(before) < 60_000);
+            assert!(clock.date().unix_ms().abs_diff(before) < 60_000);
         }
         assert_eq!(Clock::slewed_in_s(-3_600_000), 7_200_000);
     }

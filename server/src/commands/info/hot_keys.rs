@@ -92,7 +92,7 @@ fn parse_plan(call: &Call<'_>) -> Result<Plan, CommandError> {
 
 /// The node's tracking, which has ended if its DURATION is over.
 fn tracking(node: &Node) -> &HotKeys {
-    node.observe.hot_keys.stop_if_due(node.clock.date_ms());
+    node.observe.hot_keys.stop_if_due(node.clock.date().unix_ms());
     &node.observe.hot_keys
 }
 
@@ -103,13 +103,14 @@ fn start(call: &mut Call<'_>) -> Answer {
     if tracking.is_active() {
         return ALREADY_ACTIVE.into();
     }
-    let started = parse_plan(call).and_then(|plan| tracking.start(plan, call.node.clock.date_ms()));
+    let started =
+        parse_plan(call).and_then(|plan| tracking.start(plan, call.node.clock.date().unix_ms()));
     started.map(|()| Reply::Ok).into()
 }
 
 /// `HOTKEYS STOP`: nil if no tracking is active.
 fn stop(call: &mut Call<'_>) -> Answer {
-    let was_active = tracking(call.node).stop(call.node.clock.date_ms());
+    let was_active = tracking(call.node).stop(call.node.clock.date().unix_ms());
     if was_active { Reply::Ok.into() } else { Reply::Nil.into() }
 }
 
@@ -120,7 +121,7 @@ fn reset(call: &mut Call<'_>) -> Answer {
 
 /// `HOTKEYS GET`: an array with the report of this node; nil if nothing was tracked.
 fn get(call: &mut Call<'_>) -> Answer {
-    let now = Reading::at(call.node.clock.date_ms());
+    let now = Reading::at(call.node.clock.date().unix_ms());
     let report = tracking(call.node).read(|collected| report(collected, now));
     report.map_or(Reply::Nil, |report| Reply::Array(vec![report])).into()
 }

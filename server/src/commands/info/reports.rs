@@ -31,7 +31,7 @@ fn slowlog_help(_call: &mut Call<'_>) -> Answer {
 }
 
 fn now_s(call: &Call<'_>) -> u64 {
-    call.node.clock.date_ms() / 1000
+    call.node.clock.date().unix_s()
 }
 
 /// `LATENCY LATEST`

@@ -58,7 +58,7 @@ async fn pass_old_tokens(node: &Node) {
     match Lookup::default().find(&node.settings).await {
         Ok(None) => {}
         Ok(Some(predecessor)) => {
-            let floor = predecessor.token_floor(node.clock.date_ms());
+            let floor = predecessor.token_floor(node.clock.date());
             node.replica.engine.keyspace().locks().raise_token(floor);
             tracing::warn!(
                 "backup-url has the backup of an earlier cluster, so tokens begin above {floor}. The new \

@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use holdfast_backup::{Error, Time};
 use holdfast_config::Settings;
+use holdfast_engine::time::Date;
 use holdfast_raft::runtime::notices;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -46,8 +47,8 @@ impl Predecessor {
     }
 
     /// A token above all of its own, and above those of earlier restores and foundings, as in a restore.
-    pub(super) fn token_floor(self, now_ms: u64) -> u64 {
-        tokens::after_loss(self.last_token, self.begins.0.unsigned_abs(), now_ms)
+    pub(super) fn token_floor(self, now: Date) -> u64 {
+        tokens::after_loss(self.last_token, Date(self.begins.0), now)
     }
 }
 
