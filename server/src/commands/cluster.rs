@@ -22,7 +22,7 @@ use self::keys::{
     cluster_scan, count_keys_in_slot, get_keys_in_slot, key_slot, raft_of, slot_stats,
 };
 use super::{help_reply, help_texts};
-use crate::member::propose::host_and_port;
+use crate::member::slots::host_and_port;
 use crate::route::{Answer, At, Call, ServerCommand};
 
 /// A node's id for clients of Redis Cluster: 40 hex digits.

@@ -23,7 +23,7 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::Member;
 
-use crate::member::propose::host_and_port;
+use crate::member::slots::host_and_port;
 use crate::member::{forming, logins};
 use crate::node::Node;
 use crate::route::waiting::Later;
@@ -307,7 +307,7 @@ fn once(call: &mut Call<'_>) -> Answer {
     if let Err(error) = raft_of(call) {
         return error.into();
     }
-    match crate::member::propose::tagged(call.args) {
+    match crate::member::classify::tagged(call.args) {
         Ok(_) => CommandError::known("ERR not allowed here").into(),
         Err(error) => error.into(),
     }

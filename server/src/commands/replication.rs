@@ -13,7 +13,7 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
 use self::sentinel::is_on_own_port;
-use crate::member::propose::host_and_port;
+use crate::member::slots::host_and_port;
 use crate::node::Node;
 use crate::node::backlog::{RedisReplica, Status};
 use crate::node::source::{Address, Link, Stage};

@@ -5,6 +5,7 @@
 //!
 //! It must never change replicated data except through the log, and a single server never depends on it.
 
+pub mod classify;
 pub(crate) mod clock_watch;
 pub(crate) mod disagreement;
 pub mod factory;
@@ -17,5 +18,6 @@ pub mod peers;
 pub mod propose;
 pub mod raft;
 pub(crate) mod rescue;
+pub mod slots;
 pub mod tasks;
 pub(crate) mod users;

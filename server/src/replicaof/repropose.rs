@@ -115,12 +115,7 @@ impl Repropose {
                     Reply::Error(error) => failed(&error),
                     _ => failed(&CommandError::known("ERR the transaction was discarded")),
                 })?;
-                crate::member::propose::propose_transaction(
-                    node,
-                    session,
-                    &transaction,
-                    &mut self.items,
-                );
+                propose::propose_transaction(node, session, &transaction, &mut self.items);
                 session.db = self.selected;
                 Ok(())
             }

@@ -16,7 +16,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
 
 use self::entrance::Entrance;
-use crate::member::propose::host_and_port;
+use crate::member::slots::host_and_port;
 use crate::node::Node;
 use crate::node::sentinel::{Ports, is_on};
 use crate::route::{Answer, At, Call, ServerCommand};

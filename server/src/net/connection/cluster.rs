@@ -37,8 +37,8 @@ use self::queue::Next;
 use self::room::RoomCheck;
 use super::lane::{Lane, Parts, Submitted};
 use super::state::{Connection, End, OwnedCommand};
+use crate::member::classify::{self, Kind};
 use crate::member::logins;
-use crate::member::propose::{self, Kind};
 use crate::node::Node;
 use crate::route::{self, CommandEntry, Flow, Waiting, admit};
 use crate::session::{Kill, Session};
@@ -169,7 +169,7 @@ impl ReplicatedExecutor {
             }
         }
         // For the two frequent kinds, the compiler leaves out the steps that concern only others.
-        match propose::classify(node, parts.session, entry, args) {
+        match classify::classify(node, parts.session, entry, args) {
             Kind::Read => self.take_admitted(parts, &state, Kind::Read, entry, args),
             Kind::Write => self.take_admitted(parts, &state, Kind::Write, entry, args),
             kind => self.take_admitted(parts, &state, kind, entry, args),
@@ -262,10 +262,10 @@ impl ReplicatedExecutor {
         self.caught_up = false;
         // What was delivered since the connection last looked comes before the reply.
         parts.session.client.take_pushes(parts.output);
-        if propose::reads_no_data(entry) {
+        if classify::reads_no_data(entry) {
             match self.cluster.home().timekeeper.time() {
                 Some(now) => parts.scratch.tally.set_now(now),
-                None if propose::tells_time(entry) && parts.session.queue.is_none() => {
+                None if classify::tells_time(entry) && parts.session.queue.is_none() => {
                     return Submitted::Wait(Wait::Cluster(Prerequisite::Clock));
                 }
                 None => {}

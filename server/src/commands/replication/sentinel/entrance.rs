@@ -4,7 +4,7 @@
 use holdfast_config::Settings;
 use holdfast_raft::types::{Member, NodeId};
 
-use crate::member::propose::host_and_port;
+use crate::member::slots::host_and_port;
 use crate::node::Node;
 use crate::node::sentinel::Ports;
 use crate::session::Client;

@@ -9,7 +9,9 @@ use holdfast_engine::{CommandError, Reply};
 use super::last_ids::{self, LastId};
 use super::plan::{Facts, Prerequisite, State};
 use super::queue::CommandQueue;
-use crate::member::propose::{self, Kind, Scripts};
+use crate::member::classify::{self, Kind};
+use crate::member::propose::{self, Scripts};
+use crate::member::slots;
 use crate::node::Node;
 use crate::route::{self, At, CommandEntry, admit};
 use crate::session::Session;
@@ -58,8 +60,8 @@ impl Examiner<'_> {
         let Self { node, session, .. } = *self;
         let mut facts = Facts::default();
         if kind == Kind::Local {
-            facts.only_queues = propose::only_queues(session, entry);
-            facts.needs_only_session = propose::needs_only_session(session, entry);
+            facts.only_queues = classify::only_queues(session, entry);
+            facts.needs_only_session = classify::needs_only_session(session, entry);
             // Otherwise UNWATCH or SELECT would wait for the writes of this node's other clients.
             let hears_messages = session.tracking.is_some() || session.is_subscriber();
             if hears_messages || !facts.needs_only_session {
@@ -79,9 +81,9 @@ impl Examiner<'_> {
         let may_have_ids = entry.row.waits_with.is_some() && self.state.is_busy();
         let last_ids = if may_have_ids { last_ids::of(entry, args) } else { Vec::new() };
         let refusal = self.refusal(kind, entry, args);
-        let redirection = propose::moved(node, session, raft, (kind, entry), args);
+        let redirection = slots::moved(node, session, raft, (kind, entry), args);
         let scripts = Scripts::of(node, entry, args);
-        facts.blocks_as_read = propose::blocks_as_read(session, entry);
+        facts.blocks_as_read = classify::blocks_as_read(session, entry);
         facts.blocks_behind_confirmations =
             session.confirmations.are_held() && may_block(entry.row, args);
         facts.may_be_stale = session.readonly && node.settings.raft_stale_reads();
@@ -104,7 +106,7 @@ impl Examiner<'_> {
     fn refusal(&self, kind: Kind, entry: &CommandEntry, args: Args<'_>) -> Option<CommandError> {
         let Self { node, session, .. } = *self;
         if (node.source.is_set() || node.import.is_active())
-            && let Some(error) = propose::refused_on_replica(node, session, (kind, entry))
+            && let Some(error) = classify::refused_on_replica(node, session, (kind, entry))
         {
             return Some(error);
         }
@@ -112,7 +114,7 @@ impl Examiner<'_> {
             return Some(no_cluster(node));
         }
         let is_cross_slot =
-            !node.settings.cross_slot() && propose::crosses_slots(session, (kind, entry), args);
+            !node.settings.cross_slot() && slots::crosses_slots(session, (kind, entry), args);
         is_cross_slot.then_some(CROSS_SLOT)
     }
 
@@ -122,7 +124,8 @@ impl Examiner<'_> {
         if entry.at == At::Tracking {
             return Some(Prerequisite::Changes);
         }
-        if propose::subscribes(session, entry) && self.cluster.subscribers.may_have_old_messages() {
+        if classify::subscribes(session, entry) && self.cluster.subscribers.may_have_old_messages()
+        {
             return Some(Prerequisite::OldMessages);
         }
         let flags = entry.row.flags;
@@ -182,7 +185,7 @@ fn is_paused(
         Kind::Read | Kind::ReadAtLeader | Kind::Write | Kind::Script | Kind::Publish => {
             holds(entry, args)
         }
-        Kind::Once => propose::tagged(args).is_ok_and(|(_, command)| {
+        Kind::Once => classify::tagged(args).is_ok_and(|(_, command)| {
             route::table().resolve(command).is_ok_and(|entry| holds(entry, command))
         }),
         Kind::Exec => {

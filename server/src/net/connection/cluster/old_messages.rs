@@ -16,7 +16,7 @@ use holdfast_resp::{Parsed, Status};
 
 use super::elsewhere::CATCH_UP_PATIENCE;
 use super::facts::has_stuck_replica;
-use crate::member::propose::{needs_only_session, reads_no_data, subscribes, tells_time};
+use crate::member::classify::{needs_only_session, reads_no_data, subscribes, tells_time};
 use crate::net::connection::state::{Connection, End, OwnedCommand, READ_AHEAD_MAX};
 use crate::pubsub::Name;
 use crate::route;

@@ -6,7 +6,7 @@
 
 use holdfast_cluster::Access;
 
-use crate::member::propose::Kind;
+use crate::member::classify::Kind;
 
 /// How the commands of a batch run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,7 +14,8 @@ use holdfast_engine::time::DbIndex;
 
 use super::plan::Way;
 use super::sent_exec::SentExec;
-use crate::member::propose::{self, Kind, Scripts};
+use crate::member::classify::Kind;
+use crate::member::propose::{self, Scripts};
 use crate::node::Node;
 use crate::route::{At, CommandEntry, exec};
 use crate::session::{PackedCommand, Session};
@@ -294,12 +295,7 @@ impl CommandQueue {
                 Ok(())
             }
             Kind::Exec => exec::prepare(node, session).map(|prepared| {
-                crate::member::propose::propose_transaction(
-                    node,
-                    session,
-                    &prepared,
-                    &mut self.batch.items,
-                );
+                propose::propose_transaction(node, session, &prepared, &mut self.batch.items);
                 let sent = exec.insert(Box::new(SentExec::new(node, prepared, sender)));
                 // MONITOR shows a transaction when it is answered, and other commands before.
                 if sent.transaction.has_server_commands()

@@ -13,7 +13,7 @@ use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, Reply};
 use tokio::time::{Instant, timeout};
 
-use crate::member::propose;
+use crate::member::classify;
 use crate::net::connection::state::{Connection, End};
 use crate::route::exec::Transaction;
 use crate::route::exec::scripts::Change;
@@ -55,7 +55,7 @@ impl Connection {
         args: Args<'_>,
         reply: &Reply,
     ) -> Result<(), End> {
-        let once = (entry.at == At::Once).then(|| propose::tagged(args).ok()).flatten();
+        let once = (entry.at == At::Once).then(|| classify::tagged(args).ok()).flatten();
         let once = once.and_then(|(_, args)| Some((route::table().resolve(args).ok()?, args)));
         let (entry, args) = once.unwrap_or((entry, args));
         match Change::of(entry, args) {

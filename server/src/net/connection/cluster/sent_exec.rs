@@ -6,6 +6,7 @@ use holdfast_engine::command::Flags;
 use holdfast_engine::transaction::Watch;
 use holdfast_engine::watched::WATCH_LOST;
 
+use crate::member::propose;
 use crate::net::connection::state::{Connection, End};
 use crate::node::Node;
 use crate::route::admit;
@@ -54,7 +55,7 @@ impl SentExec {
                 self.repetitions_left -= 1;
                 let mut items = Items::default();
                 items.sent_by(self.sender);
-                crate::member::propose::propose_transaction(
+                propose::propose_transaction(
                     &connection.node,
                     &connection.session,
                     &self.transaction,

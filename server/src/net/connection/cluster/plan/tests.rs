@@ -3,7 +3,7 @@
 use super::Action::*;
 use super::Prerequisite::*;
 use super::*;
-use crate::member::propose::Kind::*;
+use crate::member::classify::Kind::*;
 
 const READ: Option<Way> = Some(Way::Run(Access::Read));
 const STALE: Option<Way> = Some(Way::Run(Access::StaleRead));
