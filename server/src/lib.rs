@@ -1,7 +1,7 @@
 //! Holdfast's server: sockets, sessions, routing and administration around the engine.
 //!
 //! The path of a command: `net::connection` reads it, `holdfast_resp` parses it, `route` finds its
-//! table row and runs it on the engine, or sends it through the log of `holdfast_raft`, and
+//! table row and runs it on the engine, or sends it through the log by way of `member`, and
 //! `holdfast_resp` encodes the reply. Start at [`node`], then [`route`]. `docs/internals` has the
 //! packages, and the order in which modules may import one another.
 

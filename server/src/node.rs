@@ -1,7 +1,7 @@
 //! The state that all connections of a server share.
 //!
-//! This module keeps each piece of that state consistent. `route` runs commands on it, and
-//! `lifecycle` prepares it at the start and saves it at the end.
+//! This module keeps each piece of that state consistent, and must never run a command: `route` does that.
+//! [`Node::mode`] says whether the node is in a cluster.
 
 pub mod agreement;
 pub mod backlog;

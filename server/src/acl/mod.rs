@@ -1,4 +1,4 @@
-//! Users and their permissions: the rules of ACL as pure data.
+//! Users and their permissions: the rules of ACL as pure data. It must never know a connection.
 //!
 //! - [`Catalogue`]: the commands that rules can name, by number.
 //! - [`Selector`] and [`User`]: the result of applying rules. Neither changes once it is in use.
@@ -9,7 +9,7 @@
 //!
 //! Users are not journaled. In a cluster all members share them through the Raft log, see
 //! `settings::shared`. `route::rights` checks the permissions of commands; the ACL commands are in
-//! `admin::acl`.
+//! `commands::acl`.
 
 mod catalogue;
 mod databases;

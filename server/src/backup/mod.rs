@@ -1,4 +1,6 @@
 //! Continuous backups: connects `holdfast-backup` with the cluster's logs or the server's journal.
+//!
+//! It must never make a client wait for the object store.
 
 mod audit;
 pub(crate) mod format;

@@ -1,9 +1,10 @@
 //! What only a node with Raft does: the server's side of `holdfast_cluster`.
 //!
-//! `forming` founds or joins a cluster, and `raft` starts and ends the node's part in it. `propose` turns commands into
-//! proposals, and `host` is what the state machine calls back. `peers` has the messages between the members' servers.
+//! `forming` founds or joins a cluster, and `raft` starts and ends the node's part in it. `classify` decides where a
+//! command runs, `propose` turns it into a proposal, and `host` is what the state machine calls back. `peers` has the
+//! messages that the members' servers send each other, and `tasks` starts a member's periodic work.
 //!
-//! It must never change replicated data except through the log, and a single server never depends on it.
+//! It must never change replicated data except through the log.
 
 pub mod classify;
 pub(crate) mod clock_watch;

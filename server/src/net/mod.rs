@@ -1,4 +1,6 @@
 //! Sockets: accepts clients, reads their commands and writes the replies.
+//!
+//! It must never reorder a client's replies.
 
 mod arrival;
 pub(crate) mod balance;

@@ -7,8 +7,7 @@
 //! - [`usage`], `hot_keys`, [`heaviest`]: time and bytes by slot and by key; `system`: in all.
 //! - [`errors`]: error replies by code. [`lock_events`], [`elections`]: what the console shows.
 //! - [`uncovered`]: a queue that `redeliver-keys` may lack.
-//! - [`logging`]: the log, and `syslog`; [`supervise`]: notifying the service manager that the server
-//!   is ready; [`daemon`]: going to the background; [`panics`]: tasks that have died.
+//! - [`logging`]: the log, with `syslog` and `foreground`; [`panics`]: tasks that have died.
 //!
 //! Invariant: nothing here influences commands. A reset, a full ring or a lost sample changes only
 //! reports such as INFO, SLOWLOG and LATENCY.

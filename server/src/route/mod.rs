@@ -1,7 +1,7 @@
 //! Everything between a parsed command and its reply.
 //!
 //! [`mod@admit`] decides whether a command may run now. [`mod@run`] runs it on this node; in a
-//! cluster [`mod@cluster`] turns it into a proposal. [`mod@exec`] is EXEC for both. [`mod@wake`]
+//! cluster `member::propose` turns it into a proposal. [`mod@exec`] is EXEC for both. [`mod@wake`]
 //! serves clients that are blocked on keys. [`mod@deliver`] sends messages, events and wake-ups to
 //! other clients. A command that must wait returns what it waits for, and the connection then
 //! waits. Replies are encoded by `holdfast_resp`, and only the connection touches the socket.

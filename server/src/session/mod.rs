@@ -1,4 +1,4 @@
-//! What a connection remembers between commands.
+//! What a connection remembers between commands. It must never touch the socket.
 //!
 //! Only its connection's task uses a [`Session`]. Other tasks use the shared [`Client`], for CLIENT
 //! LIST, CLIENT KILL and messages.

@@ -1,7 +1,7 @@
 //! Checks the order of the modules: there are no circular imports, and every module imports only
 //! from lower layers.
 //!
-//! The layers are read from the table in `docs/internals/architecture.md`, so there is no second
+//! The layers are read from the tables in `docs/internals/architecture.md`, so there is no second
 //! list. An import of a re-exported name (`pub use`) counts as one from the file that defines it.
 #![allow(clippy::unwrap_used)]
 
@@ -292,11 +292,28 @@ fn no_files_import_one_another_in_a_circle() {
 /// ``| `server/engine` | `command`, `error` · `reply` · … |``
 fn layers_of(package: &str) -> Vec<BTreeSet<String>> {
     let text = fs::read_to_string(root().join("docs/internals/architecture.md")).unwrap();
+    if package == "server" {
+        return layers_of_server(&text);
+    }
     let start = format!("| `{package}` | `");
     let row = text.lines().find(|line| line.starts_with(&start) && line.contains('·'));
     let row = row.unwrap_or_else(|| panic!("architecture.md has no layers of {package}"));
     let modules = row.split('|').nth(2).unwrap().split('·');
     modules.map(|layer| layer.split('`').skip(1).step_by(2).map(str::to_owned).collect()).collect()
+}
+
+/// The server has a row for each folder: ``| 4 | `route` | … |``
+fn layers_of_server(text: &str) -> Vec<BTreeSet<String>> {
+    let mut layers: BTreeMap<u32, BTreeSet<String>> = BTreeMap::new();
+    for line in text.lines() {
+        let cells: Vec<_> = line.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
+        if let ["", layer, folder, ..] = cells[..]
+            && let Ok(layer) = layer.parse()
+        {
+            layers.entry(layer).or_default().insert(folder.to_owned());
+        }
+    }
+    layers.into_values().collect()
 }
 
 #[test]
