@@ -12,6 +12,8 @@ use crate::archive::collect::Collector;
 use crate::autopilot::Preference;
 use crate::autopilot::pilot::Pilot;
 use crate::autopilot::weight::GroupSizes;
+use crate::entry::batch::Items;
+use crate::entry::outcome::{Outcome, Refusal};
 use crate::error::{OperationError, StartError};
 use crate::events::inbox::Subscribers;
 use crate::events::outbox::Publisher;
@@ -23,7 +25,10 @@ use crate::groups::table::Groups;
 use crate::membership::copies;
 use crate::membership::joins::Joins;
 use crate::multi::Multi;
+use crate::multi::events::Streams;
+use crate::multi::operator::Operator;
 use crate::multi::placement::ReplicaFactory;
+use crate::multi::settings::SettingsSync;
 use crate::node::enrollment::Enrollment;
 use crate::node::rollback::RollbackRepair;
 use crate::node::{probe, pulse, stuck};
@@ -44,8 +49,7 @@ pub struct Cluster {
     pub orders: Arc<Orders>,
     /// Keeps the leader in the preferred zone.
     pub preference: Arc<Preference>,
-    /// All that exists only for several groups. Only commands that make groups need it without [`Self::several_groups`].
-    pub multi: Multi,
+    pub(crate) multi: Multi,
     /// Runs the commands of clients.
     pub router: Arc<Router>,
     /// Sends messages to other nodes.
@@ -152,10 +156,51 @@ impl Cluster {
         Ok(!running.log.others().is_empty() || !self.home().directory.lock().all()?.is_empty())
     }
 
-    /// The parts for several groups, if the cluster has or had several.
+    /// Whether the cluster has or had several groups.
+    #[inline]
     #[must_use]
-    pub fn several_groups(&self) -> Option<&Multi> {
-        self.groups.are_several().then_some(&self.multi)
+    pub fn has_several_groups(&self) -> bool {
+        self.groups.are_several()
+    }
+
+    /// Splits, moves and merges groups.
+    #[must_use]
+    pub fn operator(&self) -> &Arc<Operator> {
+        &self.multi.operator
+    }
+
+    /// Brings events to the nodes without a replica.
+    #[inline]
+    #[must_use]
+    pub fn streams(&self) -> &Streams {
+        &self.multi.streams
+    }
+
+    /// Brings settings and tokens to all groups.
+    #[must_use]
+    pub fn settings_sync(&self) -> &SettingsSync {
+        &self.multi.settings
+    }
+
+    /// The prefixes whose commands have crossed groups most often, with their counts.
+    #[must_use]
+    pub fn crossings(&self) -> Vec<(String, u64)> {
+        if self.has_several_groups() {
+            self.multi.coordinator.crossings().most()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// As the leader of group 0, applies a batch of the server that the cluster replicates.
+    ///
+    /// # Errors
+    /// When the batch was refused, or its outcome is unknown.
+    pub async fn replicate(&self, items: Items) -> Result<Vec<Outcome>, Refusal> {
+        match self.home().is_partial() {
+            true => Arc::clone(&self.multi.programs).replicate(items).await,
+            false => self.home().leader.submit(&items).await,
+        }
     }
 
     /// Gives a node that has just joined a replica of each group that has too few.
@@ -168,8 +213,7 @@ impl Cluster {
             let is_member =
                 || GroupView::of(self.home()).is_some_and(|view| view.has(self.groups.id()));
             self.orders.wait_for_map(ROUTING_TIMEOUT, |_| is_member()).await;
-            let Some(multi) = self.several_groups() else { return Ok(()) };
-            multi.operator.fill().await
+            if self.has_several_groups() { self.operator().fill().await } else { Ok(()) }
         })
     }
 
@@ -186,7 +230,7 @@ impl Cluster {
             .replicas()
             .iter()
             .find_map(|replica| replica.failure())
-            .or_else(|| self.several_groups()?.placement.failure())
+            .or_else(|| self.has_several_groups().then(|| self.multi.placement.failure())?)
     }
 
     /// Keeps the map up to date, and starts the tasks of a member once this node is one.

@@ -213,9 +213,7 @@ fn raft(node: &Node, raft: &LocalGroup, clients: &BTreeMap<NodeId, usize>) -> Va
         "commits": timings(commits),
         "forwards": timings([raft.peers().forwarded().took.counts()]),
         "groups": node.groups.get().map(|all| raft_groups(all)),
-        "crossings": node.groups.get().map(|all| {
-            all.several_groups().map(|multi| multi.coordinator.crossings().most()).unwrap_or_default()
-        }),
+        "crossings": node.groups.get().map(|cluster| cluster.crossings()),
     })
 }
 

@@ -94,8 +94,8 @@ fn set(call: &mut Call<'_>) -> Answer {
         if let Some(password) = source_password {
             masterauth::spread(&node, &raft, password).await;
         }
-        if let Some(multi) = node.groups.get().and_then(|cluster| cluster.several_groups()) {
-            multi.settings.spread_settings().await;
+        if let Some(cluster) = node.groups.get().filter(|cluster| cluster.has_several_groups()) {
+            cluster.settings_sync().spread_settings().await;
         }
         if !split.own.is_empty() {
             let pairs: Vec<&[u8]> = split.own.iter().map(Vec::as_slice).collect();

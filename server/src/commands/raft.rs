@@ -81,9 +81,9 @@ fn rebalance(call: &mut Call<'_>) -> Answer {
     };
     later(async move {
         let steps = if is_dry {
-            cluster.multi.operator.plan_rebalance()
+            cluster.operator().plan_rebalance()
         } else {
-            cluster.multi.operator.rebalance()
+            cluster.operator().rebalance()
         };
         Ok(Reply::Bulks(steps.await?.iter().map(String::as_bytes).collect()))
     })
@@ -93,12 +93,12 @@ fn rebalance(call: &mut Call<'_>) -> Answer {
 fn colocate(call: &Call<'_>) -> Result<Answer, CommandError> {
     let (cluster, prefix) = (groups_of(call)?, Bytes::copy_from_slice(call.args[2]));
     if !is(&prefix, "LIST") {
-        return Ok(later(async move {
-            cluster.multi.operator.colocate(prefix).await.map(|()| Reply::Ok)
-        }));
+        return Ok(later(
+            async move { cluster.operator().colocate(prefix).await.map(|()| Reply::Ok) },
+        ));
     }
     Ok(later(async move {
-        let (prefixes, map) = (cluster.multi.operator.colocated().await?, cluster.groups.map());
+        let (prefixes, map) = (cluster.operator().colocated().await?, cluster.groups.map());
         let rule = |prefix: &Bytes| {
             Reply::Map(vec![
                 (Reply::bulk(b"prefix"), Reply::bulk(prefix)),
@@ -216,7 +216,7 @@ fn remove(call: &mut Call<'_>) -> Answer {
     };
     match call.node.cluster().filter(|cluster| cluster.groups.must_drain(id)).map(Arc::clone) {
         Some(cluster) => {
-            later(async move { cluster.multi.operator.drain(id).await.map(|()| Reply::Ok) })
+            later(async move { cluster.operator().drain(id).await.map(|()| Reply::Ok) })
         }
         None => at_leader(call, Arc::clone(&raft), async move { raft.changes.remove(id).await }),
     }

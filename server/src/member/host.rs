@@ -90,7 +90,7 @@ impl ReplicaHost {
     /// The cluster and this replica, if a node without a replica needs its changes.
     fn recorded(&self) -> Option<(&Cluster, &LocalGroup)> {
         let (cluster, raft) = (self.node.groups.get()?, self.node.mode().raft()?);
-        (raft.group() != 0 && cluster.multi.streams.records_changes()).then_some((cluster, raft))
+        (raft.group() != 0 && cluster.streams().records_changes()).then_some((cluster, raft))
     }
 
     /// Counts and sends the effects of an entry. `by` is the client that proposed them, if it is a
@@ -104,7 +104,7 @@ impl ReplicaHost {
         if let Some((cluster, raft)) = self.recorded()
             && let Some(changes) = deliver::with_changed_keys(&effects.notices, changes())
         {
-            cluster.multi.streams.keep_changes(raft, changes);
+            cluster.streams().keep_changes(raft, changes);
         }
         self.node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
         self.node.observe.stats.add_expired(effects);
@@ -259,9 +259,10 @@ impl holdfast_cluster::host::Host for ReplicaHost {
     fn publish(&self, Publication { audience, channel, payload }: &Publication) -> u64 {
         self.node.replica.engine.keyspace().tell_message(*audience, channel, payload);
         // The events of groups on other nodes come this way too, and are old while this node is behind.
-        let may_be_old = self.node.groups.get().is_some_and(|cluster| {
-            cluster.several_groups().is_some() && cluster.subscribers.is_behind()
-        });
+        let may_be_old =
+            self.node.groups.get().is_some_and(|cluster| {
+                cluster.has_several_groups() && cluster.subscribers.is_behind()
+            });
         let carrier = if may_be_old { Carrier::Log } else { Carrier::Direct };
         match audience {
             Audience::Channel => self.node.pubsub.publish(channel, payload, carrier) as u64,

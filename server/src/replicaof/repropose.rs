@@ -172,10 +172,7 @@ pub fn submit(node: &Node, items: Items) -> Result<(), NotCommitted> {
     };
     let (cluster, (tell, told)) = (Arc::clone(cluster), tokio::sync::oneshot::channel());
     tokio::runtime::Handle::current().spawn(async move {
-        let _ = tell.send(match cluster.home().is_partial() {
-            true => Arc::clone(&cluster.multi.programs).replicate(items).await,
-            false => cluster.home().leader.submit(&items).await,
-        });
+        let _ = tell.send(cluster.replicate(items).await);
     });
     let told = told.blocking_recv().unwrap_or(Err(Refusal::Unknown));
     for outcome in told.map_err(NotCommitted::Refused)? {

@@ -64,7 +64,7 @@ pub(super) fn note_snapshot(
     // It cannot do that for a counter that is ahead of the clock.
     let token = tokens::after_loss(last, now, now);
     staged.locks().raise_token(token);
-    let raised = node.cluster().map(|cluster| cluster.multi.settings.raise_tokens(token));
+    let raised = node.cluster().map(|cluster| cluster.settings_sync().raise_tokens(token));
     match raised.is_none_or(|raised| Handle::current().block_on(raised)) {
         true => Ok(()),
         false => Err(Failure::Lost("the cluster did not take its fencing tokens".to_owned())),

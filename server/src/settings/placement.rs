@@ -17,7 +17,7 @@ pub async fn share(node: &Node) -> Result<(), OperationError> {
     let prefixes = read(node)?;
     match node.groups.get() {
         Some(cluster) if !prefixes.is_empty() => {
-            cluster.multi.operator.colocate_at_founding(prefixes).await
+            cluster.operator().colocate_at_founding(prefixes).await
         }
         _ => Ok(()),
     }

@@ -30,7 +30,7 @@ const OTHER_SLOT: CommandError = CommandError::known(
 );
 
 /// Runs the commands of this node's clients across groups.
-pub struct Coordinator {
+pub(crate) struct Coordinator {
     groups: Arc<Groups>,
     gossip: Arc<Gossip>,
     dispatcher: Arc<Dispatcher>,
@@ -65,7 +65,7 @@ impl Coordinator {
 
     /// Which prefixes have needed several groups.
     #[must_use]
-    pub fn crossings(&self) -> &Crossings {
+    pub(crate) fn crossings(&self) -> &Crossings {
         &self.crossings
     }
 

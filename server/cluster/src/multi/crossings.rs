@@ -11,7 +11,7 @@ const SHOWN_MAX: usize = 5;
 
 /// The most frequent prefixes. A count may be too low, and is never too high.
 #[derive(Debug, Default)]
-pub struct Crossings(Mutex<BTreeMap<Vec<u8>, u64>>);
+pub(crate) struct Crossings(Mutex<BTreeMap<Vec<u8>, u64>>);
 
 impl Crossings {
     /// Counts a command by its first key, up to the first colon.
@@ -29,7 +29,7 @@ impl Crossings {
 
     /// A few prefixes in printable form with their counts, the greatest first.
     #[must_use]
-    pub fn most(&self) -> Vec<(String, u64)> {
+    pub(crate) fn most(&self) -> Vec<(String, u64)> {
         let counts = self.0.lock();
         // INFO separates its fields by these two.
         let text = |prefix: &[u8]| {

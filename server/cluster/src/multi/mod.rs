@@ -46,19 +46,14 @@ use crate::multi::dispatch::Dispatcher;
 use crate::node::rollback::RollbackRepair;
 
 /// The parts that a node has for several groups.
-pub struct Multi {
+pub(crate) struct Multi {
     pub(crate) router: Arc<GroupRouter>,
     pub(crate) freezer: Arc<GroupFreezer>,
-    /// Runs scripts across groups.
-    pub programs: Arc<ProgramQueue>,
-    /// Runs commands across groups.
-    pub coordinator: Arc<Coordinator>,
-    /// Brings events to the nodes without a replica.
-    pub streams: Arc<Streams>,
-    /// Brings settings to all groups.
-    pub settings: Arc<SettingsSync>,
-    /// Splits, moves and merges groups.
-    pub operator: Arc<Operator>,
+    pub(crate) programs: Arc<ProgramQueue>,
+    pub(crate) coordinator: Arc<Coordinator>,
+    pub(crate) streams: Arc<Streams>,
+    pub(crate) settings: Arc<SettingsSync>,
+    pub(crate) operator: Arc<Operator>,
     maintenance: Arc<Maintenance>,
     pub(crate) placement: Arc<Placement>,
 }

@@ -59,8 +59,8 @@ fn on(node: &Node, session: &mut Session, choice: Choice) -> Reply {
     node.tracking.begin(&session.client, &choice);
     node.groups
         .get()
-        .and_then(|cluster| cluster.several_groups())
-        .inspect(|multi| multi.streams.note_tracking());
+        .filter(|cluster| cluster.has_several_groups())
+        .inspect(|cluster| cluster.streams().note_tracking());
     session.tracking = Some(Box::new(choice));
     node.refresh_events();
     session.publish();

@@ -64,14 +64,14 @@ fn split(call: &Call<'_>) -> Answered {
         [word, slot] if is(word, "AT") => Some(slot_argument(slot)?),
         _ => return Err(CommandError::SYNTAX),
     };
-    Ok(later(async move { cluster.multi.operator.split(id, at).await.map(|()| Reply::Ok) }))
+    Ok(later(async move { cluster.operator().split(id, at).await.map(|()| Reply::Ok) }))
 }
 
 /// `RAFT.GROUP MERGE id id`: OK once the lower group has all slots of both.
 fn merge(call: &Call<'_>) -> Answered {
     let (cluster, one, other) =
         (groups_of(call)?, group_id(call.args[2])?, group_id(call.args[3])?);
-    Ok(later(async move { cluster.multi.operator.merge(one, other).await.map(|()| Reply::Ok) }))
+    Ok(later(async move { cluster.operator().merge(one, other).await.map(|()| Reply::Ok) }))
 }
 
 /// `RAFT.GROUP RECOVER id`: OK once the group serves with its survivors.
@@ -87,9 +87,7 @@ fn move_(call: &Call<'_>) -> Answered {
         return Err(CommandError::SYNTAX);
     }
     let nodes = (node_id(call.args[4])?, node_id(call.args[6])?);
-    Ok(later(
-        async move { cluster.multi.operator.move_replica(id, nodes).await.map(|()| Reply::Ok) },
-    ))
+    Ok(later(async move { cluster.operator().move_replica(id, nodes).await.map(|()| Reply::Ok) }))
 }
 
 /// `RAFT.GROUP TRANSFER id node`: OK once the node leads the group.
@@ -115,8 +113,7 @@ pub(crate) fn info(cluster: &Cluster, out: &mut String) {
     if !spread.is_empty() {
         lines!(out, "raft_spread_keys": String::from_utf8_lossy(&spread));
     }
-    let crossings = cluster.several_groups().map(|multi| multi.coordinator.crossings().most());
-    for (nth, (prefix, count)) in crossings.iter().flatten().enumerate() {
+    for (nth, (prefix, count)) in cluster.crossings().iter().enumerate() {
         let _ = write!(out, "raft_crossing{nth}:prefix={prefix},commands={count}\r\n");
     }
     for route @ Route { view, group } in map.routes() {

@@ -35,7 +35,7 @@ pub(crate) async fn found(
     let id = enter(node, Entering::Founds, enrollment(node)?.init(local)).await?;
     // A leader begins a counter at its first grant, but not in a command that spans groups, which every member runs.
     if let Some((cluster, token)) = node.groups.get().zip(tokens::beginning(node))
-        && !cluster.multi.settings.raise_tokens(token).await
+        && !cluster.settings_sync().raise_tokens(token).await
     {
         tracing::warn!("the counter of fencing tokens is left to begin at the first lock");
     }
@@ -44,8 +44,7 @@ pub(crate) async fn found(
     })?;
     if let Some(cluster) = node.groups.get().filter(|_| groups > 1) {
         cluster
-            .multi
-            .operator
+            .operator()
             .divide(groups)
             .await
             .map_err(|text| format!("UNKNOWN the cluster exists, but lacks groups: {text}"))?;

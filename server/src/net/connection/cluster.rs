@@ -469,8 +469,8 @@ impl Lane for ReplicatedExecutor {
             Wait::Cluster(Prerequisite::Changes) => {
                 connection.aside.push_front(command);
                 self.caught_up = true;
-                if let Some(multi) = cluster.several_groups() {
-                    connection.finishing(multi.streams.prepare_tracking()).await?;
+                if cluster.has_several_groups() {
+                    connection.finishing(cluster.streams().prepare_tracking()).await?;
                 }
                 connection.catch_up(cluster).await
             }

@@ -61,7 +61,7 @@ pub fn prefetch(node: &Node, session: &Session, commands: &Commands<'_>) {
 }
 
 fn prefetch_several(node: &Node, session: &Session, commands: &Commands<'_>) {
-    if node.groups.get().is_some_and(|cluster| cluster.several_groups().is_some()) {
+    if node.groups.get().is_some_and(|cluster| cluster.has_several_groups()) {
         // Each group has a keyspace of its own, and this node may lack it.
         return;
     }

@@ -193,7 +193,7 @@ impl Operator {
     ///
     /// # Errors
     /// A text for the operator.
-    pub fn fill(&self) -> Done<'_, ()> {
+    pub(crate) fn fill(&self) -> Done<'_, ()> {
         Box::pin(async move {
             let node = self.groups.id();
 

@@ -43,7 +43,7 @@ pub(crate) enum IfStalled {
 }
 
 /// This node's side of the queue.
-pub struct ProgramQueue {
+pub(crate) struct ProgramQueue {
     groups: Arc<Groups>,
     gossip: Arc<Gossip>,
     dispatcher: Arc<Dispatcher>,
@@ -125,7 +125,7 @@ impl ProgramQueue {
     ///
     /// # Errors
     /// The settings tell whether it was applied.
-    pub fn replicate(
+    pub(crate) fn replicate(
         self: Arc<Self>,
         items: Items,
     ) -> BoxFuture<'static, Result<Vec<Outcome>, Refusal>> {

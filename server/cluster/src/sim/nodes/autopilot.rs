@@ -58,7 +58,7 @@ impl Site for Host {
     fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async {
             self.node.enrollment.init(own_addr).await?;
-            self.node.multi.operator.divide(self.world.groups).await
+            self.node.operator().divide(self.world.groups).await
         })
     }
 

@@ -71,7 +71,7 @@ impl Nodes {
         let entered = on(id, async move {
             let Some((_, leader)) = leader else {
                 node.enrollment.init("").await?;
-                return if groups > 1 { node.multi.operator.divide(groups).await } else { Ok(()) };
+                return if groups > 1 { node.operator().divide(groups).await } else { Ok(()) };
             };
             assert_eq!(node.enrollment.join(0, &leader.raft_addr, None).await?, id);
             node.fill_replicas().await

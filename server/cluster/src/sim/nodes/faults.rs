@@ -22,21 +22,19 @@ pub(super) fn operate(cluster: &Arc<Nodes>) {
         let others = cluster.ids().into_iter().filter(|id| !view.has(*id));
         let other = others.cycle().nth(below(2) as usize);
         let (event, end) = match below(13) {
-            0..3 => ("splits", node.multi.operator.split(view.id, None).await),
-            3..6 => ("moves", node.multi.operator.move_replica(view.id, (voter, other?)).await),
+            0..3 => ("splits", node.operator().split(view.id, None).await),
+            3..6 => ("moves", node.operator().move_replica(view.id, (voter, other?)).await),
             6 => ("transfers", node.orders.transfer(view.id, voter).await),
-            7..11 => (
-                "merges",
-                node.multi.operator.merge(view.id, map.owner(view.slots.end)?.view.id).await,
-            ),
+            7..11 => {
+                ("merges", node.operator().merge(view.id, map.owner(view.slots.end)?.view.id).await)
+            }
             11 => (
                 "colocations",
-                node.multi
-                    .operator
+                node.operator()
                     .colocate(["list", "pile", "lock", "leased"][below(4) as usize].into())
                     .await,
             ),
-            _ => ("rebalances", node.multi.operator.rebalance().await.map(drop)),
+            _ => ("rebalances", node.operator().rebalance().await.map(drop)),
         };
         end.ok().map(|()| cluster.count(event))
     }));

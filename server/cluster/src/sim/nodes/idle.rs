@@ -23,7 +23,7 @@ async fn resting(nodes: u64, groups: usize) -> (Arc<Nodes>, Vec<GroupView>) {
         if nodes > 10 {
             return spread(&first, nodes).await;
         }
-        while !first.multi.operator.rebalance().await.is_ok_and(|steps| steps.is_empty()) {
+        while !first.operator().rebalance().await.is_ok_and(|steps| steps.is_empty()) {
             sleep(Duration::from_millis(500)).await;
         }
     });
@@ -39,7 +39,7 @@ async fn spread(first: &Cluster, nodes: u64) {
     let moves = map.routes()[1..].iter().map(|route| async move {
         for from in [3, 2, 1] {
             let to = 4 + (u64::from(route.view.id) * 3 + from) % (nodes - 3);
-            first.multi.operator.move_replica(route.view.id, (from, to)).await.expect("a move");
+            first.operator().move_replica(route.view.id, (from, to)).await.expect("a move");
         }
     });
     futures_util::future::join_all(moves).await;

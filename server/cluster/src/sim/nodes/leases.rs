@@ -28,7 +28,7 @@ async fn outage(cluster: &Nodes, length: Duration) {
 /// Merges the first two of these groups.
 async fn merge(cluster: &Nodes, views: &[GroupView]) {
     let (node, ids) = (cluster.node(1), (views[0].id, views[1].id));
-    let merged = on(1, async move { node.multi.operator.merge(ids.0, ids.1).await }).await;
+    let merged = on(1, async move { node.operator().merge(ids.0, ids.1).await }).await;
     assert_eq!(merged.expect("no crash"), Ok(()));
 }
 

@@ -11,8 +11,7 @@ use super::cluster::Nodes;
 /// Moves a replica, and waits until the cluster is in order.
 pub(super) async fn move_replica(cluster: &Nodes, group: GroupId, (from, to): (NodeId, NodeId)) {
     let node = cluster.node(3);
-    let moved =
-        on(3, async move { node.multi.operator.move_replica(group, (from, to)).await }).await;
+    let moved = on(3, async move { node.operator().move_replica(group, (from, to)).await }).await;
     moved.expect("no crash").expect("moved");
     cluster.settle().await;
 }
@@ -24,13 +23,13 @@ fn two_orders_that_count_on_one_new_replica_remove_only_one() {
             let cluster = Nodes::form(4, 2).await;
             let group = cluster.settle().await[1].id;
             let (one, other) = (cluster.node(1), cluster.node(1));
-            let first = on(1, async move { one.multi.operator.move_replica(group, (2, 4)).await });
+            let first = on(1, async move { one.operator().move_replica(group, (2, 4)).await });
             let second = on(1, async move {
                 sleep(Duration::from_millis(seed)).await;
                 if drains {
-                    other.multi.operator.drain(3).await
+                    other.operator().drain(3).await
                 } else {
-                    other.multi.operator.move_replica(group, (3, 4)).await
+                    other.operator().move_replica(group, (3, 4)).await
                 }
             });
             let ends = [first.await, second.await].map(|end| end.expect("no crash"));

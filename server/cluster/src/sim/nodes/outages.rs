@@ -23,8 +23,8 @@ async fn form(far: usize) -> (Arc<Nodes>, Vec<GroupView>) {
     let cluster = Nodes::form(5, 3).await;
     let (group, node) = (cluster.settle().await[far].id, cluster.node(1));
     let moved = on(1, async move {
-        node.multi.operator.move_replica(group, (2, FAR[0])).await?;
-        node.multi.operator.move_replica(group, (3, FAR[1])).await
+        node.operator().move_replica(group, (2, FAR[0])).await?;
+        node.operator().move_replica(group, (3, FAR[1])).await
     });
     assert_eq!(moved.await.expect("no crash"), Ok(()));
     sleep(SECOND).await;
@@ -42,7 +42,7 @@ async fn at_once(cluster: &Nodes, line: &str) -> Reply {
 async fn begin_merge(cluster: &Nodes, views: &[GroupView]) {
     let (node, ids) = (cluster.node(1), (views[0].id, views[1].id));
     let raft = node.groups.replica(ids.1).expect("a replica");
-    drop(on(1, async move { node.multi.operator.merge(ids.0, ids.1).await }));
+    drop(on(1, async move { node.operator().merge(ids.0, ids.1).await }));
     while raft.leaving_slots() == 0 {
         sleep(Duration::from_millis(1)).await;
     }

@@ -209,7 +209,7 @@ fn an_older_copy_that_knows_none_of_the_other_members_is_repaired() {
             for (old, new) in [(2, 4), (3, 5)] {
                 cluster.enter(new, groups).await;
                 let node = cluster.node(1);
-                let removed = on(1, async move { node.multi.operator.drain(old).await });
+                let removed = on(1, async move { node.operator().drain(old).await });
                 removed.await.expect("no crash").expect("removed");
                 cluster.crash(old);
                 cluster.settle().await;
@@ -270,7 +270,7 @@ async fn order(cluster: &Nodes, group: GroupId, order: Order) {
 
 async fn split(cluster: &Nodes, group: GroupId) {
     let node = cluster.node(1);
-    on(1, async move { node.multi.operator.split(group, None).await })
+    on(1, async move { node.operator().split(group, None).await })
         .await
         .expect("no crash")
         .expect("split");

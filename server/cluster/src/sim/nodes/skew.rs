@@ -59,7 +59,7 @@ fn a_merge_shortens_no_lock() {
             }
             let (node, ids) = (cluster.node(1), (views[lower].id, views[lower + 1].id));
             assert_eq!(
-                on(1, async move { node.multi.operator.merge(ids.0, ids.1).await })
+                on(1, async move { node.operator().merge(ids.0, ids.1).await })
                     .await
                     .expect("no crash"),
                 Ok(())
@@ -81,7 +81,7 @@ fn a_colocation_shortens_no_lock() {
         let prefix = key_in(&views[0], "app");
         let (lock, since, node) = (key_in(&views[1], &prefix), Instant::now(), cluster.node(1));
         insist(&cluster, &format!("lock.acquire {lock} first {TTL_MS}")).await;
-        let moved = on(1, async move { node.multi.operator.colocate(prefix.into()).await }).await;
+        let moved = on(1, async move { node.operator().colocate(prefix.into()).await }).await;
         assert_eq!(moved.expect("no crash"), Ok(()));
         assert_lasts(&cluster, since, format!("lock.acquire {lock} second 1")).await;
     });

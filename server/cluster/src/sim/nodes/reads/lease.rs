@@ -329,7 +329,7 @@ fn there_is_no_lease_with_several_groups() {
         let (node, leader) = (cluster.node(1), home(cluster, 1));
         let checked = on(1, async move {
             assert!(leader.has_lease());
-            node.multi.operator.split(0, None).await.expect("a split");
+            node.operator().split(0, None).await.expect("a split");
             pass(500).await;
             assert!(leader.leads() && !leader.has_lease());
         });

@@ -443,7 +443,7 @@ fn waiters_from_before_a_split_take_turns() {
         let mut waiters =
             join_all(["blpop a 0", "blpop b 0"].map(|line| three.block(follower, line))).await;
         let node = three.nodes.node(leader);
-        let divided = on(leader, async move { node.multi.operator.divide(2).await });
+        let divided = on(leader, async move { node.operator().divide(2).await });
         divided.await.expect("no crash").expect("two groups");
         three.nodes.settle().await;
         three.run(leader, "rpush a <job1>;rpush b <job2>").await;
