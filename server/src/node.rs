@@ -398,7 +398,7 @@ impl Node {
         let own = MemoryLimit::of(&self.settings);
         let applies = |other: &MemoryLimit| {
             own.is_none_or(|own| other.bytes < own.bytes)
-                && !self.replica.engine.keyspace().is_partial()
+                && self.replica.engine.keyspace().group_rules().members_share_maxmemory
                 && self.mode().leads()
         };
         self.member_limits.lowest().filter(applies).or(own)

@@ -31,8 +31,7 @@ pub(super) fn is_rescue(node: &Node) -> bool {
 /// If it is no member, reaches no majority, or does not catch up within `raft-wait-timeout`.
 pub(super) fn wait_until_current(node: &Node) -> Result<(), CommandError> {
     let Some(raft) = node.mode().raft() else { return Ok(()) };
-    // A backup of several groups goes through their logs.
-    if node.replica.engine.keyspace().is_partial() {
+    if node.replica.engine.keyspace().group_rules().saves_through_logs {
         return Ok(());
     }
     let deadline = Instant::now() + Duration::from_millis(node.settings.raft_wait_timeout_ms());

@@ -14,7 +14,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::membership::status::Status;
-use holdfast_cluster::{Cluster, GROUPS_MAX, LocalGroup, OperationError, Refusal, held};
+use holdfast_cluster::{
+    Cluster, GROUPS_MAX, HOME_GROUP, LocalGroup, OperationError, Refusal, held,
+};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
@@ -261,8 +263,8 @@ fn skip_entry(call: &mut Call<'_>) -> Answer {
         (Ok(raft), Ok(index)) => (raft, index),
         (Err(error), _) | (_, Err(error)) => return error.into(),
     };
-    let group = held_at(call.node, index).map_or(0, |held| held.group());
-    match call.node.cluster().filter(|_| group != 0).map(Arc::clone) {
+    let group = held_at(call.node, index).map_or(HOME_GROUP, |held| held.group());
+    match call.node.cluster().filter(|_| group != HOME_GROUP).map(Arc::clone) {
         Some(cluster) => {
             later(async move { cluster.orders.skip_entry(group, index).await.map(|()| Reply::Ok) })
         }

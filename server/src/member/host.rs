@@ -90,7 +90,7 @@ impl ReplicaHost {
     /// The cluster and this replica, if a node without a replica needs its changes.
     fn recorded(&self) -> Option<(&Cluster, &LocalGroup)> {
         let (cluster, raft) = (self.node.groups.get()?, self.node.mode().raft()?);
-        (raft.group() != 0 && cluster.streams().records_changes()).then_some((cluster, raft))
+        (!raft.is_home() && cluster.streams().records_changes()).then_some((cluster, raft))
     }
 
     /// Counts and sends the effects of an entry. `by` is the client that proposed them, if it is a

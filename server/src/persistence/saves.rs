@@ -138,9 +138,8 @@ fn write(
     }
     let mut about = About::from_iter((!profile.is_empty()).then_some((profile::FIELD, profile)));
     node.persist.claim_dir()?;
-    // A replica with all keys saves them by itself, which needs no majority.
-    if let Some(cluster) = node.groups.get().filter(|_| node.replica.engine.keyspace().is_partial())
-    {
+    let rules = node.replica.engine.keyspace().group_rules();
+    if let Some(cluster) = node.groups.get().filter(|_| rules.saves_through_logs) {
         let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
         return files::replace(path, |file| {
             let mut out = files::InSteps::new(&*file);
@@ -228,8 +227,8 @@ pub(crate) fn snapshot_for_client(
 pub(crate) fn functions_for_client(node: &Arc<Node>, content: SnapshotContent) -> io::Result<File> {
     file_for_client(node, |path| {
         let keyspace = node.replica.engine.keyspace();
-        // A leader is ahead of its log. With several groups, libraries change only at their commit.
-        let paused = if keyspace.is_partial() { None } else { between_entries(node)? };
+        let runs_ahead = keyspace.group_rules().libraries_run_ahead;
+        let paused = if runs_ahead { between_entries(node)? } else { None };
         let libraries = keyspace.libraries();
         drop(paused);
         let codes = libraries.codes().filter(|_| content == SnapshotContent::Functions);

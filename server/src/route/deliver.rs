@@ -137,8 +137,8 @@ fn publish(node: &Node, audience: Audience, (channel, payload): (&[u8], &[u8]), 
         };
         match origin {
             Origin::Read => cluster.publisher.relay(raft, message),
-            Origin::Change if raft.group() == 0 && !raft.applied().is_muted() => {}
-            Origin::Change if raft.group() != 0 && cluster.streams().keep_event(raft, message) => {}
+            Origin::Change if raft.is_home() && !raft.applied().is_muted() => {}
+            Origin::Change if !raft.is_home() && cluster.streams().keep_event(raft, message) => {}
             Origin::Change => return,
         }
     }

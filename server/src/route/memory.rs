@@ -166,7 +166,7 @@ pub(crate) fn level(node: &Node) -> Memory {
 /// Whether a member has something expired or an oversized feed, which its leader frees before it judges a command.
 fn can_free_memory(node: &Node, limit: MemoryLimit) -> bool {
     let (keyspace, now) = (node.replica.engine.keyspace(), node.running_time());
-    !keyspace.is_partial() && (keyspace.has_due(now) || keyspace.has_due_fields(now))
+    !keyspace.group_rules().shares_memory && (keyspace.has_due(now) || keyspace.has_due_fields(now))
         || keyspace.oversized_feeds(limit.feeds_len_max()).iter().len() > 0
 }
 
@@ -211,8 +211,7 @@ fn evict_for_a_while(
         return true;
     }
     let limit_us = limit_us(node.settings.maxmemory_eviction_tenacity());
-    // Several groups share the memory, see `relieve`. A leader helps only if that does not keep up.
-    let is_shared = node.replica.engine.keyspace().is_partial();
+    let is_shared = node.replica.engine.keyspace().group_rules().shares_memory;
     if is_shared {
         limit.bytes = with_excess;
     }
@@ -269,8 +268,8 @@ pub fn evict_keys(node: &Node, count: u32, evict: &mut dyn FnMut(&Candidate) -> 
 /// Keeps a member within `maxmemory`. Runs until the process ends.
 pub async fn relieve(home: Arc<Node>, cluster: Arc<Cluster>) {
     loop {
-        let is_needed =
-            home.memory_limit().is_some_and(MemoryLimit::evicts) && cluster.home().is_partial();
+        let is_needed = home.memory_limit().is_some_and(MemoryLimit::evicts)
+            && cluster.home().group_rules().shares_memory;
         if is_needed {
             let has_room = !home.is_full() || holdfast_cluster::relieve(&cluster.gossip).await;
             home.eviction.exhausted.store(!has_room, Relaxed);

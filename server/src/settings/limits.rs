@@ -122,7 +122,7 @@ pub(crate) fn hand_over(node: &Node, settings: &Settings) {
             .groups
             .replicas()
             .iter()
-            .filter(|raft| raft.group() != 0)
+            .filter(|raft| !raft.is_home())
             .for_each(|raft| take_own_limits(cluster.home(), raft));
     }
 }

@@ -59,7 +59,7 @@ pub fn check_redelivery(node: &Node, pairs: &[&[u8]]) -> Result<(), CommandError
         Err(CommandError::known(
             "ERR 'redeliver-keys' cannot act on a single server: it needs 'raft yes', even if with one member",
         ))
-    } else if node.replica.engine.keyspace().is_partial() {
+    } else if !node.replica.engine.keyspace().group_rules().redelivers_jobs {
         Err(CommandError::known(
             "ERR 'redeliver-keys' cannot act with several Raft groups: merge them first",
         ))

@@ -53,7 +53,7 @@ use crate::state::applied::Applied;
 use crate::state::role::Role;
 
 /// The group that every node holds. A cluster begins with it.
-pub(crate) const HOME_GROUP: GroupId = 0;
+pub const HOME_GROUP: GroupId = 0;
 
 /// A node's copy of one group. That of group 0 exists before its Raft runs: until the node founds or joins a cluster.
 pub struct Replica {
@@ -356,7 +356,8 @@ impl Replica {
 
     /// The rules for its slots at this moment.
     #[inline]
-    pub(crate) fn group_rules(&self) -> GroupRules {
+    #[must_use]
+    pub fn group_rules(&self) -> GroupRules {
         self.engine().keyspace().group_rules()
     }
 

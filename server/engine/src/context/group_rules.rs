@@ -51,6 +51,12 @@ rules! {
     has_source_by_setting: ONE,
     /// The node evicts from all its groups, which share its memory, and a leader helps only if that does not keep up.
     shares_memory: SEVERAL,
+    /// Members compare their `maxmemory` and the leader enforces the lowest, because each holds all keys.
+    members_share_maxmemory: ONE,
+    /// A save goes through the logs of all groups and needs their majorities, because no replica has all keys.
+    saves_through_logs: SEVERAL,
+    /// A leader's libraries may be ahead of its log, whereas several groups change them only at the commit.
+    libraries_run_ahead: ONE,
 
     /// Part of an outage may go uncounted, whereas several groups come to the same time only by the wall clocks.
     sets_clock_back: ONE,

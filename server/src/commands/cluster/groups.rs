@@ -31,7 +31,7 @@ impl<'a> Shard<'a> {
                 slots: view.slots,
                 leader: status.members.iter().find(|one| one.id == view.leader)?,
                 followers: status.members.iter().filter(follows).collect(),
-                is_up: cluster.gossip.is_up(route) && (view.id != 0 || status.held.is_none()),
+                is_up: cluster.gossip.is_up(route) && (!view.is_home() || status.held.is_none()),
             })
         };
         cluster.groups.look().routes().iter().filter_map(of_route).collect()

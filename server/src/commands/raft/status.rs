@@ -41,7 +41,7 @@ fn chosen(call: &Call<'_>) -> Result<Arc<LocalGroup>, CommandError> {
 /// up to date.
 fn status_of(raft: &LocalGroup, home: &LocalGroup) -> Status {
     let mut status = raft.monitor.status();
-    if raft.group() == 0 {
+    if raft.is_home() {
         return status;
     }
     for node in home.monitor.status().members {
@@ -99,7 +99,7 @@ fn status(call: &Call<'_>) -> Result<Reply, CommandError> {
     });
     let members = Reply::Array(members.collect());
     // Only those of group 0 are counted.
-    let elections = (raft.group() == 0).then(|| call.node.observe.elections.count());
+    let elections = raft.is_home().then(|| call.node.observe.elections.count());
     let own = raft.monitor.own();
     let (log_len, snapshot_len) = raft.disk_use().unwrap_or_default();
     Ok(Reply::Map(vec![

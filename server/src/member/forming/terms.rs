@@ -54,10 +54,10 @@ impl Terms {
         let secret = raft.peers().secret();
         // Without a secret, anybody can ask.
         let lines = if secret.is_empty() { Lines::new() } else { lines(node, secret) };
-        let has_all_keys = !node.replica.engine.keyspace().is_partial();
+        let is_compared = node.replica.engine.keyspace().group_rules().members_share_maxmemory;
         Some(Self {
             lines: lines.into_iter().take(LINES_MAX).collect(),
-            maxmemory: has_all_keys.then(|| node.settings.maxmemory()),
+            maxmemory: is_compared.then(|| node.settings.maxmemory()),
             used_memory: holdfast_alloc::counted_memory(),
             nodes: node.settings.raft_expect().min(raft.monitor.status().members.len()) as u64,
             certificate_names: node.tls.current().map(|tls| tls.names.clone()).unwrap_or_default(),

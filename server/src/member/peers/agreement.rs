@@ -101,8 +101,7 @@ pub(crate) fn accept(node: &Node, args: &[Vec<u8>]) -> Option<Reply> {
 /// The differences that need an operator.
 pub fn differences(home: &Node) -> Vec<Difference> {
     let mut all = home.agreement.differences();
-    if home.replica.engine.keyspace().is_partial() {
-        // Nodes with different groups may have different sizes.
+    if !home.replica.engine.keyspace().group_rules().members_share_maxmemory {
         all.retain(|difference| difference.name != "maxmemory");
     }
     all

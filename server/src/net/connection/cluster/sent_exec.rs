@@ -27,7 +27,7 @@ pub(super) struct SentExec {
 impl SentExec {
     pub(super) fn new(node: &Node, mut transaction: Transaction, sender: Option<Sender>) -> Self {
         let may_repeat = transaction.watched().watches().iter().any(Watch::is_absent)
-            && !node.replica.engine.keyspace().is_partial();
+            && node.replica.engine.keyspace().group_rules().marks_absent_keys;
         Self { transaction, sender, may_repeat, repetitions_left: REPETITIONS_MAX }
     }
 
