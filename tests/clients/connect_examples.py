@@ -163,7 +163,8 @@ def java_lock(write: Write) -> list[str]:
     setup = 'var client = RedisClient.create("rediss://:" + password + "@holdfast.example.com:6379/1");'
     source = java_program(write, imports, setup, example("A fenced lock", "java"))
     classes = ["-cp", f".:{NEWEST}/java/*"]
-    output(["javac", "-proc:none", *classes, "-d", ".", source, str(ROOT / "examples/java/FencedLock.java")])
+    output(["javac", "--release=25", "-proc:none", *classes, "-d", ".", source,
+            str(ROOT / "examples/java/FencedLock.java")])
     return [*JAVA, *classes, "-Djavax.net.ssl.trustStore=ca.p12", "-Djavax.net.ssl.trustStorePassword=changeit", "Example"]
 
 

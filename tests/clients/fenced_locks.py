@@ -213,7 +213,8 @@ def installed(peers, cleanup):
         print("!!! SKIPPED: the fenced lock in Go: not installed", file=sys.stderr)
     if os.path.exists(f"{peers}/java"):
         classes = cleanup.enter_context(tempfile.TemporaryDirectory())
-        subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-Xlint:all,-path,-classfile", "-Werror", "-proc:none",
+        subprocess.run(["javac", "--release=25", "-J-XX:TieredStopAtLevel=1",
+                        "-Xlint:all,-path,-classfile", "-Werror", "-proc:none",
                         "-cp", f"{peers}/java/*", "-d", classes, f"{HERE}/java/FencedLocks.java",
                         f"{HERE}/../../examples/java/FencedLock.java"], check=True)
         yield "Java", ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{classes}:{peers}/java/*", "FencedLocks"]

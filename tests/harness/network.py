@@ -3,7 +3,6 @@
 The clients have a namespace too, so the machine's own addresses and routes never change.
 """
 
-import ctypes
 import itertools
 import os
 import random
@@ -24,12 +23,6 @@ port_numbers = itertools.count(random.randrange(len(PORTS)))
 NOWHERE = "02:00:00:00:00:01"
 
 
-def enter_namespace(descriptor: int) -> None:
-    """Python has `os.setns` only since 3.12."""
-    if ctypes.CDLL(None, use_errno=True).setns(descriptor, 0):
-        raise Failure(f"cannot enter a network namespace: {os.strerror(ctypes.get_errno())}")
-
-
 @dataclass(frozen=True)
 class Host:
     address: str = "127.0.0.1"
@@ -43,11 +36,11 @@ class Host:
             yield
             return
         with open("/proc/thread-self/ns/net") as own, open(f"/run/netns/{self.prefix[-1]}") as other:
-            enter_namespace(other.fileno())
+            os.setns(other, os.CLONE_NEWNET)
             try:
                 yield
             finally:
-                enter_namespace(own.fileno())
+                os.setns(own, os.CLONE_NEWNET)
 
 
 @dataclass(frozen=True)

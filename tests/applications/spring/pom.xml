@@ -3,6 +3,9 @@
   <groupId>holdfast</groupId>
   <artifactId>spring</artifactId>
   <version>0</version>
+  <properties>
+    <maven.compiler.release>25</maven.compiler.release>
+  </properties>
   <dependencies>
     <dependency>
       <groupId>org.slf4j</groupId>
