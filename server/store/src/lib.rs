@@ -6,7 +6,7 @@
 //! - [`save`]: writes a snapshot to a file. [`rewrite`]: replaces the journal with a snapshot.
 //! - [`choice`]: which of these files a start loads. [`load`]: loads them. [`files`]: replaces a file atomically.
 //! - [`replay_time`]: when the time of its commands makes a log too long.
-//! - [`claim`]: locks a data directory against other processes. [`sharing`]: lets several servers use one.
+//! - [`claim`]: locks a data directory against other processes. [`sharing`]: lets several servers use one, as `place` decides.
 //! - [`aside`]: spares the files of others.
 //! - [`clock`]: the server clock, which never jumps.
 //! - [`durations`]: how long syncs take, for metrics.
@@ -23,6 +23,7 @@ pub mod journal;
 mod limits;
 pub mod load;
 mod persist;
+mod place;
 pub mod quarantine;
 pub mod rdb;
 pub mod replay_time;

@@ -17,6 +17,7 @@ use holdfast_config::{Config, Settings};
 
 use super::claim::{Claims, DATA_LOCK, is_inner_locked};
 use super::journal::{Location, Names};
+use super::place::{self, Busy, Found, Keeps, Owner, Place};
 use super::quarantine::Quarantine;
 use super::tenant::{
     OWNER_FILE, RUNNING_FILE, Tenant, dump_line, folder_of, port_line, port_of, read,
@@ -63,64 +64,74 @@ pub enum DirChoice {
 pub fn settle(config: &Config, choice: DirChoice) -> io::Result<Claims> {
     let settings = config.settings();
     let dir = settings.dir();
-    let own_folder = || Some(folder_of(&settings.dbfilename()));
-    let has_folder = |name: &[u8]| dir.join(folder_of(name)).join(OWNER_FILE).exists();
-    // As in Redis, these directives mean the files that they name.
-    let asks_for_journal = settings.appendonly() && config.is_given("appendonly");
-    let asks_for_dump = config.is_given("save") && !settings.save_points().is_empty();
-    let may_add_port = !settings.raft() && !asks_for_journal && !asks_for_dump;
+    let keeps = what_is_kept(config);
     let add_port = || config.note_dbfilename(&dbfilename_with_port(settings));
-
-    if has_folder(&dbfilename_with_port(settings)) {
+    if has_folder(settings, &dbfilename_with_port(settings)) {
         add_port();
     }
-    let is_taken = !settings.raft()
-        && !asks_for_journal
-        && names_another(&read(&dir, OWNER_FILE), &dump_line(settings));
-    let mut folder = own_folder().filter(|_| is_taken || has_folder(&settings.dbfilename()));
-    let place = dir.join(folder.clone().unwrap_or_default());
-    let is_cache = !settings.raft() && !keeps_data(settings);
-    // A replica would replace the data, and keep its source from starting there.
-    let wants_no_data = is_cache || config.source().is_some();
-    let stays_with_other_port = choice == DirChoice::WorkingDirectory
-        && names_another(&read(&place, OWNER_FILE), &port_line(settings))
-        && (wants_no_data || place.join(RUNNING_FILE).exists());
-    if may_add_port && stays_with_other_port
-        || is_cache && has_other_users_journal(settings, &place)
-    {
-        add_port();
-        folder = own_folder();
-    }
+    let mut place = place::first(keeps, look(config, choice));
     // A server that is still starting is named only in its lock file. Each round takes another name, or ends.
     loop {
-        let claims = Claims::of(Tenant::new(settings, folder.clone()));
+        if place == Place::FolderWithPort {
+            add_port();
+        }
+        let folder = (place != Place::Dir).then(|| folder_of(&settings.dbfilename()));
+        let claims = Claims::of(Tenant::new(settings, folder));
         let state_dir = claims.tenant().state_dir(&dir);
-        if is_cache && !Quarantine::was_used(&state_dir) {
+        if keeps == Keeps::Nothing && !Quarantine::was_used(&state_dir) {
             return Ok(claims);
         }
-        let busy = match take_after_stop(&claims, &state_dir) {
+        let error = match take_after_stop(&claims, &state_dir) {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => error,
             taken => return taken.map(|_| claims),
         };
         std::thread::sleep(NAMING_TIME);
         let holder = read(&state_dir, DATA_LOCK);
-        let owner = read(&state_dir, OWNER_FILE);
-        // A server must not leave its data or its tokens behind because somebody else is in the way.
-        if !keeps_data(settings) || claims.tenant().is_named_in(&owner) {
-            return Err(busy);
-        }
-        if folder.is_none()
-            && names_another(&holder, &dump_line(settings))
-            && !(asks_for_journal && has_own_journal(settings))
-        {
-            folder = own_folder();
-        } else if may_add_port && names_another(&holder, &port_line(settings)) {
-            add_port();
-            folder = own_folder();
-        } else {
-            return Err(busy);
-        }
+        let busy = Busy {
+            place,
+            is_own: claims.tenant().is_named_in(&read(&state_dir, OWNER_FILE)),
+            has_other_dbfilename: names_another(&holder, &dump_line(settings)),
+            has_other_port: names_another(&holder, &port_line(settings)),
+        };
+        place = place::next(keeps, busy, || has_own_journal(settings)).ok_or(error)?;
     }
+}
+
+fn what_is_kept(config: &Config) -> Keeps {
+    let settings = config.settings();
+    if settings.raft() {
+        Keeps::RaftLog
+    } else if !keeps_data(settings) {
+        Keeps::Nothing
+    } else if settings.appendonly() && config.is_given("appendonly") {
+        Keeps::Journal
+    } else if config.is_given("save") && !settings.save_points().is_empty() {
+        Keeps::Dump
+    } else {
+        Keeps::Default
+    }
+}
+
+fn look(config: &Config, choice: DirChoice) -> Found {
+    let settings = config.settings();
+    let dir = settings.dir();
+    let owner_of = |place: &Path| Owner {
+        has_other_port: names_another(&read(place, OWNER_FILE), &port_line(settings)),
+        is_running: place.join(RUNNING_FILE).exists(),
+        is_other_user: has_other_users_journal(settings, place),
+    };
+    Found {
+        is_dir_chosen: choice == DirChoice::Chosen,
+        is_replica: config.source().is_some(),
+        is_dir_taken: names_another(&read(&dir, OWNER_FILE), &dump_line(settings)),
+        has_folder: has_folder(settings, &settings.dbfilename()),
+        in_dir: owner_of(&dir),
+        in_folder: owner_of(&dir.join(folder_of(&settings.dbfilename()))),
+    }
+}
+
+fn has_folder(settings: &Settings, dbfilename: &[u8]) -> bool {
+    settings.dir().join(folder_of(dbfilename)).join(OWNER_FILE).exists()
 }
 
 /// Claims `state_dir`, and waits for an owner that holds it without serving.
