@@ -9,7 +9,6 @@ use std::{fs, io};
 use holdfast_config::Settings;
 use holdfast_config::settings::path;
 use holdfast_raft::peers::identity::Identity;
-use rustix::fs::{FlockOperation, flock};
 
 use crate::net::bind::is_exposed;
 use crate::node::Node;
@@ -41,7 +40,7 @@ pub(super) fn publish_address(node: &Node) {
     let claim = || -> io::Result<fs::File> {
         let file = fs::File::options().write(true).create(true).truncate(false).open(&name)?;
         // The check stays with the first server of a container.
-        flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+        file.try_lock()?;
         Ok(file)
     };
     let file = match claim() {

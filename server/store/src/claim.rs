@@ -5,13 +5,11 @@
 //! there; any other claims it before it writes its first file. A server that writes no file claims
 //! nothing, so several of them can run in one directory.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 
 use super::tenant::Tenant;
 use super::{FollowedDir, files};
@@ -36,9 +34,9 @@ fn lock(dir: &Path, name: &str, names: &str) -> io::Result<File> {
     // Do not truncate: until we hold the lock, the text is the holder's.
     let mut file =
         files::private().read(true).write(true).create(true).open(&path).map_err(named)?;
-    match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+    match file.try_lock() {
         Ok(()) => {}
-        Err(Errno::WOULDBLOCK) => {
+        Err(TryLockError::WouldBlock) => {
             let mut holder = String::new();
             let _ = Read::by_ref(&mut file).take(HOLDER_LEN_MAX).read_to_string(&mut holder);
             let holder = match holder.lines().next().unwrap_or_default().trim() {
@@ -54,7 +52,7 @@ fn lock(dir: &Path, name: &str, names: &str) -> io::Result<File> {
                 ),
             ));
         }
-        Err(error) => return Err(named(error.into())),
+        Err(TryLockError::Error(error)) => return Err(named(error)),
     }
     let host = holdfast_os::host_name();
     let host = match host.trim() {
@@ -79,9 +77,8 @@ pub fn lock_inner(dir: &Path) -> io::Result<File> {
 
 /// Whether a running server has locked this journal's directory.
 pub(crate) fn is_inner_locked(dir: &Path) -> bool {
-    File::open(dir.join(INNER_LOCK)).is_ok_and(|file| {
-        flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)
-    })
+    File::open(dir.join(INNER_LOCK))
+        .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 /// A directory that is gone keeps its name. `dir` of the settings is canonical already.
