@@ -23,6 +23,7 @@ pub mod help;
 mod implied;
 mod load;
 pub mod migration;
+mod options;
 pub mod plan;
 mod ports;
 pub mod rewrite;

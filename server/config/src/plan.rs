@@ -1,13 +1,14 @@
 //! The options of `--new-cluster`, `--add-machine` and `--renew-certificates`. All are checked before a file is written.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
+
+use clap::{ArgAction, Args, Parser};
 
 use super::config::Config;
 use super::error::{ConfigError, Origin};
 use super::load::Draft;
-use super::secrets::without_values;
+use super::options;
 use super::special::{self, PEERS_MAX};
 use super::value::{Lines, Value};
 
@@ -18,6 +19,12 @@ const MAXMEMORY_MIN: u64 = 16 << 20;
 const NEW_CLUSTER: &str = "--new-cluster";
 const ADD_MACHINE: &str = "--add-machine";
 const RENEW: &str = "--renew-certificates";
+const USAGE: &str = "holdfast-server --new-cluster HOST... --out DIR [OPTIONS]
+       holdfast-server --add-machine HOST... --out DIR [--zones ZONE...]
+       holdfast-server --renew-certificates --out DIR [--client-names NAME...]
+See --help for the options. Put other directives into the files that it writes";
+/// It comes before each value, or clap would take `-tmp` for an option. No argument can contain it.
+const ESCAPE: char = '\0';
 
 /// A machine that gets a folder.
 #[derive(Debug)]
@@ -81,45 +88,68 @@ pub(super) fn is_asked_by(name: &[u8]) -> bool {
     [NEW_CLUSTER, ADD_MACHINE, RENEW].iter().any(|option| &option.as_bytes()[2..] == name)
 }
 
+#[derive(Parser)]
+#[command(override_usage = USAGE, disable_help_flag = true)]
+#[command(mut_args = |arg| if arg.get_action().takes_values() { arg.action(ArgAction::Set) } else { arg })]
+struct Options {
+    #[arg(long, num_args = 1.., value_parser = word, conflicts_with = "add_machine")]
+    new_cluster: Vec<String>,
+    #[arg(long, num_args = 1.., value_parser = word, conflicts_with_all = ["client_names", "ClusterOptions"])]
+    add_machine: Vec<String>,
+    #[arg(long, conflicts_with_all = ["new_cluster", "add_machine", "zones", "ClusterOptions"])]
+    renew_certificates: bool,
+    #[arg(long, value_name = "DIR", value_parser = value)]
+    out: String,
+    #[arg(long, num_args = 1.., value_parser = word)]
+    zones: Vec<String>,
+    #[arg(long, num_args = 1.., value_parser = word)]
+    client_names: Vec<String>,
+    #[command(flatten)]
+    cluster: ClusterOptions,
+}
+
+/// The options that only `--new-cluster` takes.
+#[derive(Args)]
+struct ClusterOptions {
+    #[arg(long, value_parser = value)]
+    preferred_zone: Option<String>,
+    #[arg(long, value_parser = value, default_value = "1gb")]
+    maxmemory: String,
+    #[arg(long, num_args = 1.., value_parser = word)]
+    redeliver_keys: Vec<String>,
+    #[arg(long, value_parser = value)]
+    backup_url: Option<String>,
+    #[arg(long, value_parser = value)]
+    backup_endpoint: Option<String>,
+    #[arg(long, value_parser = value)]
+    backup_region: Option<String>,
+}
+
 /// Reads the whole command line.
 pub(super) fn read(args: &[Vec<u8>]) -> Result<Plan, String> {
-    let mut options = Options::parse(args)?;
-    if let Some(values) = options.0.remove(RENEW) {
-        if !values.is_empty() {
-            return Err(format!("{RENEW} takes no value: it renews all folders in --out DIR"));
-        }
-        options.allow_only(RENEW, &["--out", "--client-names"])?;
-        let client_names = options.hosts("--client-names")?;
-        return Ok(Plan::RenewCertificates(Renewal { out: options.out()?, client_names }));
+    let args: Result<Vec<_>, _> = args.iter().cloned().map(String::from_utf8).collect();
+    let args = args.map_err(|_| "an argument is not valid UTF-8")?.into_iter();
+    let escape = |arg: String| if arg.starts_with("--") { arg } else { format!("{ESCAPE}{arg}") };
+    let options: Options = options::parse(args.map(escape))?;
+    let client_names = hosts("--client-names", &options.client_names)?;
+    if options.renew_certificates {
+        return Ok(Plan::RenewCertificates(Renewal { out: options.out.into(), client_names }));
     }
-    if !options.0.contains_key(NEW_CLUSTER) {
-        options.allow_only(ADD_MACHINE, &["--out", "--zones"])?;
-        return options.folders(ADD_MACHINE).map(Plan::AddMachines);
+    if !options.add_machine.is_empty() {
+        return options.folders(hosts(ADD_MACHINE, &options.add_machine)?).map(Plan::AddMachines);
     }
-    let allowed = [
-        "--out",
-        "--zones",
-        "--preferred-zone",
-        "--client-names",
-        "--maxmemory",
-        "--redeliver-keys",
-        "--backup-url",
-        "--backup-endpoint",
-        "--backup-region",
-    ];
-    options.allow_only(NEW_CLUSTER, &allowed)?;
-    let folders = options.folders(NEW_CLUSTER)?;
+    let folders = options.folders(hosts(NEW_CLUSTER, &options.new_cluster)?)?;
     if folders.machines.len() < MACHINES_MIN {
         return Err(format!("name at least {MACHINES_MIN} machines: fewer survive no failure"));
     }
     let plan = ClusterPlan {
-        client_names: options.hosts("--client-names")?,
-        preferred_zone: options.one("--preferred-zone")?.unwrap_or_default(),
-        maxmemory: options.one("--maxmemory")?.unwrap_or_else(|| "1gb".to_owned()),
-        redeliver_keys: options.patterns("--redeliver-keys")?,
-        backup_url: options.one("--backup-url")?.unwrap_or_default(),
-        backup_endpoint: options.one("--backup-endpoint")?.unwrap_or_default(),
-        backup_region: options.one("--backup-region")?.unwrap_or_default(),
+        client_names,
+        preferred_zone: options.cluster.preferred_zone.unwrap_or_default(),
+        maxmemory: options.cluster.maxmemory,
+        redeliver_keys: patterns("--redeliver-keys", &options.cluster.redeliver_keys)?,
+        backup_url: options.cluster.backup_url.unwrap_or_default(),
+        backup_endpoint: options.cluster.backup_endpoint.unwrap_or_default(),
+        backup_region: options.cluster.backup_region.unwrap_or_default(),
     };
     if !maxmemory_bytes(&plan.maxmemory).is_ok_and(|bytes| bytes >= MAXMEMORY_MIN) {
         return Err(format!(
@@ -149,92 +179,63 @@ fn maxmemory_bytes(size: &str) -> Result<u64, ConfigError> {
     Ok(Config::from_draft(draft, None)?.settings().maxmemory())
 }
 
-/// The values of each option.
-struct Options(BTreeMap<String, Vec<String>>);
+/// One of an option's values. An unset variable of the shell must not make a cluster without a backup.
+fn word(text: &str) -> Result<String, &'static str> {
+    match text.trim_start_matches(ESCAPE) {
+        "" => Err("it is empty"),
+        text => Ok(text.to_owned()),
+    }
+}
+
+/// The only value of an option.
+fn value(text: &str) -> Result<String, &'static str> {
+    word(text).ok().filter(|text| items(text).next().is_some()).ok_or("it is empty")
+}
+
+/// The items of all values. An option that is given has at least one.
+fn list(name: &str, values: &[String]) -> Result<Vec<String>, String> {
+    let list: Vec<_> = values.iter().flat_map(|value| items(value)).map(str::to_owned).collect();
+    if list.is_empty() && !values.is_empty() {
+        return Err(format!("{name} needs a value; see --help"));
+    }
+    Ok(list)
+}
+
+/// Only spaces separate patterns, as in the directive.
+fn patterns(name: &str, values: &[String]) -> Result<Vec<String>, String> {
+    if list(name, values)?.is_empty() {
+        return Ok(Vec::new());
+    }
+    let patterns: Vec<_> = values.iter().flat_map(|value| value.split_whitespace()).collect();
+    if patterns.iter().any(|pattern| pattern.replace("[,]", "").contains(',')) {
+        return Err(format!(
+            "{name} takes patterns with spaces between them. Write [,] for a comma in one"
+        ));
+    }
+    let words: Vec<_> = patterns.iter().map(|pattern| pattern.as_bytes()).collect();
+    special::patterns(&words, &Value::Patterns(Vec::new()), Lines::AddUp)
+        .map_err(|reason| format!("{name}: {reason}"))?;
+    Ok(patterns.into_iter().map(str::to_owned).collect())
+}
+
+fn hosts(name: &str, values: &[String]) -> Result<Vec<String>, String> {
+    let mut hosts = Vec::new();
+    for word in list(name, values)? {
+        let host = parse_host(&word)?;
+        if hosts.contains(&host) {
+            return Err(format!("{name} names {host} twice"));
+        }
+        if hosts.len() == PEERS_MAX {
+            return Err(format!("{name} takes at most {PEERS_MAX} names"));
+        }
+        hosts.push(host);
+    }
+    Ok(hosts)
+}
 
 impl Options {
-    fn parse(args: &[Vec<u8>]) -> Result<Self, String> {
-        let args: Result<Vec<_>, _> = args.iter().cloned().map(String::from_utf8).collect();
-        let args = args.map_err(|_| "an argument is not valid UTF-8")?;
-        let mut options = BTreeMap::new();
-        for words in args.chunk_by(|_, next| !next.starts_with("--")) {
-            if options.insert(words[0].clone(), words[1..].to_vec()).is_some() {
-                return Err(format!("{} is given twice", without_values(&words[0])));
-            }
-        }
-        Ok(Self(options))
-    }
-
-    fn allow_only(&self, command: &str, allowed: &[&str]) -> Result<(), String> {
-        for (name, values) in &self.0 {
-            if name != command && !allowed.contains(&name.as_str()) {
-                return Err(format!(
-                    "{command} does not take {}, only {}. Put other directives into the files that it writes",
-                    without_values(name),
-                    allowed.join(", ")
-                ));
-            }
-            // An unset variable of the shell must not make a cluster without a backup.
-            if items(&values.concat()).next().is_none() || values.iter().any(String::is_empty) {
-                return Err(format!("{name} needs a value; see --help"));
-            }
-        }
-        Ok(())
-    }
-
-    fn one(&mut self, name: &str) -> Result<Option<String>, String> {
-        match self.0.remove(name).unwrap_or_default() {
-            values if values.len() > 1 => Err(format!("{name} takes one value")),
-            mut values => Ok(values.pop()),
-        }
-    }
-
-    fn list(&mut self, name: &str) -> Vec<String> {
-        let values = self.0.remove(name).unwrap_or_default();
-        values.iter().flat_map(|value| items(value)).map(str::to_owned).collect()
-    }
-
-    /// Only spaces separate patterns, as in the directive.
-    fn patterns(&mut self, name: &str) -> Result<Vec<String>, String> {
-        let Some(values) = self.0.remove(name) else { return Ok(Vec::new()) };
-        let patterns: Vec<_> = values.iter().flat_map(|value| value.split_whitespace()).collect();
-        if patterns.iter().any(|pattern| pattern.replace("[,]", "").contains(',')) {
-            return Err(format!(
-                "{name} takes patterns with spaces between them. Write [,] for a comma in one"
-            ));
-        }
-        let words: Vec<_> = patterns.iter().map(|pattern| pattern.as_bytes()).collect();
-        special::patterns(&words, &Value::Patterns(Vec::new()), Lines::AddUp)
-            .map_err(|reason| format!("{name}: {reason}"))?;
-        Ok(patterns.into_iter().map(str::to_owned).collect())
-    }
-
-    fn hosts(&mut self, name: &str) -> Result<Vec<String>, String> {
-        let mut hosts = Vec::new();
-        for word in self.list(name) {
-            let host = parse_host(&word)?;
-            if hosts.contains(&host) {
-                return Err(format!("{name} names {host} twice"));
-            }
-            if hosts.len() == PEERS_MAX {
-                return Err(format!("{name} takes at most {PEERS_MAX} names"));
-            }
-            hosts.push(host);
-        }
-        Ok(hosts)
-    }
-
-    fn out(&mut self) -> Result<PathBuf, String> {
-        Ok(self
-            .one("--out")?
-            .ok_or("name the directory of the machines' folders with --out DIR")?
-            .into())
-    }
-
-    fn folders(&mut self, command: &str) -> Result<Folders, String> {
-        let hosts = self.hosts(command)?;
-        let out = self.out()?;
-        let mut zones = self.list("--zones");
+    fn folders(&self, hosts: Vec<String>) -> Result<Folders, String> {
+        let mut zones = list("--zones", &self.zones)?;
         if let Some(zone) = zones.iter().find(|zone| !is_word(zone, b"-_.")) {
             return Err(format!("'{}' is no zone, such as eu-west-1a", zone.escape_default()));
         }
@@ -247,7 +248,7 @@ impl Options {
         }
         zones.resize(hosts.len(), String::new());
         let machines = hosts.into_iter().zip(zones).map(|(host, zone)| Machine { host, zone });
-        Ok(Folders { out, machines: machines.collect() })
+        Ok(Folders { out: self.out.clone().into(), machines: machines.collect() })
     }
 }
 

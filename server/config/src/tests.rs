@@ -598,3 +598,23 @@ fn another_kind_of_file_is_refused_at_its_line() {
         assert!(!text.contains("hunter2"), "{text}");
     }
 }
+
+#[test]
+fn a_value_of_a_tool_may_begin_with_a_hyphen() {
+    let line = "--new-cluster a b c --redeliver-keys -q* -r* --out -dir";
+    let asked = request(&line.split(' ').collect::<Vec<_>>());
+    let Ok(Request::WriteFolders(plan)) = asked else { panic!("{asked:?}") };
+    let plan::Plan::NewCluster(folders, cluster) = *plan else { panic!("{plan:?}") };
+    assert_eq!(folders.out.to_str(), Some("-dir"));
+    assert_eq!(cluster.redeliver_keys, ["-q*", "-r*"]);
+}
+
+#[test]
+fn the_options_of_a_migration_may_stand_anywhere_and_be_repeated() {
+    let line = "--migrate-back --replace a --pause 90 b --replace --pause 120";
+    let asked = request(&line.split(' ').collect::<Vec<_>>());
+    let Ok(Request::Migrate(read)) = asked else { panic!("{asked:?}") };
+    assert_eq!(read.direction, migration::Direction::Back);
+    assert_eq!((&*read.source, &*read.target, read.pause.as_secs()), ("a", "b", 120));
+    assert!(read.replaces && !read.cuts_over && !read.takes_one_shard);
+}

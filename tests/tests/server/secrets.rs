@@ -46,8 +46,14 @@ fn errors_in_the_configuration_do_not_print_passwords() {
         ("--check --logfile --requirepass sesame", "wrong number of arguments"),
         ("--check --port 6379 -a sesame", "wrong number of arguments"),
         ("--check -requirepass=sesame", "an option begins with --"),
-        ("--migrate a b --pass=sesame", "--pass (hidden) is no option here"),
-        ("--new-cluster a b c --requirepass=sesame", "does not take --requirepass"),
+        ("--migrate a b --pass=sesame", "unexpected argument '--pass'"),
+        ("--migrate a b --pass:sesame", "unexpected argument '--pass (hidden)'"),
+        ("--migrate a b -asesame", "unexpected argument '-a'"),
+        ("--migrate a b sesame", "unexpected argument '(hidden)'"),
+        ("--migrate a b --replace=sesame", "unexpected value '(hidden)'"),
+        ("--migrate a b --pause sesame", "at least 60 seconds"),
+        ("--new-cluster a b c --out new sesame", "unexpected argument '(hidden)'"),
+        ("--new-cluster a b c --requirepass=sesame", "unexpected argument '--requirepass'"),
     ] {
         let told = refusal(&args.split(' ').collect::<Vec<_>>());
         assert!(told.contains(reason) && !told.contains(SECRET), "{args}: {told}");

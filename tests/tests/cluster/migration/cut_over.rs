@@ -284,7 +284,7 @@ fn mistaken_arguments_change_nothing() {
         (format!("--migrate-back {ours} {theirs}"), "add --replace"),
         (format!("--migrate {ours} {ours}"), "the same server"),
         (format!("--migrate redis://:sesame@{theirs} {ours}"), "SOURCE_AUTH"),
-        (format!("--migrate {theirs}"), "name two servers"),
+        (format!("--migrate {theirs}"), "not provided:\n  <TARGET>"),
         (format!("--migrate {theirs} {ours} --pause 1m"), "at least 60 seconds"),
     ] {
         expect(spawn(&line, &[]), 1, told);
