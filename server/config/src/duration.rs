@@ -4,15 +4,8 @@
 
 use super::value::Reason;
 
-const SUFFIXES_MS: [(&str, i128); 7] = [
-    ("ms", 1),
-    ("s", 1000),
-    ("m", 60_000),
-    ("min", 60_000),
-    ("h", 3_600_000),
-    ("d", 86_400_000),
-    ("w", 604_800_000),
-];
+/// The library knows more units, and would read `1M` as a month.
+const SUFFIXES: [&str; 7] = ["ms", "s", "m", "min", "h", "d", "w"];
 
 /// What a bare number counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,20 +44,14 @@ impl Unit {
     }
 }
 
-fn milliseconds(mut text: &str) -> Option<i128> {
-    let mut sum = 0;
-    loop {
-        let (number, rest) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
-        let (suffix, rest) =
-            rest.split_at(rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len()));
-        // `M` may be meant as months.
-        let (_, ms) = SUFFIXES_MS
-            .iter()
-            .find(|(known, _)| suffix != "M" && known.eq_ignore_ascii_case(suffix))?;
-        sum += i128::from(number.parse::<u64>().ok()?) * ms;
-        if rest.is_empty() {
-            return Some(sum);
-        }
-        text = rest;
+fn milliseconds(text: &str) -> Option<i128> {
+    let is_known =
+        |suffix: &str| suffix != "M" && SUFFIXES.contains(&&*suffix.to_ascii_lowercase());
+    let mut suffixes = text.split(|c: char| c.is_ascii_digit()).filter(|it| !it.is_empty());
+    if text.is_empty() || !suffixes.all(is_known) {
+        return None;
     }
+    // The library panics if a sum overflows by exactly one second. The nanosecond rules that out.
+    let time = humantime::parse_duration(&format!("1ns {}", text.to_ascii_lowercase())).ok()?;
+    time.as_millis().try_into().ok()
 }

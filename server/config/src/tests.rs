@@ -550,6 +550,7 @@ fn durations_take_units() {
         ("backup-lag", "2000ms", "2"),
         ("raft-replace-after", "5min", "300"),
         ("raft-compare-interval", "1H", "3600"),
+        ("backup-retention", "30Min1W2000MS", "606602"),
         ("raft-election-timeout", "1s", "1000"),
         ("raft-wait-timeout", "2500", "2500"),
         ("lock-quarantine", "30s", "30000"),
@@ -558,7 +559,8 @@ fn durations_take_units() {
         assert_eq!((&*value(&config, name), config.warnings()), (count, &[][..]), "{name}");
     }
     let config = Config::default();
-    for typed in ["1M", "1.5h", "d", "1h30", "-1d", "1500ms", "99999999w", ""] {
+    let refused = ["1M", "1.5h", "d", "1h30", "-1d", "1500ms", "99999999w", "", "1y", "1 0s"];
+    for typed in refused.into_iter().chain(["18446744073709551615s1000ms"]) {
         assert!(set_text(&config, &["backup-retention", typed]).contains("seconds"), "{typed}");
     }
 }

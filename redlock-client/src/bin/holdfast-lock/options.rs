@@ -175,19 +175,14 @@ const DESCRIPTION_CHARS_MAX: usize = 256;
 
 /// Parses a number with a unit: ms, s, m or h. 0 needs no unit.
 fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || "write a number and a unit: 500ms, 10s, 2m or 1h".to_owned();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    let unit_ms = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "" if number == 0 => 0,
-        _ => return Err(wrong()),
+    let time = match text.trim_start_matches(|c: char| c.is_ascii_digit()) {
+        // The library knows more units, and would read `1M` as a month.
+        "ms" | "s" | "m" | "h" => humantime::parse_duration(text).ok(),
+        "" if text.parse() == Ok(0) => Some(Duration::ZERO),
+        _ => None,
     };
-    number.checked_mul(unit_ms).map(Duration::from_millis).ok_or_else(wrong)
+    time.filter(|time| u64::try_from(time.as_millis()).is_ok())
+        .ok_or_else(|| "write a number and a unit: 500ms, 10s, 2m or 1h".to_owned())
 }
 
 #[cfg(test)]
@@ -199,7 +194,17 @@ mod tests {
         assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
         assert_eq!(duration("0"), Ok(Duration::ZERO));
-        for bad in ["", "5", "s", "-1s", "1.5s", "1d", "99999999999999999999s"] {
+        for bad in [
+            "",
+            "5",
+            "s",
+            "-1s",
+            "1.5s",
+            "1d",
+            "1M",
+            "18446744073709551615s",
+            "99999999999999999999s",
+        ] {
             assert!(duration(bad).is_err(), "{bad}");
         }
     }

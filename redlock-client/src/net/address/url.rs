@@ -247,23 +247,13 @@ fn parse_database(number: &str) -> Result<u32, String> {
 }
 
 pub(crate) fn percent_decode(text: &str) -> Result<String, String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&byte, tail)) = rest.split_first() {
-        rest = tail;
-        if byte != b'%' {
-            bytes.push(byte);
-            continue;
-        }
-        let decoded = rest
-            .split_at_checked(2)
-            .and_then(|(digits, tail)| Some((std::str::from_utf8(digits).ok()?, tail)))
-            .and_then(|(digits, tail)| Some((u8::from_str_radix(digits, 16).ok()?, tail)));
-        let (decoded, tail) = decoded.ok_or("has a % that two hexadecimal digits do not follow")?;
-        bytes.push(decoded);
-        rest = tail;
+    // The library would keep a malformed escape as it is, and so make another password than was meant.
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err("has a % that two hexadecimal digits do not follow".to_owned());
     }
-    String::from_utf8(bytes).map_err(|_| "is not UTF-8 after percent-decoding".to_owned())
+    let decoded = percent_encoding::percent_decode_str(text).decode_utf8();
+    decoded.map(String::from).map_err(|_| "is not UTF-8 after percent-decoding".to_owned())
 }
 
 impl fmt::Display for Address {
@@ -339,6 +329,10 @@ mod tests {
             "redis://user@a",
             "redis://a?nonsense=1",
             "redis://:hunter2@a/%zz?db=%z",
+            "redis://:hunter2%@a",
+            "redis://:hunter2%4@a",
+            "redis://:hunter2%%41@a",
+            "redis://:hunter2%ff@a",
             "redis://:hunter2@a#f",
             "unix://path",
             "unix://host/path",
