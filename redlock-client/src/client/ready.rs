@@ -39,7 +39,7 @@ impl RedLock {
     pub async fn ready(&self) -> Result<Vec<NodeStatus>, Error> {
         let nodes = &self.nodes;
         nodes.connect(nodes.count(), None).await?;
-        let mut round = nodes.ping()?;
+        let mut round = nodes.ping();
         round.complete().await;
         let statuses = nodes.labels().into_iter().zip(nodes.dialects()).zip(round.tally.outcomes());
         let status = |((node, dialect), outcome): ((&str, Option<Dialect>), &Option<Outcome>)| {

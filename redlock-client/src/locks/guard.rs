@@ -337,7 +337,7 @@ impl Guard {
             for node in round.tally.missing() {
                 // Invariant: a node gets the lock back only while a majority holds it without
                 // interruption.
-                if lease.is_held() && !claim.is_abandoned() {
+                if lease.is_held() && !claim.tracker.is_abandoned() {
                     nodes.counters.count(Event::topped_up);
                     let deadline = Instant::now() + nodes.round_timeout(ttl);
                     nodes.tell(node, Verb::Acquire(ttl), &claim, deadline, None);

@@ -1,15 +1,14 @@
 //! Who holds a lock, and how an operator takes it away.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use crate::base::{Error, Owner};
+use crate::base::{Error, quorum};
 use crate::client::RedLock;
-use crate::net::protocol::{Answer, Cause, Claim, Sighting, Verb};
+use crate::net::protocol::{Answer, Cause, Sighting, Subject, Verb};
 use crate::net::removal::Removal;
 
 /// The holder of a lock, as a majority of the nodes reports it. Returned by [`RedLock::holder`].
@@ -54,9 +53,8 @@ impl RedLock {
     /// As [`holder`](Self::holder), for a key that has its prefix.
     pub(crate) async fn holder_of(&self, key: Bytes) -> Result<Option<Holder>, Error> {
         let nodes = &self.nodes;
-        let claim = Arc::new(Claim::new(vec![key], Owner::random()?, nodes.count()));
-        nodes.connect(claim.quorum(), None).await?;
-        let mut round = nodes.ask(Verb::Look, &claim, nodes.timeout());
+        nodes.connect(quorum(nodes.count()), None).await?;
+        let mut round = nodes.ask(Verb::Look, &Subject::Key(key), nodes.timeout());
         let quorum = round.tally.quorum();
         loop {
             let (mut heard, mut open) = (0, 0);
@@ -127,8 +125,7 @@ impl RedLock {
             return Ok(memory.remove(&key));
         }
         // Asking over the main connections shows which nodes are silent, and outlasts a failover.
-        let claim = Arc::new(Claim::new(vec![key.clone()], Owner::random()?, nodes.count()));
-        let mut round = nodes.ask(Verb::Look, &claim, nodes.timeout());
+        let mut round = nodes.ask(Verb::Look, &Subject::Key(key.clone()), nodes.timeout());
         round.complete().await;
         let mut tally = round.tally;
         let mut targets: Vec<_> = (0..nodes.count())

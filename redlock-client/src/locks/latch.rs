@@ -11,9 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
-use crate::base::{Error, Owner, Ttl, quorum, random_fraction};
+use crate::base::{Error, Ttl, quorum, random_fraction};
 use crate::client::RedLock;
-use crate::net::protocol::{Answer, Claim, Verb};
+use crate::net::protocol::{Answer, Arrivals, Subject, Verb};
 use crate::waiting::outage::Outage;
 
 /// Most parties of a latch. A node reports all of them in one reply.
@@ -176,9 +176,13 @@ impl Latch {
         let mut retries = 0;
         loop {
             nodes.connect(quorum(nodes.count()), None).await?;
-            let mut claim = Claim::new(vec![self.key.clone()], Owner::random()?, nodes.count());
-            claim.parties = parties.iter().cloned().collect();
-            let mut round = nodes.ask(Verb::Meet(ttl), &Arc::new(claim), nodes.timeout_for(ttl));
+            let arrivals =
+                Arrivals { key: self.key.clone(), parties: parties.iter().cloned().collect() };
+            let mut round = nodes.ask(
+                Verb::Meet(ttl),
+                &Subject::Latch(Arc::new(arrivals)),
+                nodes.timeout_for(ttl),
+            );
             let heard = loop {
                 let answers = round.tally.outcomes().iter().flatten();
                 let heard: Vec<&Vec<Bytes>> = answers

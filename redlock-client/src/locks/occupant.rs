@@ -2,16 +2,15 @@
 //!
 //! This only improves an error. So it never fails, and takes little time.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use crate::base::{Occupant, Owner, quorum};
+use crate::base::{Occupant, quorum};
 use crate::client::RedLock;
-use crate::net::protocol::{Answer, Claim, Verb};
+use crate::net::protocol::{Answer, Subject, Verb};
 
 /// The caller's time to wait is over already, so a slow node must not add much to it.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
@@ -42,8 +41,7 @@ impl RedLock {
     /// The longest TTL of `key` on the first majority that answers.
     async fn time_left(&self, key: &Bytes) -> Option<Duration> {
         let nodes = &self.nodes;
-        let claim = Arc::new(Claim::new(vec![key.clone()], Owner::random().ok()?, nodes.count()));
-        let mut round = nodes.ask(Verb::TimeLeft, &claim, nodes.timeout());
+        let mut round = nodes.ask(Verb::TimeLeft, &Subject::Key(key.clone()), nodes.timeout());
         loop {
             let outcomes = round.tally.outcomes().iter().flatten();
             let answers = outcomes.filter_map(|outcome| match outcome {

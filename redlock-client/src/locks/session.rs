@@ -20,13 +20,11 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
-use crate::base::{
-    BootInstant, Error, Event, Owner, RENEW_DIVISOR, Term, Ttl, ending, locked, quorum,
-};
+use crate::base::{BootInstant, Error, Event, RENEW_DIVISOR, Term, Ttl, ending, locked, quorum};
 use crate::client::RedLock;
 use crate::locks::guard::{Guard, Lease};
 use crate::locks::run::retry_delay;
-use crate::net::protocol::{Answer, Claim, Mode, Verb};
+use crate::net::protocol::{Answer, Claim, Subject, Tracker, Verb};
 use crate::redlock::{Held, Nodes, Round, Verdict};
 
 /// Most locks to tie again on one node at each renewal. More would leave no room for other
@@ -50,15 +48,10 @@ impl RedLock {
         let ttl = Ttl::new(ttl)?;
         let nodes = &self.nodes;
         nodes.connect(quorum(nodes.count()), None).await?;
-        let mut claim = Claim::new(Vec::new(), Owner::random()?, nodes.count());
-        claim.mode = Mode::Session;
-        let held = Held::new(Arc::clone(nodes), Arc::new(claim), ttl);
-        let leases = Arc::new(Leases {
-            nodes: Arc::clone(nodes),
-            claim: Arc::clone(held.claim()),
-            ttl,
-            state: Mutex::default(),
-        });
+        let tracker = Arc::new(Tracker::new(nodes.count()));
+        let held = Held::new(Arc::clone(nodes), Subject::Session(Arc::clone(&tracker)), ttl);
+        let leases =
+            Arc::new(Leases { nodes: Arc::clone(nodes), tracker, ttl, state: Mutex::default() });
         let start = BootInstant::now();
         let mut round = leases.renew();
         if round.decide().await != Verdict::Reached {
@@ -66,7 +59,7 @@ impl RedLock {
             return Err(round.tally.acquire_error(&nodes.labels()));
         }
         leases.record(start, &round);
-        let deadline = leases.end_of(&leases.claim, leases.claim.quorum()).ok_or(Error::Lost)?;
+        let deadline = leases.lasts_until(quorum(nodes.count())).ok_or(Error::Lost)?;
         let (term, receiver) = watch::channel(Term::until(deadline));
         let (stop, stopped) = oneshot::channel();
         let renewal =
@@ -82,14 +75,14 @@ pub struct Session {
     term: watch::Receiver<Term>,
     /// Dropping this ends the renewal and the leases.
     stop: Option<oneshot::Sender<()>>,
-    renewal: JoinHandle<Held>,
+    renewal: JoinHandle<Held<Subject>>,
 }
 
 /// The session's lease on each node, and the locks that are tied to them.
 struct Leases {
     nodes: Arc<Nodes>,
     /// Knows the number of each lease.
-    claim: Arc<Claim>,
+    tracker: Arc<Tracker>,
     ttl: Ttl,
     state: Mutex<State>,
 }
@@ -133,10 +126,10 @@ impl Session {
         // The extension proves that.
         guard.extend(leases.ttl.as_duration()).await?;
         // From now on, each node may end the lock with its lease.
-        let deadline = leases.end_of(&leases.claim, claim.quorum()).ok_or(Error::Lost)?;
+        let deadline = leases.lasts_until(claim.quorum()).ok_or(Error::Lost)?;
         let term = guard.hand_to_session(deadline);
         for node in 0..leases.nodes.count() {
-            claim.set_lease(node, leases.claim.lease(node));
+            claim.tracker[node].set_lease(leases.tracker[node].lease());
         }
         let timeout = leases.nodes.round_timeout(leases.ttl);
         let tie = Verb::Tie { asked_at: BootInstant::now() };
@@ -264,11 +257,11 @@ impl Leases {
     /// Renews the lease of each node, or asks for a new one if a node has lost it.
     fn renew(&self) -> Round {
         let timeout = self.nodes.round_timeout(self.ttl);
-        let verb = |node| match self.claim.lease(node) {
+        let verb = |node| match self.tracker[node].lease() {
             None => Verb::Acquire(self.ttl),
             Some(_) => Verb::Extend(self.ttl),
         };
-        self.nodes.ask_each(verb, &self.claim, timeout)
+        self.nodes.ask_each(verb, &Subject::Session(Arc::clone(&self.tracker)), timeout)
     }
 
     /// Records which leases were renewed by a round that began at `start`.
@@ -287,10 +280,9 @@ impl Leases {
         }
     }
 
-    /// Until when `quorum` nodes keep what `claim` has on them, unless their leases are renewed.
-    /// `None` if fewer nodes have it.
-    fn end_of(&self, claim: &Claim, quorum: usize) -> Option<BootInstant> {
-        self.lock().end_of(claim, &self.claim, quorum)
+    /// Until when `quorum` nodes keep their leases without a renewal; `None` if fewer nodes have one.
+    fn lasts_until(&self, quorum: usize) -> Option<BootInstant> {
+        self.lock().end_of(&self.tracker, &self.tracker, quorum)
     }
 
     fn add(self: &Arc<Self>, claim: Arc<Claim>, term: watch::Sender<Term>) -> Place {
@@ -304,10 +296,11 @@ impl Leases {
     /// Moves the ends of the session and of its locks on, as far as the leases allow.
     fn prolong(&self, session: &watch::Sender<Term>) {
         let state = self.lock();
-        let own = (&self.claim, session);
-        let locks = state.locks.values().map(|(claim, term)| (claim, term));
-        for (claim, term) in locks.chain([own]) {
-            match state.end_of(claim, &self.claim, claim.quorum()) {
+        let own = (&*self.tracker, quorum(self.nodes.count()), session);
+        let locks =
+            state.locks.values().map(|(claim, term)| (&claim.tracker, claim.quorum(), term));
+        for (tracker, quorum, term) in locks.chain([own]) {
+            match state.end_of(tracker, &self.tracker, quorum) {
                 Some(deadline) => drop(Term::prolong(term, deadline)),
                 None if Term::end(term) => self.nodes.counters.count(Event::lost),
                 None => {}
@@ -322,17 +315,18 @@ impl Leases {
         let deadline = Instant::now() + self.nodes.round_timeout(self.ttl);
         let state = self.lock();
         for node in 0..self.nodes.count() {
-            let lease = self.claim.lease(node);
+            let lease = self.tracker[node].lease();
             // Invariant: a node gets the lock back only while a majority holds it without
             // interruption.
             let is_missing = |(claim, term): &&(Arc<Claim>, watch::Sender<Term>)| {
+                let lock = &claim.tracker[node];
                 let is_tied =
-                    claim.is_kept_by(&self.claim, node) && claim.end_if_untied(node).is_none();
+                    lock.is_kept_by(&self.tracker[node]) && lock.end_if_untied().is_none();
                 !is_tied && !term.borrow().left().is_zero()
             };
             let missing = state.locks.values().filter(|_| lease.is_some()).filter(is_missing);
             for (claim, _) in missing.take(TIES_MAX) {
-                claim.set_lease(node, lease);
+                claim.tracker[node].set_lease(lease);
                 self.nodes.tell(node, tie, claim, deadline, None);
             }
         }
@@ -348,10 +342,12 @@ impl Leases {
 }
 
 impl State {
-    fn end_of(&self, claim: &Claim, leases: &Claim, quorum: usize) -> Option<BootInstant> {
-        let kept = self.ends.iter().filter(|(node, _)| claim.is_kept_by(leases, **node));
-        let mut ends: Vec<BootInstant> =
-            kept.map(|(&node, &end)| end.min(claim.end_if_untied(node).unwrap_or(end))).collect();
+    /// Until when `quorum` nodes keep a lock, or the `leases` themselves.
+    fn end_of(&self, tracker: &Tracker, leases: &Tracker, quorum: usize) -> Option<BootInstant> {
+        let kept = self.ends.iter().filter(|(node, _)| tracker[**node].is_kept_by(&leases[**node]));
+        let mut ends: Vec<BootInstant> = kept
+            .map(|(&node, &end)| end.min(tracker[node].end_if_untied().unwrap_or(end)))
+            .collect();
         ends.sort_unstable_by(|one, other| other.cmp(one));
         ends.get(quorum - 1).copied()
     }
@@ -360,11 +356,11 @@ impl State {
 /// Renews the leases until `stopped` or the session is lost.
 async fn keep_alive(
     leases: Arc<Leases>,
-    held: Held,
+    held: Held<Subject>,
     term: watch::Sender<Term>,
     (mut start, mut round): (BootInstant, Round),
     mut stopped: oneshot::Receiver<()>,
-) -> Held {
+) -> Held<Subject> {
     let ttl = leases.ttl.as_duration();
     let mut renew_at = Instant::now() + ttl / RENEW_DIVISOR;
     loop {
@@ -403,26 +399,26 @@ mod tests {
 
     #[test]
     fn a_tie_that_a_late_request_could_undo_counts_only_for_the_ttl_of_that_request() {
-        let claim = || {
-            let claim = Claim::new(Vec::new(), Owner::random().unwrap(), 1);
-            claim.set_lease(0, Some(7));
-            claim
+        let tracker = || {
+            let tracker = Tracker::new(1);
+            tracker[0].set_lease(Some(7));
+            tracker
         };
-        let leases = claim();
-        let lock = claim();
+        let leases = tracker();
+        let lock = tracker();
         let now = BootInstant::now();
         let lease_end = now.after(Duration::from_secs(600));
         let state = State { ends: HashMap::from([(0, lease_end)]), ..State::default() };
-        lock.mark_tied(0, now);
+        lock[0].mark_tied(now);
         // A late copy of the tie has no TTL, and does no harm.
-        lock.mark_stray(0, None);
+        lock[0].mark_stray(None);
         assert_eq!(state.end_of(&lock, &leases, 1), Some(lease_end));
 
         let ttl = Ttl::new(Duration::from_secs(1)).unwrap();
-        lock.mark_stray(0, Some(ttl));
+        lock[0].mark_stray(Some(ttl));
         assert_eq!(state.end_of(&lock, &leases, 1), Some(now.after(ttl.usable())));
 
-        lock.mark_tied(0, now.after(Duration::from_secs(300)));
+        lock[0].mark_tied(now.after(Duration::from_secs(300)));
         assert_eq!(state.end_of(&lock, &leases, 1), Some(lease_end));
     }
 }

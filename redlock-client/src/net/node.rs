@@ -13,7 +13,7 @@ use crate::net::connection::actor::{Actor, report_dead};
 use crate::net::connection::lane::Lanes;
 use crate::net::connection::rescue;
 use crate::net::connection::settings::NodeConfig;
-use crate::net::protocol::{Answer, Cause, Mode, Request, Verb};
+use crate::net::protocol::{Answer, Cause, Request, Verb};
 
 /// Most acquisitions in progress per node. Twice the largest [`window`](crate::redlock::window), so a node
 /// reaches this only if it lags behind a quorum, which does not need it then.
@@ -69,7 +69,7 @@ impl Node {
         }
         if !request.is_release() {
             let is_acquisition =
-                matches!(request.verb, Verb::Acquire(_)) && request.claim.mode != Mode::Session;
+                matches!(request.verb, Verb::Acquire(_)) && !request.subject.is_session();
             let permits = if is_acquisition { &self.acquisitions } else { &self.others };
             match Arc::clone(permits).try_acquire_owned() {
                 Ok(permit) => request.permit = Some(permit),

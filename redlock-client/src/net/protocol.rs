@@ -1,4 +1,4 @@
-//! Commands, scripts and replies, and the claim for which they are sent. Start at [`command`].
+//! Commands, scripts and replies, and the subject for which they are sent. Start at [`command`].
 //!
 //! Nothing here may do I/O.
 
@@ -11,6 +11,8 @@ mod line;
 mod memory;
 mod replies;
 pub(crate) mod script;
+mod subject;
+mod tracker;
 mod verb;
 pub(crate) mod votes;
 
@@ -24,5 +26,7 @@ pub(crate) use replies::{
     Sighting, field, granted, is_not_here, is_not_master, quarantine, refusal, sightings,
 };
 pub(crate) use script::Form;
+pub(crate) use subject::{Arrivals, Subject};
+pub(crate) use tracker::Tracker;
 pub(crate) use verb::{Across, Verb, write_acquire_one, write_release_one};
 pub(crate) use votes::Attempts;

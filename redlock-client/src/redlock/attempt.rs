@@ -159,7 +159,7 @@ impl Attempt {
         let may_spare = self.is_first_request && claim.keys.len() == 1;
         for (node, outcome) in self.ballot.tally.outcomes().iter().enumerate() {
             if may_spare && *outcome == Some(Ok(Answer::Foreign)) {
-                claim.unmark_sent(node);
+                claim.tracker[node].unmark_sent();
             }
         }
         let error = self.ballot.error(&self.held.nodes().labels());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::base::{BootInstant, Guarantee, Ttl};
-use crate::net::protocol::{Claim, Verb};
+use crate::net::protocol::{Claim, Subject, Verb};
 use crate::redlock::nodes::Nodes;
 use crate::redlock::round::{Round, Verdict};
 
@@ -19,25 +19,25 @@ pub(crate) struct Grant {
     pub(crate) guarantee: Guarantee,
 }
 
-/// An acquisition that some nodes may have granted. Dropping it releases on all nodes, whether or
+/// An acquisition or a session that some nodes may have granted. Dropping it releases on all nodes, whether or
 /// not the lock was acquired.
 ///
 /// Invariant: this value exists before the first request of its claim is sent. So a future can be
 /// dropped at any await, and its keys are still released.
-pub(crate) struct Held {
+pub(crate) struct Held<S: Clone + Into<Subject> = Arc<Claim>> {
     nodes: Arc<Nodes>,
-    claim: Arc<Claim>,
+    claim: S,
     /// The longest TTL that any node was asked for.
     ttl: Ttl,
     released: bool,
 }
 
-impl Held {
-    pub(crate) fn new(nodes: Arc<Nodes>, claim: Arc<Claim>, ttl: Ttl) -> Self {
+impl<S: Clone + Into<Subject>> Held<S> {
+    pub(crate) fn new(nodes: Arc<Nodes>, claim: S, ttl: Ttl) -> Self {
         Self { nodes, claim, ttl, released: false }
     }
 
-    pub(crate) fn claim(&self) -> &Arc<Claim> {
+    pub(crate) fn claim(&self) -> &S {
         &self.claim
     }
 
@@ -67,7 +67,9 @@ impl Held {
         self.released = true;
         // Mark the claim first: a request written later would reach the node after its release.
         // This also ends the waits in the queues of nodes that have not granted yet.
-        self.claim.abandon();
+        if let Some(tracker) = self.claim.clone().into().tracker() {
+            tracker.abandon();
+        }
         // Twice the TTL, because a node may start the TTL of a delayed request late.
         let not_after = BootInstant::now().after(self.ttl.as_duration() * 2);
         let timeout = self.nodes.release_timeout(self.ttl);
@@ -89,7 +91,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl<S: Clone + Into<Subject>> Drop for Held<S> {
     fn drop(&mut self) {
         if !self.released {
             drop(self.release());

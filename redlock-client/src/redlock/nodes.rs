@@ -9,13 +9,13 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout_at};
 
-use crate::base::{BootInstant, Counters, Error, Owner, Ttl, quorum};
+use crate::base::{BootInstant, Counters, Error, Ttl, quorum};
 use crate::net::address::{NodeKind, Peers};
 use crate::net::connection::retention::Known;
 use crate::net::connection::round_trip::RoundTrip;
 use crate::net::connection::settings::Reached;
 use crate::net::node::Node;
-use crate::net::protocol::{Claim, Dialect, Outcomes, Request, Verb};
+use crate::net::protocol::{Dialect, Outcomes, Request, Subject, Verb};
 use crate::redlock::round::{Round, Tally};
 use crate::redlock::standing::Standing;
 use crate::redlock::timeout::NodeTimeout;
@@ -194,7 +194,7 @@ impl Nodes {
         }
         if let Some(why) = self.peers.conflict() {
             // The nodes' tasks find out when this is mended, but may have ended with a runtime.
-            self.ping()?;
+            self.ping();
             return Err(Error::Config(why));
         }
         self.list[0].config().membership.conflict().map_or(Ok(()), |why| Err(Error::Config(why)))
@@ -209,7 +209,7 @@ impl Nodes {
     }
 
     async fn meet(&self, quorum: usize) -> Result<(), Error> {
-        let mut round = self.ping()?;
+        let mut round = self.ping();
         let mut stragglers_by = None;
         while round.tally.open() > 0 {
             if round.tally.done() >= quorum && stragglers_by.is_none() {
@@ -232,9 +232,8 @@ impl Nodes {
     }
 
     /// Asks every node for an answer, and leaves it time to connect.
-    pub(crate) fn ping(&self) -> Result<Round, Error> {
-        let claim = Arc::new(Claim::new(Vec::new(), Owner::random()?, self.count()));
-        Ok(self.ask(Verb::Ping, &claim, self.connect_time()))
+    pub(crate) fn ping(&self) -> Round {
+        self.ask(Verb::Ping, &Subject::Node, self.connect_time())
     }
 
     /// The longest time for a look-up, a connect and the first answer.
@@ -257,23 +256,33 @@ impl Nodes {
     }
 
     /// Sends one request to every node. All requests are queued when this returns.
-    pub(crate) fn ask(&self, verb: Verb, claim: &Arc<Claim>, timeout: Duration) -> Round {
-        self.ask_each(|_| verb, claim, timeout)
+    pub(crate) fn ask(
+        &self,
+        verb: Verb,
+        subject: &(impl Clone + Into<Subject>),
+        timeout: Duration,
+    ) -> Round {
+        self.ask_each(|_| verb, subject, timeout)
     }
 
     /// As [`ask`](Self::ask), with a request for each node.
     pub(crate) fn ask_each(
         &self,
         verb: impl Fn(usize) -> Verb,
-        claim: &Arc<Claim>,
+        subject: &(impl Clone + Into<Subject>),
         timeout: Duration,
     ) -> Round {
         let (outcomes, answers) = mpsc::unbounded_channel();
         let deadline = Instant::now() + timeout;
         for node in 0..self.list.len() {
-            self.tell(node, verb(node), claim, deadline, Some(outcomes.clone()));
+            self.tell(node, verb(node), subject, deadline, Some(outcomes.clone()));
         }
-        Round { tally: Tally::new(self.list.len(), claim.quorum()), answers, deadline }
+        let mode = subject.clone().into().claim().map(|claim| claim.mode).unwrap_or_default();
+        Round {
+            tally: Tally::new(self.list.len(), mode.quorum(self.list.len())),
+            answers,
+            deadline,
+        }
     }
 
     /// Sends one request to one node. The outcome is sent to `outcomes`, if given.
@@ -281,13 +290,13 @@ impl Nodes {
         &self,
         node: usize,
         verb: Verb,
-        claim: &Arc<Claim>,
+        subject: &(impl Clone + Into<Subject>),
         deadline: Instant,
         outcomes: Option<Outcomes>,
     ) {
         self.list[node].send(Request {
             verb,
-            claim: Arc::clone(claim),
+            subject: subject.clone().into(),
             node,
             deadline,
             outcomes,
@@ -326,7 +335,7 @@ impl Nodes {
         self.list[0].config().is_classic
     }
 
-    /// What a grant is worth now, for a lock with this [span](Claim::span). A node that has never
+    /// What a grant is worth now, for a lock with this [span](crate::net::protocol::Claim::span). A node that has never
     /// answered may turn out reliable.
     pub(crate) fn standing(&self, node: usize, span: Duration) -> Standing {
         let Some(known) = self.list[node].config().retention.get() else {

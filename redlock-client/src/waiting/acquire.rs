@@ -46,7 +46,7 @@ async fn contend_and_check(contender: &mut Contender<'_>, retry: Retry) -> Resul
     let checking = async {
         if let Some(check_at) = check_at {
             sleep_until(check_at).await;
-            check = call.waiters.checks.since(check_at, || nodes.ping()).ok();
+            check = Some(call.waiters.checks.since(check_at, || nodes.ping()));
         }
         pending().await
     };

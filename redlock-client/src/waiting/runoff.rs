@@ -5,14 +5,13 @@
 //! is bound by the same rule, and so the last one to give up has seen a winner.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 
-use crate::base::{Error, Owner, random_fraction};
-use crate::net::protocol::{Answer, Claim, Verb};
+use crate::base::{Error, random_fraction};
+use crate::net::protocol::{Answer, Subject, Verb};
 use crate::redlock::Grant;
 use crate::waiting::contender::{Call, Contender};
 
@@ -34,7 +33,7 @@ pub(crate) async fn run_off(
         call.nodes.count() > 1 && call.wanted.is_exclusive() && call.deadline.is_none();
     let until = call.began + limit;
     let mut pause_max = call.nodes.spread();
-    while is_votable && error.is_transient() && Instant::now() < until && is_open(call).await? {
+    while is_votable && error.is_transient() && Instant::now() < until && is_open(call).await {
         pause_max = PAUSE_MAX.min(pause_max * 2);
         sleep_until(until.min(Instant::now() + pause_max.mul_f64(random_fraction()))).await;
         match contender.ask(None, None).await {
@@ -46,11 +45,11 @@ pub(crate) async fn run_off(
 }
 
 /// Whether enough nodes answer to elect a holder, and none is elected.
-async fn is_open(call: &Call<'_>) -> Result<bool, Error> {
+async fn is_open(call: &Call<'_>) -> bool {
     let (nodes, needed) = (call.nodes, call.needed());
     for key in &call.wanted.keys {
-        let claim = Arc::new(Claim::new(vec![key.clone()], Owner::random()?, nodes.count()));
-        let mut round = nodes.ask(Verb::Look, &claim, nodes.timeout_for(call.terms.ttl));
+        let mut round =
+            nodes.ask(Verb::Look, &Subject::Key(key.clone()), nodes.timeout_for(call.terms.ttl));
         round.complete().await;
         let mut votes: HashMap<&Bytes, usize> = HashMap::new();
         let mut answered = 0;
@@ -62,8 +61,8 @@ async fn is_open(call: &Call<'_>) -> Result<bool, Error> {
             }
         }
         if answered < needed || votes.values().any(|count| *count >= needed) {
-            return Ok(false);
+            return false;
         }
     }
-    Ok(true)
+    true
 }

@@ -25,17 +25,13 @@ pub(crate) struct Checks(Mutex<Option<Arc<Check>>>);
 impl Checks {
     /// Asks all nodes with `ping`, unless this client has done so since `since`. Must be called in
     /// a runtime.
-    pub(crate) fn since(
-        &self,
-        since: Instant,
-        ping: impl FnOnce() -> Result<Round, Error>,
-    ) -> Result<Arc<Check>, Error> {
+    pub(crate) fn since(&self, since: Instant, ping: impl FnOnce() -> Round) -> Arc<Check> {
         let mut latest = locked(&self.0);
         if let Some(check) = latest.as_ref().filter(|check| check.asked_at >= since) {
-            return Ok(Arc::clone(check));
+            return Arc::clone(check);
         }
         let asked_at = Instant::now();
-        let Round { tally, mut answers, .. } = ping()?;
+        let Round { tally, mut answers, .. } = ping();
         let outcomes = Mutex::new(tally.outcomes().to_vec());
         let check = Arc::new(Check { asked_at, outcomes });
         *latest = Some(Arc::clone(&check));
@@ -46,7 +42,7 @@ impl Checks {
                 locked(&asked.outcomes)[node] = Some(outcome);
             }
         });
-        Ok(check)
+        check
     }
 }
 

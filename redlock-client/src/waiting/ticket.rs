@@ -7,8 +7,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::base::Owner;
-use crate::net::protocol::{Claim, Line, Notice, Verb};
+use crate::net::protocol::{Line, Notice, Subject, Verb};
 use crate::redlock::Nodes;
 use crate::waiting::bell::Bell;
 
@@ -21,8 +20,7 @@ pub(crate) struct Ticket {
     /// Keeps the subscription alive.
     _bell: Arc<Bell>,
     line: watch::Receiver<Line>,
-    /// Carries the key to the node.
-    claim: Arc<Claim>,
+    key: Subject,
     id: u64,
     /// The node on which the others were told that this client waits.
     announced_on: Option<usize>,
@@ -39,7 +37,7 @@ impl Ticket {
             nodes: Arc::clone(nodes),
             line: bell.line(),
             _bell: bell,
-            claim: Arc::new(Claim::new(vec![key.clone()], Owner::random().ok()?, nodes.count())),
+            key: Subject::Key(key.clone()),
             id: getrandom::u64().ok()?,
             announced_on: None,
             was_listed: false,
@@ -108,7 +106,7 @@ impl Ticket {
     fn announce(&self, notice: Notice) {
         if let Some(node) = self.announced_on {
             let deadline = Instant::now() + self.nodes.timeout();
-            self.nodes.tell(node, Verb::Announce(notice), &self.claim, deadline, None);
+            self.nodes.tell(node, Verb::Announce(notice), &self.key, deadline, None);
         }
     }
 }

@@ -112,7 +112,7 @@ pub(crate) async fn wait_for_turn(
     let (nodes, claim) = (Arc::clone(held.nodes()), Arc::clone(held.claim()));
     let (count, quorum) = (nodes.count(), claim.quorum());
     let (outcomes, mut answers) = mpsc::unbounded_channel();
-    let earlier_waits: Vec<u32> = (0..count).map(|node| claim.waits(node)).collect();
+    let earlier_waits: Vec<u32> = (0..count).map(|node| claim.tracker[node].waits()).collect();
     // The nodes in whose queues the client is, as far as it knows.
     let mut queues = vec![false; count];
     for (node, dialect) in nodes.dialects().into_iter().enumerate() {
@@ -136,7 +136,7 @@ pub(crate) async fn wait_for_turn(
         let is_enough = is_exclusive(&standings, |node| granted[node], quorum);
         if is_enough || settled_by.is_some_and(|by| by <= now) {
             let is_covered = |node: usize| {
-                (queues[node] && claim.waits(node) > earlier_waits[node])
+                (queues[node] && claim.tracker[node].waits() > earlier_waits[node])
                     || nodes.node(node).config().reach.get() != Reached::Open
             };
             // A grant without a token may come from another server than the one whose age is known.
@@ -153,7 +153,7 @@ pub(crate) async fn wait_for_turn(
         if lanes_by.is_some_and(|by| by <= now) {
             lanes_by = None;
             for (node, is_in) in queues.iter_mut().enumerate() {
-                *is_in &= claim.waits(node) > earlier_waits[node];
+                *is_in &= claim.tracker[node].waits() > earlier_waits[node];
             }
         }
         if queues.iter().filter(|is_in| !**is_in).count() >= quorum {

@@ -62,14 +62,14 @@ async fn wait_for_grant(
     let config = node.config();
     let unblock = |verb| {
         let deadline = Instant::now() + config.silence_timeout;
-        let claim = Arc::clone(claim);
-        node.send(Request { verb, claim, node: place, deadline, outcomes: None, permit: None });
+        let subject = Arc::clone(claim).into();
+        node.send(Request { verb, subject, node: place, deadline, outcomes: None, permit: None });
     };
     loop {
         let until = patience.until;
         let mut lane = tokio::select! {
             biased;
-            () = claim.abandoned() => return Ok(Answer::Missing),
+            () = claim.tracker.abandoned() => return Ok(Answer::Missing),
             () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {
                 return Ok(Answer::Foreign);
             }
@@ -78,7 +78,7 @@ async fn wait_for_grant(
                 // The acquisition was decided without this node.
                 Err(error) if outcomes.is_closed() => return Err(Cause::Connect(error)),
                 Err(_) => {
-                    let _ = timeout(CONNECT_DELAY, claim.abandoned()).await;
+                    let _ = timeout(CONNECT_DELAY, claim.tracker.abandoned()).await;
                     continue;
                 }
             },
@@ -110,7 +110,7 @@ async fn wait_for_grant(
                     Some(Ok(Answer::Granted(_))) if !is_admitted => return Ok(Answer::Done),
                     Some(outcome) => return outcome,
                     // The acquisition was decided without this node.
-                    None if claim.is_abandoned() || outcomes.is_closed() => {
+                    None if claim.tracker.is_abandoned() || outcomes.is_closed() => {
                         return Ok(Answer::Missing);
                     }
                     None => {}
@@ -118,7 +118,7 @@ async fn wait_for_grant(
             }
             Err(error) => {
                 // The request may still arrive, and set the TTL back.
-                claim.mark_stray_extend(place, patience.ttl);
+                claim.tracker[place].mark_stray_extend(patience.ttl);
                 return Err(lane.give_up(config, claim, patience.ttl, error));
             }
         }

@@ -33,7 +33,7 @@ use crate::net::connection::rescue;
 use crate::net::connection::settings::{NodeConfig, Reached};
 use crate::net::denial::LinkError;
 use crate::net::protocol::{
-    Answer, Cause, Claim, Dialect, Form, Mode, Reply, Request, Verb, by_key, decode, is_not_here,
+    Answer, Cause, Claim, Dialect, Form, Reply, Request, Verb, by_key, decode, is_not_here,
     is_not_master,
 };
 
@@ -184,10 +184,8 @@ impl Actor {
     fn close(&self, mut link: Link, unwritten: &[u8]) {
         let takes = self.in_flight.iter().map(|entry| &entry.request).filter(|it| it.takes_keys());
         // A session's spare lease holds nothing.
-        let claims: Vec<Arc<Claim>> = takes
-            .filter(|request| request.claim.mode != Mode::Session)
-            .map(|request| Arc::clone(&request.claim))
-            .collect();
+        let claims: Vec<Arc<Claim>> =
+            takes.filter_map(|request| request.subject.claim().cloned()).collect();
         // Nothing can follow a command that is written only in part.
         if claims.is_empty() || !unwritten.is_empty() {
             link.set_closing(self.unanswered.closing());
@@ -374,8 +372,10 @@ impl Actor {
         if let Some(why) = request.unsupported(self.dialect, self.server) {
             return request.report(Err(why));
         }
-        if request.takes_keys() {
-            request.claim.mark_sent(request.node);
+        if request.takes_keys()
+            && let Some(state) = request.state()
+        {
+            state.mark_sent();
         }
         if self.config.kind == NodeKind::Cluster {
             // Replies come in order, so the most urgent request in flight sets the limit.
@@ -415,7 +415,7 @@ impl Actor {
             return Ok(());
         }
         if let Some(InFlight { request, commands, replies, .. }) = self.in_flight.front_mut()
-            && (*commands > 1 || by_key::applies(request.verb, &request.claim))
+            && (*commands > 1 || request.by_key().is_some())
         {
             replies.push(reply);
             if replies.len() < *commands {
@@ -485,17 +485,19 @@ impl Actor {
         }
         let outcome = request.read(reply, dialect);
         self.has_served |= outcome.is_ok();
-        if let Some(text) = not_here.filter(|_| request.takes_keys()) {
+        if let Some(text) = not_here.filter(|_| request.takes_keys())
+            && let Some(state) = request.state()
+        {
             // The old leader may or may not have committed the request.
             if text.starts_with("UNKNOWN") {
-                request.claim.mark_stray(request.node, request.verb.ttl());
+                state.mark_stray(request.verb.ttl());
             } else {
-                request.claim.mark_suspect(request.node);
+                state.mark_suspect();
             }
         }
         if request.is_release() {
             let refused = outcome.is_err();
-            let suspect = request.claim.take_suspect(request.node);
+            let suspect = request.state().is_some_and(|state| state.take_suspect());
             request.report(outcome);
             if refused || suspect {
                 self.delayed.push_back((Instant::now() + REPEAT_DELAY, request));
@@ -550,8 +552,8 @@ impl Drop for Actor {
         self.config.reach.set(Reached::Closed);
         self.queue.close();
         let mut left: Vec<Request> = self.in_flight.drain(..).map(|entry| entry.request).collect();
-        for release in left.iter().filter(|request| request.is_release()) {
-            release.claim.mark_freed(release.node);
+        for state in left.iter().filter(|request| request.is_release()).filter_map(Request::state) {
+            state.mark_freed();
         }
         left.extend(self.waiting.drain(..));
         left.extend(self.delayed.drain(..).map(|(_, request)| request));

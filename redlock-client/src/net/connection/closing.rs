@@ -81,15 +81,15 @@ async fn undo(
     claims: Vec<Arc<Claim>>,
 ) -> Result<(), LinkError> {
     let abandonment = |claim: Arc<Claim>| async move {
-        claim.abandoned().await;
+        claim.tracker.abandoned().await;
         claim
     };
     let mut abandoned: FuturesUnordered<_> = claims.into_iter().map(abandonment).collect();
     while let Some(claim) = abandoned.next().await {
-        claim.mark_freed(config.place);
+        claim.tracker[config.place].mark_freed();
         let release = Request {
             verb: Verb::Release { not_after: BootInstant::now() },
-            claim,
+            subject: claim.into(),
             node: config.place,
             deadline: Instant::now(),
             outcomes: None,

@@ -187,7 +187,7 @@ impl Lane {
         let age = wait.age.as_millis().to_string();
         let options: [&[u8]; 4] = [b"BLOCK", block.as_bytes(), b"AGE", age.as_bytes()];
         write_acquire_one(&mut output, claim, wait.key, wait.ttl, &options);
-        claim.mark_asked(node);
+        claim.tracker[node].mark_asked();
         self.link.set_closing(Closing::Reset);
         let late = || LinkError::from("no answer in time");
         let answered_by = Instant::now() + wait.block + silence_timeout;
@@ -212,7 +212,7 @@ impl Lane {
                 _ = self.moves.changed() => {
                     return Err(WaitError::Lost("the server has stopped serving".into()));
                 }
-                () = claim.abandoned(), if unblock_at.is_none() => {
+                () = claim.tracker.abandoned(), if unblock_at.is_none() => {
                     close_at = close_at.min(Instant::now() + UNBLOCK_PATIENCE);
                     unblock_at = Some(Instant::now());
                 }
@@ -239,7 +239,7 @@ impl Lane {
             // The old leader may have logged the grant, so the mark stays.
             return Err(WaitError::Lost("the leader was lost".into()));
         }
-        if has_released || claim.is_abandoned() && granted(&reply).is_some() {
+        if has_released || claim.tracker.is_abandoned() && granted(&reply).is_some() {
             let released = async {
                 if !has_released {
                     self.send_release(wait).await?;
@@ -248,7 +248,7 @@ impl Lane {
             };
             timeout(silence_timeout, released).await.map_err(|_| late())??;
         }
-        claim.mark_answered(node);
+        claim.tracker[node].mark_answered();
         self.is_stale = matches!(&reply, Reply::Error(text) if is_not_here(text));
         Ok(match reply {
             Reply::Nil => None,
@@ -267,7 +267,7 @@ impl Lane {
     /// grant. It may also come after this one, and find nothing.
     async fn send_release(&mut self, wait: &Wait<'_>) -> Result<(), LinkError> {
         let Wait { claim, node, key, .. } = *wait;
-        claim.mark_freed(node);
+        claim.tracker[node].mark_freed();
         let mut output = BytesMut::new();
         write_release_one(&mut output, claim, &claim.keys[key]);
         self.link.send(&mut output).await
@@ -287,7 +287,7 @@ impl Lane {
                 "the wait cannot be ended otherwise".to_owned()
             }
             WaitError::Lost(why) => {
-                claim.mark_stray(config.place, Some(ttl));
+                claim.tracker[config.place].mark_stray(Some(ttl));
                 undo_and_reset(self.link, Arc::clone(config), vec![Arc::clone(claim)]);
                 why.to_string()
             }

@@ -22,6 +22,8 @@ use crate::net::protocol::replies::{
     Sighting, granted, is_not_here, quarantine, refusal, sightings,
 };
 use crate::net::protocol::script::{self, Form};
+use crate::net::protocol::subject::Subject;
+use crate::net::protocol::tracker::{NodeState, Tracker};
 use crate::net::protocol::verb::{
     Across, Lifetime, Verb, write_acquire, write_acquire_one, write_release_one,
 };
@@ -71,7 +73,7 @@ pub(crate) fn vote(outcome: &Outcome) -> Result<(), NodeCause> {
 /// One request on its way to one node.
 pub(crate) struct Request {
     pub(crate) verb: Verb,
-    pub(crate) claim: Arc<Claim>,
+    pub(crate) subject: Subject,
     pub(crate) node: usize,
     /// The request is not written after this time. Releases use `not_after` instead.
     pub(crate) deadline: Instant,
@@ -81,6 +83,20 @@ pub(crate) struct Request {
 }
 
 impl Request {
+    /// The state of its lock or session on its node.
+    pub(crate) fn state(&self) -> Option<&NodeState> {
+        self.subject.tracker().map(|tracker| &tracker[self.node])
+    }
+
+    /// Its claim, if the request is written as one command per key.
+    pub(crate) fn by_key(&self) -> Option<&Claim> {
+        self.subject.claim().map(Arc::as_ref).filter(|claim| by_key::applies(self.verb, claim))
+    }
+
+    fn lease(&self) -> Option<u64> {
+        self.state()?.lease()
+    }
+
     pub(crate) fn is_release(&self) -> bool {
         matches!(self.verb, Verb::Release { .. })
     }
@@ -96,7 +112,7 @@ impl Request {
     /// acquisition could untie its lock from a session, whereas a spare lease just expires.
     pub(crate) fn is_repeatable(&self) -> bool {
         self.is_release()
-            || self.claim.mode == Mode::Session
+            || self.subject.is_session()
             || matches!(
                 self.verb,
                 Verb::Extend(_)
@@ -108,43 +124,48 @@ impl Request {
             )
     }
 
-    /// Records in the claim that the node may have run this request, or may still run it.
+    /// Records that the node may have run this request, or may still run it.
     pub(crate) fn mark_unanswered(&self) {
+        let Some(state) = self.state() else { return };
         if self.is_release() {
-            self.claim.mark_freed(self.node);
+            state.mark_freed();
         }
         if self.takes_keys() {
-            self.claim.mark_stray(self.node, self.verb.ttl());
+            state.mark_stray(self.verb.ttl());
         }
         if let Some(ttl) = self.verb.ttl() {
-            self.claim.mark_stray_extend(self.node, ttl);
+            state.mark_stray_extend(ttl);
         }
     }
 
     /// Whether writing the request now could still have a useful effect.
     pub(crate) fn is_live(&self) -> bool {
         match self.verb {
-            Verb::Release { not_after } => {
-                self.claim.is_sent(self.node)
-                    && (BootInstant::now() < not_after || self.claim.has_stray(self.node))
-            }
+            Verb::Release { not_after } => self.state().is_some_and(|state| {
+                state.is_sent() && (BootInstant::now() < not_after || state.has_stray())
+            }),
             // This is what follows when a claim is abandoned.
             Verb::Unblock { .. } => Instant::now() < self.deadline,
-            _ => !self.claim.is_abandoned() && Instant::now() < self.deadline,
+            _ => {
+                !self.subject.tracker().is_some_and(Tracker::is_abandoned)
+                    && Instant::now() < self.deadline
+            }
         }
     }
 
     /// Reports the outcome, if anyone still listens.
     pub(crate) fn report(&mut self, outcome: Outcome) {
-        if matches!((&self.verb, &outcome), (Verb::Acquire(_), Ok(Answer::Foreign))) {
-            self.claim.mark_refused();
-        }
-        if let (Verb::Tie { asked_at }, Ok(Answer::Granted(_))) = (self.verb, &outcome) {
-            // Here, because the session does not wait for every answer.
-            self.claim.mark_tied(self.node, asked_at);
-        }
-        if self.takes_keys() {
-            self.claim.record_vote(self.node, || vote(&outcome));
+        if let Subject::Lock(claim) = &self.subject {
+            if matches!((&self.verb, &outcome), (Verb::Acquire(_), Ok(Answer::Foreign))) {
+                claim.mark_refused();
+            }
+            if let (Verb::Tie { asked_at }, Ok(Answer::Granted(_))) = (self.verb, &outcome) {
+                // Here, because the session does not wait for every answer.
+                claim.tracker[self.node].mark_tied(asked_at);
+            }
+            if self.takes_keys() {
+                claim.record_vote(self.node, || vote(&outcome));
+            }
         }
         if let Some(outcomes) = self.outcomes.take() {
             // Without a receiver the round was decided or cancelled, and the release is on its way.
@@ -161,15 +182,16 @@ impl Request {
             // The id belongs to some other client there.
             return Some(Cause::Unsupported("is another server process".to_owned()));
         }
-        if matches!(self.verb, Verb::Tie { .. }) && self.claim.lease(self.node).is_none() {
+        if matches!(self.verb, Verb::Tie { .. }) && self.lease().is_none() {
             return Some(Cause::Refused("the session has no lease there now".to_owned()));
         }
-        let is_special = match self.verb {
-            Verb::Acquire(_) | Verb::Reserve { .. } => {
-                self.claim.mode != Mode::Exclusive || self.claim.delay.is_some()
+        let is_special = match (&self.subject, self.verb) {
+            (Subject::Lock(claim), Verb::Acquire(_) | Verb::Reserve { .. }) => {
+                claim.mode != Mode::Exclusive || claim.delay.is_some()
             }
-            Verb::Tie { .. } => true,
-            Verb::Extend(_) => self.claim.mode == Mode::Session,
+            (Subject::Session(_), Verb::Acquire(_) | Verb::Extend(_)) | (_, Verb::Tie { .. }) => {
+                true
+            }
             _ => false,
         };
         (is_special && dialect == Dialect::Plain).then(|| {
@@ -190,10 +212,10 @@ impl Request {
         dialect: Dialect,
         tag: &str,
     ) -> usize {
-        if by_key::applies(self.verb, &self.claim) {
-            return by_key::write(out, self.verb, &self.claim);
+        if let Some(claim) = self.by_key() {
+            return by_key::write(out, self.verb, claim);
         }
-        let keys = &self.claim.keys;
+        let keys = self.subject.keys();
         match dialect {
             Dialect::Native => self.write_native(out, form),
             Dialect::Plain if tag.is_empty() => self.write_plain(out, form, keys),
@@ -208,7 +230,7 @@ impl Request {
     /// As [`write`](Self::write), with one command per key. A proxy sends a script to the server of
     /// its first key, where locks on the other keys would exclude nobody.
     pub(crate) fn write_for_proxy(&self, out: &mut BytesMut, form: Form) -> usize {
-        let keys = &self.claim.keys;
+        let keys = self.subject.keys();
         if keys.len() <= 1 || !self.verb.is_for_all_keys() {
             return self.write(out, form, Dialect::Plain, "");
         }
@@ -218,7 +240,9 @@ impl Request {
     }
 
     fn write_plain(&self, out: &mut BytesMut, form: Form, keys: &[Bytes]) {
-        let claim = &self.claim;
+        let Subject::Lock(claim) = &self.subject else {
+            return self.write_common(out, form, Dialect::Plain, keys);
+        };
         let owner = claim.owner.as_str().as_bytes();
         match self.verb {
             Verb::Acquire(ttl) => {
@@ -242,27 +266,24 @@ impl Request {
                 Some(ttl) => script::KEEP.write(out, form, keys, &[owner, ttl.as_bytes()]),
                 None => script::RELEASE.write(out, form, keys, &[owner]),
             },
-            Verb::Look => encode(out, &[b"GET", &keys[0]]),
-            Verb::LookAgain => encode(out, &[b"LOCK.INFO", &keys[0]]),
-            _ => self.write_common(out, form, keys),
+            _ => self.write_common(out, form, Dialect::Plain, keys),
         }
     }
 
     fn write_native(&self, out: &mut BytesMut, form: Form) {
-        let claim = &self.claim;
+        let claim = match &self.subject {
+            Subject::Lock(claim) => claim,
+            Subject::Session(_) => return self.write_lease(out),
+            other => return self.write_common(out, form, Dialect::Native, other.keys()),
+        };
         let owner = claim.owner.as_str().as_bytes();
-        if claim.mode == Mode::Session {
-            return self.write_lease(out, form);
-        }
         let single = claim.keys.len() == 1;
-        // A request that concerns the connection has no key.
         let key = claim.keys.first().map_or(&[][..], |key| &key[..]);
         match self.verb {
             Verb::Acquire(ttl) => write_acquire(out, form, claim, Lifetime::Ttl(ttl)),
             Verb::Reserve { ttl, key } => write_acquire_one(out, claim, key, ttl, &[]),
             Verb::Tie { .. } => {
-                let lease = claim.lease(self.node).unwrap_or(0);
-                write_acquire(out, form, claim, Lifetime::Lease(lease));
+                write_acquire(out, form, claim, Lifetime::Lease(self.lease().unwrap_or(0)));
             }
             Verb::Fence { ttl, token } => {
                 let (ttl, token) = (ttl.as_millis().to_string(), token.to_string());
@@ -288,45 +309,45 @@ impl Request {
                 }
                 None => script::LOCK_RELEASE.write(out, form, &claim.keys, &[owner]),
             },
-            Verb::Look => encode(out, &[b"LOCK.INFO", key]),
-            Verb::LookAgain => encode(out, &[b"GET", key]),
-            _ => self.write_common(out, form, &claim.keys),
+            _ => self.write_common(out, form, Dialect::Native, &claim.keys),
         }
     }
 
     /// Writes the request for a session's lease.
-    fn write_lease(&self, out: &mut BytesMut, form: Form) {
-        let claim = &self.claim;
-        let lease = claim.lease(self.node).unwrap_or(0).to_string();
+    fn write_lease(&self, out: &mut BytesMut) {
+        let lease = self.lease().unwrap_or(0).to_string();
         match self.verb {
             Verb::Acquire(ttl) => {
                 encode(out, &[b"LEASE.GRANT", ttl.as_millis().to_string().as_bytes()]);
             }
             Verb::Extend(_) => encode(out, &[b"LEASE.RENEW", lease.as_bytes()]),
-            Verb::Release { .. } => encode(out, &[b"LEASE.REVOKE", lease.as_bytes()]),
-            _ => self.write_common(out, form, &claim.keys),
+            _ => encode(out, &[b"LEASE.REVOKE", lease.as_bytes()]),
         }
     }
 
-    /// Writes the commands that are the same in both dialects.
-    fn write_common(&self, out: &mut BytesMut, form: Form, keys: &[Bytes]) {
-        match self.verb {
-            Verb::Meet(ttl) => {
+    /// Writes the commands that need no owner.
+    fn write_common(&self, out: &mut BytesMut, form: Form, dialect: Dialect, keys: &[Bytes]) {
+        match (self.verb, dialect) {
+            (Verb::Meet(ttl), _) if let Subject::Latch(arrivals) = &self.subject => {
                 let ttl = ttl.as_millis().to_string();
-                let parties = self.claim.parties.iter().map(AsRef::as_ref);
+                let parties = arrivals.parties.iter().map(AsRef::as_ref);
                 let values: Vec<&[u8]> = std::iter::once(ttl.as_bytes()).chain(parties).collect();
                 script::MEET.write(out, form, keys, &values);
             }
-            Verb::Announce(notice) => {
+            (Verb::Announce(notice), _) => {
                 encode(
                     out,
                     &[b"PUBLISH", &[CHANNEL, &keys[0]].concat(), notice.encode().as_bytes()],
                 );
             }
-            Verb::Unblock { client_id, .. } => {
+            (Verb::Unblock { client_id, .. }, _) => {
                 encode(out, &[b"CLIENT", b"UNBLOCK", client_id.to_string().as_bytes()]);
             }
-            Verb::TimeLeft => encode(out, &[b"PTTL", &keys[0]]),
+            (Verb::Look, Dialect::Native) | (Verb::LookAgain, Dialect::Plain) => {
+                encode(out, &[b"LOCK.INFO", &keys[0]]);
+            }
+            (Verb::Look | Verb::LookAgain, _) => encode(out, &[b"GET", &keys[0]]),
+            (Verb::TimeLeft, _) => encode(out, &[b"PTTL", &keys[0]]),
             _ => encode(out, &[b"PING"]),
         }
     }
@@ -354,11 +375,11 @@ impl Request {
             };
         }
         let found_nothing = matches!(reply, Reply::Int(0) | Reply::Nil);
-        if self.is_release() && found_nothing && self.claim.may_be_freed(self.node) {
+        if self.is_release() && found_nothing && self.state().is_some_and(NodeState::may_be_freed) {
             return Ok(Answer::Done);
         }
-        if self.claim.mode == Mode::Session {
-            return self.read_lease(reply);
+        if let Subject::Session(leases) = &self.subject {
+            return self.read_lease(&leases[self.node], reply);
         }
         match (self.verb, reply) {
             (Verb::Ping | Verb::Announce(_) | Verb::Unblock { .. }, _) => Ok(Answer::Done),
@@ -386,7 +407,9 @@ impl Request {
                 Reply::Nil | Reply::Int(0),
             ) => Ok(Answer::Foreign),
             (Verb::Extend(ttl) | Verb::Fence { ttl, .. }, Reply::Int(1..)) => {
-                if dialect == Dialect::Native && self.claim.may_be_cut_short(self.node, ttl) {
+                if dialect == Dialect::Native
+                    && self.state().is_some_and(|state| state.may_be_cut_short(ttl))
+                {
                     return Err(Cause::Disconnected(
                         "an earlier and shorter extension may still arrive there".to_owned(),
                     ));
@@ -419,18 +442,20 @@ impl Request {
 
     /// Interprets `reply` as the answer to a request for a session's lease, and remembers the
     /// lease.
-    fn read_lease(&self, reply: &Reply) -> Outcome {
+    fn read_lease(&self, state: &NodeState, reply: &Reply) -> Outcome {
         match (self.verb, reply) {
             (Verb::Acquire(_), Reply::Int(lease)) => {
                 let lease = u64::try_from(*lease).unwrap_or(0);
-                self.claim.set_lease(self.node, Some(lease));
+                state.set_lease(Some(lease));
                 Ok(Answer::Granted(lease))
             }
             (Verb::Extend(_), Reply::Nil) => {
-                self.claim.set_lease(self.node, None);
+                state.set_lease(None);
                 Ok(Answer::Missing)
             }
             (Verb::Release { .. }, Reply::Int(0)) => Ok(Answer::Missing),
+            // A server without leases has nothing to release, and gets a PING instead.
+            (Verb::Release { .. }, Reply::Text(_)) => Ok(Answer::Done),
             (_, Reply::Int(_)) => Ok(Answer::Done),
             (_, other) => Err(Cause::Protocol(format!("{other:?}"))),
         }

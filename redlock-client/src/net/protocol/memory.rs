@@ -11,6 +11,8 @@ use crate::net::protocol::cause::Cause;
 use crate::net::protocol::claim::{Claim, Mode};
 use crate::net::protocol::command::{Answer, Outcome, Request};
 use crate::net::protocol::replies::Sighting;
+use crate::net::protocol::subject::Subject;
+use crate::net::protocol::tracker::NodeState;
 use crate::net::protocol::verb::Verb;
 
 struct Holder {
@@ -95,33 +97,32 @@ impl Memory {
 
     /// Carries out the request, which must be live.
     pub(crate) fn answer(&self, request: &Request) -> Outcome {
-        let claim = &request.claim;
         let mut table = locked(&self.0);
         let now = table.now();
         table.expire(now);
-        if claim.mode == Mode::Session {
-            return Ok(table.lease(request, now));
-        }
-        match request.verb {
-            Verb::Acquire(ttl) => {
-                claim.mark_sent(request.node);
+        match (&request.subject, request.verb) {
+            (Subject::Session(leases), verb) => Ok(table.lease(&leases[request.node], verb, now)),
+            (Subject::Lock(claim), Verb::Acquire(ttl)) => {
+                claim.tracker[request.node].mark_sent();
                 table.acquire(claim, now.after(ttl.as_duration()))
             }
-            Verb::Tie { .. } => Ok(table.tie(claim, claim.lease(request.node).unwrap_or(0))),
-            Verb::Meet(_) => {
-                let parties = table.latches.entry(claim.keys[0].clone()).or_default();
-                parties.extend(claim.parties.iter().cloned());
-                Ok(Answer::Arrived(parties.iter().cloned().collect()))
+            (Subject::Lock(claim), Verb::Tie { .. }) => {
+                Ok(table.tie(claim, claim.tracker[request.node].lease().unwrap_or(0)))
             }
-            Verb::Extend(ttl) | Verb::Fence { ttl, .. } => {
+            (Subject::Lock(claim), Verb::Extend(ttl) | Verb::Fence { ttl, .. }) => {
                 Ok(table.extend(claim, now.after(ttl.as_duration())))
             }
-            Verb::Release { .. } => Ok(match claim.kept_for() {
+            (Subject::Lock(claim), Verb::Release { .. }) => Ok(match claim.kept_for() {
                 Some(left) => table.extend(claim, now.after(left)),
                 None => table.release(claim),
             }),
-            Verb::Look | Verb::LookAgain => {
-                let holders = table.holders(&claim.keys[0]).iter();
+            (Subject::Latch(arrivals), _) => {
+                let parties = table.latches.entry(arrivals.key.clone()).or_default();
+                parties.extend(arrivals.parties.iter().cloned());
+                Ok(Answer::Arrived(parties.iter().cloned().collect()))
+            }
+            (Subject::Key(key), Verb::Look | Verb::LookAgain) => {
+                let holders = table.holders(key).iter();
                 let seen = holders.map(|holder| Sighting {
                     owner: Bytes::copy_from_slice(holder.owner.as_str().as_bytes()),
                     token: Some(holder.token),
@@ -132,13 +133,14 @@ impl Memory {
                 });
                 Ok(Answer::Seen(seen.collect()))
             }
-            Verb::TimeLeft => {
-                let holders = table.holders(&claim.keys[0]).iter();
+            (Subject::Key(key), Verb::TimeLeft) => {
+                let holders = table.holders(key).iter();
                 Ok(Answer::TimeLeft(holders.filter_map(|one| table.remaining(one, now)).max()))
             }
-            Verb::Ping | Verb::Announce(_) | Verb::Unblock { .. } => Ok(Answer::Done),
-            Verb::Reserve { .. } => unreachable!("a node in memory has no queues"),
-            Verb::Across(_) => unreachable!("a node in memory is no cluster"),
+            (_, Verb::Ping | Verb::Announce(_) | Verb::Unblock { .. }) => Ok(Answer::Done),
+            (_, verb) => {
+                unreachable!("{verb:?}: a node in memory has no queues, and is no cluster")
+            }
         }
     }
 }
@@ -178,15 +180,14 @@ impl Table {
     }
 
     /// Gives, renews or ends a session's lease.
-    fn lease(&mut self, request: &Request, now: BootInstant) -> Answer {
-        let (claim, node) = (&request.claim, request.node);
-        let present = claim.lease(node).filter(|lease| self.leases.contains_key(lease));
-        match (request.verb, present) {
+    fn lease(&mut self, state: &NodeState, verb: Verb, now: BootInstant) -> Answer {
+        let present = state.lease().filter(|lease| self.leases.contains_key(lease));
+        match (verb, present) {
             (Verb::Acquire(ttl), _) => {
-                claim.mark_sent(node);
+                state.mark_sent();
                 self.last_token += 1;
                 self.leases.insert(self.last_token, now.after(ttl.as_duration()));
-                claim.set_lease(node, Some(self.last_token));
+                state.set_lease(Some(self.last_token));
                 Answer::Granted(self.last_token)
             }
             (Verb::Extend(ttl), Some(lease)) => {
@@ -198,7 +199,7 @@ impl Table {
                 Answer::Done
             }
             _ => {
-                claim.set_lease(node, None);
+                state.set_lease(None);
                 Answer::Missing
             }
         }

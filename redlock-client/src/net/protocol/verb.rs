@@ -30,7 +30,7 @@ pub(crate) enum Verb {
     Tie {
         asked_at: BootInstant,
     },
-    /// Add the claim's parties to the set at the first key, and report all that are in it.
+    /// Add the latch's parties to the set at its key, and report all that are in it.
     Meet(Ttl),
     /// Delete the keys if this claim owns them, or let them expire when its shortest hold ends. Sent
     /// only before `not_after`, when they must have expired by themselves.
@@ -148,7 +148,7 @@ pub(crate) fn with_acquire_args<T>(
     }
     args.push(number.as_bytes());
     match claim.mode {
-        Mode::Exclusive | Mode::Session => {}
+        Mode::Exclusive => {}
         Mode::Shared => args.push(b"SHARED"),
         Mode::Permits { count: permits, limit: most } => {
             (count, limit) = (permits.to_string(), most.to_string());

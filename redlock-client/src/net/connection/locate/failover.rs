@@ -14,7 +14,7 @@ use crate::net::connection::locate::cluster::Member;
 use crate::net::connection::locate::in_chosen_dialect;
 use crate::net::connection::settings::NodeConfig;
 use crate::net::denial::LinkError;
-use crate::net::protocol::{Form, Mode, Reply, Request, encode, is_not_here, script};
+use crate::net::protocol::{Form, Reply, Request, encode, is_not_here, script};
 
 /// `holdfast-lock` allows a renewal a third of the TTL, and the election needs most of that.
 const TTL_DIVISOR: u32 = 16;
@@ -32,7 +32,7 @@ const NOBODY: &[u8] = b"redlock-probe";
 /// Even on a healthy member the probe can overtake a request with a command for each key. So that
 /// gets more time, or causes no search if it would then fail.
 pub(crate) fn stall_timeout(config: &NodeConfig, request: &Request) -> Option<Duration> {
-    if request.claim.by_key && !request.is_repeatable() {
+    if request.subject.claim().is_some_and(|claim| claim.by_key) && !request.is_repeatable() {
         return None;
     }
     let longest = config.silence_timeout / 4;
@@ -40,25 +40,25 @@ pub(crate) fn stall_timeout(config: &NodeConfig, request: &Request) -> Option<Du
     // Distance is no stall. But the measure includes the last failover, so its weight is limited.
     let usual = config.round_trip.allowance() / 2;
     let timeout = usual.clamp(share, 2 * share).max(STALL_MIN).min(longest);
-    Some(timeout * u32::try_from(1 + request.claim.keys.len() / KEYS_PER_TIMEOUT).ok()?)
+    Some(timeout * u32::try_from(1 + request.subject.keys().len() / KEYS_PER_TIMEOUT).ok()?)
 }
 
 /// A write that changes nothing, and that needs the same Raft group as the `stalled` request.
 pub(crate) fn probe_for(config: &NodeConfig, stalled: &Request) -> BytesMut {
     let mut probe = BytesMut::new();
-    match stalled.claim.keys.first() {
+    match stalled.subject.keys().first() {
         // This user may be without the permission for lock commands.
         Some(_) if config.is_classic => {
             script::EXTEND.write(
                 &mut probe,
                 Form::Source,
-                &stalled.claim.keys[..1],
+                &stalled.subject.keys()[..1],
                 &[NOBODY, b"1"],
             );
         }
         Some(key) => encode(&mut probe, &[b"LOCK.RELEASE", key, NOBODY]),
         // No lease has this id.
-        None if stalled.claim.mode == Mode::Session => encode(&mut probe, &[b"LEASE.RENEW", b"0"]),
+        None if stalled.subject.is_session() => encode(&mut probe, &[b"LEASE.RENEW", b"0"]),
         None => encode(&mut probe, &[b"PING"]),
     }
     probe

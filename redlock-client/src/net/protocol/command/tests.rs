@@ -3,11 +3,15 @@
 use super::*;
 use crate::base::{Owner, Ttl};
 
-fn request(verb: Verb, keys: &[&'static str]) -> Request {
+fn claim(keys: &[&'static str]) -> Claim {
     let keys = keys.iter().map(|key| Bytes::from_static(key.as_bytes())).collect();
+    Claim::new(keys, Owner::random().unwrap(), 1)
+}
+
+fn request(verb: Verb, keys: &[&'static str]) -> Request {
     Request {
         verb,
-        claim: Arc::new(Claim::new(keys, Owner::random().unwrap(), 1)),
+        subject: Subject::Lock(Arc::new(claim(keys))),
         node: 0,
         deadline: Instant::now() + Duration::from_secs(60),
         outcomes: None,
@@ -24,7 +28,7 @@ fn one_key_is_taken_by_set_and_several_by_script() {
     let mut out = BytesMut::new();
     let one = request(Verb::Acquire(ttl()), &["k"]);
     one.write(&mut out, Form::Digest, Dialect::Plain, "");
-    let owner = one.claim.owner.as_str();
+    let owner = one.subject.claim().unwrap().owner.as_str();
     let expected = format!(
         "*6\r\n$3\r\nSET\r\n$1\r\nk\r\n$22\r\n{owner}\r\n$2\r\nNX\r\n$2\r\nPX\r\n$4\r\n5000\r\n"
     );
@@ -43,7 +47,9 @@ fn read(request: &Request, reply: &Reply) -> Outcome {
 fn holdfast_gets_its_own_lock_commands() {
     let mut out = BytesMut::new();
     let mut one = request(Verb::Acquire(ttl()), &["k"]);
-    Arc::get_mut(&mut one.claim).unwrap().mode = Mode::Permits { count: 2, limit: 5 };
+    let mut permits = claim(&["k"]);
+    permits.mode = Mode::Permits { count: 2, limit: 5 };
+    one.subject = Subject::Lock(Arc::new(permits));
     one.write(&mut out, Form::Digest, Dialect::Native, "");
     let text = String::from_utf8_lossy(&out).replace("\r\n", " ");
     assert!(text.starts_with("*8 $12 LOCK.ACQUIRE $1 k $22 "), "{text}");
@@ -79,7 +85,7 @@ fn holdfasts_replies_are_read() {
     assert_eq!(native(&extend, &Reply::Nil), Ok(Answer::Missing));
     let wrong_type = Reply::Error("WRONGTYPE Operation against a key".into());
     assert_eq!(native(&extend, &wrong_type), Ok(Answer::Foreign));
-    extend.claim.mark_stray_extend(0, Ttl::new(Duration::from_secs(1)).unwrap());
+    extend.state().unwrap().mark_stray_extend(Ttl::new(Duration::from_secs(1)).unwrap());
     assert!(native(&extend, &Reply::Int(7)).is_err(), "the stray one would cut it short");
 }
 
@@ -108,12 +114,13 @@ fn replies_are_read_by_what_was_asked() {
 fn an_abandoned_claim_is_only_ever_released() {
     let acquire = request(Verb::Acquire(ttl()), &["k"]);
     assert!(acquire.is_live());
-    acquire.claim.abandon();
+    acquire.subject.tracker().unwrap().abandon();
     assert!(!acquire.is_live());
 
     let not_after = BootInstant::now().after(Duration::from_secs(60));
-    let release = Request { claim: acquire.claim, ..request(Verb::Release { not_after }, &["k"]) };
+    let release =
+        Request { subject: acquire.subject, ..request(Verb::Release { not_after }, &["k"]) };
     assert!(!release.is_live(), "nothing was ever sent, so nothing is to be released");
-    release.claim.mark_sent(0);
+    release.state().unwrap().mark_sent();
     assert!(release.is_live());
 }
