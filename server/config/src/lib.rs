@@ -20,6 +20,7 @@ pub mod duration;
 mod error;
 mod form;
 pub mod help;
+mod host_port;
 mod implied;
 mod load;
 pub mod migration;
@@ -40,6 +41,7 @@ pub mod words;
 pub use args::{BackupTask, Request, Target};
 pub use config::Config;
 pub use error::{ConfigError, Origin};
+pub use host_port::HostPort;
 pub use load::{Renaming, UserLine, standard_input};
 pub use settings::Settings;
 

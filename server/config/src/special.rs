@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::directive::BIND_MAX;
+use super::host_port::HostPort;
 use super::types::{BufferLimit, SavePoint};
 use super::value::{Lines, Reason, Value, size};
 
@@ -110,7 +111,7 @@ pub(super) fn peers(words: &[&[u8]], before: &Value, lines: Lines) -> Result<Val
         .flat_map(|word| word.split(|byte| *byte == b',' || byte.is_ascii_whitespace()));
     let mut in_line = BTreeSet::new();
     for peer in words.filter(|word| !word.is_empty()).map(String::from_utf8_lossy) {
-        let (host, port) = peer.rsplit_once(':').unwrap_or_default();
+        let HostPort { host, port } = HostPort::split(&peer).unwrap_or_default();
         let is_name = (1..=255).contains(&host.len())
             && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
         if !(is_name || peer.parse::<std::net::SocketAddr>().is_ok())

@@ -17,6 +17,7 @@ use holdfast_cluster::membership::status::Status;
 use holdfast_cluster::{
     Cluster, GROUPS_MAX, HOME_GROUP, LocalGroup, OperationError, Refusal, held,
 };
+use holdfast_config::HostPort;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
@@ -180,8 +181,8 @@ fn join(call: &mut Call<'_>) -> Answer {
 
 fn address(text: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(text).ok()?;
-    let (host, port) = text.rsplit_once(':')?;
-    let fits = !host.is_empty() && host.len() <= 255 && port.parse::<u16>().is_ok_and(|p| p != 0);
+    let address = HostPort::split(text)?;
+    let fits = (1..=255).contains(&address.host.len()) && address.port_number()? != 0;
     fits.then(|| text.to_owned())
 }
 
@@ -241,10 +242,10 @@ fn update(call: &mut Call<'_>) -> Answer {
         None => {
             let status = raft.monitor.status();
             let known = status.members.iter().find(|other| other.id == id);
-            let port = known.and_then(|other| other.member.raft_addr.rsplit_once(':'));
-            let host = client_addr.rsplit_once(':').map_or("", |(host, _)| host);
+            let before = known.and_then(|other| HostPort::split(&other.member.raft_addr));
+            let host = HostPort::split(&client_addr).unwrap_or_default().host;
             // An unknown id is refused below, whatever its address.
-            format!("{host}:{}", port.map_or("0", |(_, port)| port))
+            format!("{host}:{}", before.map_or("0", |before| before.port))
         }
     };
     let member = Member { raft_addr, client_addr };

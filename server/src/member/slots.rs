@@ -1,6 +1,7 @@
 //! The rules of Redis Cluster about a command's slots: MOVED and CROSSSLOT.
 
 use holdfast_cluster::LocalGroup;
+use holdfast_config::HostPort;
 use holdfast_engine::command::Args;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::{CommandError, Reply};
@@ -66,8 +67,8 @@ fn redirection(
 /// Splits the address of a member as Redis names hosts to its clients: IPv6 without brackets.
 #[must_use]
 pub fn host_and_port(address: &str) -> (&str, u16) {
-    let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
-    (host.trim_matches(['[', ']']), port.parse().unwrap_or(0))
+    let address = HostPort::split_or_host(address);
+    (address.bare_host(), address.port_number().unwrap_or(0))
 }
 
 /// Whether a command, or the transaction that it runs, names keys of more than one slot.

@@ -2,9 +2,11 @@
 
 use std::net::IpAddr;
 
+use holdfast_config::HostPort;
+
 /// The address's host, if it is an IP address and not a name.
 pub(crate) fn ip_of(addr: &str) -> Option<IpAddr> {
-    addr.rsplit_once(':')?.0.trim_matches(['[', ']']).parse().ok()
+    HostPort::split(addr)?.bare_host().parse().ok()
 }
 
 /// Whether only this machine can be reached at `host:port`.

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use holdfast_config::HostPort;
 use holdfast_raft::peers::addresses::Addresses;
 use holdfast_raft::peers::doubt::Doubt;
 use holdfast_raft::peers::identity::Identity;
@@ -206,7 +207,8 @@ impl Peers {
             return self.options.announce.clone();
         }
         // The address of a Unix socket is a path.
-        let host = local.rsplit_once(':').map(|(host, _)| host).filter(|host| !host.contains('/'));
+        let host =
+            HostPort::split(local).map(|local| local.host).filter(|host| !host.contains('/'));
         host.filter(|host| !host.is_empty()).unwrap_or("127.0.0.1").to_owned()
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use holdfast_config::HostPort;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::value::integer_text;
@@ -219,6 +220,5 @@ fn seconds(option: &str, value: &[u8]) -> Result<u64, CommandError> {
 
 /// The address without its port.
 fn ip_of(addr: &str) -> &[u8] {
-    let ip = addr.rsplit_once(':').map_or(addr, |(ip, _)| ip);
-    ip.trim_start_matches('[').trim_end_matches(']').as_bytes()
+    HostPort::split_or_host(addr).bare_host().as_bytes()
 }

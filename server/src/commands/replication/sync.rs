@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
+use holdfast_config::HostPort;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::value::integer_text;
@@ -61,7 +62,7 @@ fn begin(call: &Call<'_>, tells_place: bool) -> Answer {
 /// The address that INFO shows for a replica.
 fn named(call: &Call<'_>) -> Named {
     let copier = &call.session.copier;
-    let seen = call.session.client.addr.rsplit_once(':').map_or("", |(host, _)| host);
+    let seen = HostPort::split(&call.session.client.addr).unwrap_or_default().host;
     let host = if copier.host.is_empty() { seen } else { &copier.host };
     let is_copy = call.session.client.names().name == Named::COPY;
     Named { host: host.trim_matches(['[', ']']).to_owned(), port: copier.port, is_copy }

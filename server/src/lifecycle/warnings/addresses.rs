@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 
 use holdfast_cluster::membership::addresses::is_loopback;
-use holdfast_config::Settings;
 use holdfast_config::settings::TlsMode;
+use holdfast_config::{HostPort, Settings};
 
 use crate::net::bind::{is_exposed, is_loopback_host};
 
@@ -99,8 +99,12 @@ struct Peer {
 
 impl Peer {
     fn resolve(entry: &str) -> Option<Self> {
-        let (host, port) = entry.rsplit_once(':')?;
-        Some(Self { entry: entry.to_owned(), port: port.parse().ok()?, ips: resolve(host) })
+        let address = HostPort::split(entry)?;
+        Some(Self {
+            entry: entry.to_owned(),
+            port: address.port_number()?,
+            ips: resolve(address.host),
+        })
     }
 }
 

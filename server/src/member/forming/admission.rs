@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_cluster::marks;
+use holdfast_config::HostPort;
 use holdfast_config::agreement::directive;
 use holdfast_tls::uncovered_names;
 
@@ -151,10 +152,11 @@ pub(super) fn missing_names(node: &Node, contacts: &[Contact]) -> Option<String>
     }
     let peers = node.settings.raft_peers();
     let is_machine = |name: &str| {
-        let mut hosts = peers.iter().filter_map(|peer| Some(peer.rsplit_once(':')?.0));
+        let mut hosts =
+            peers.iter().filter_map(|peer| HostPort::split(peer).map(HostPort::bare_host));
         name == "localhost"
             || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-            || hosts.any(|host| host.trim_matches(['[', ']']).eq_ignore_ascii_case(name))
+            || hosts.any(|host| host.eq_ignore_ascii_case(name))
     };
     let mut missing = uncovered_names(first, &node.tls.current()?.names);
     missing.retain(|name| {

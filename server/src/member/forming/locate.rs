@@ -13,6 +13,7 @@ use data_encoding::BASE64;
 use holdfast_cluster::autopilot::Card;
 use holdfast_cluster::membership::addresses::is_loopback;
 use holdfast_cluster::{LocalGroup, OperationError};
+use holdfast_config::HostPort;
 use holdfast_config::special::reason_of;
 use holdfast_raft::transport::handshake::Secret;
 use holdfast_raft::transport::socket::{Encryption, Mode};
@@ -75,8 +76,8 @@ pub(crate) async fn ask_for_leader(
 
 /// The address of a leader whose cluster was founded over loopback: on the machine that was asked.
 async fn beside(asked: &str, leader: &str) -> Result<String, String> {
-    let (host, port) = asked.rsplit_once(':').zip(leader.rsplit_once(':')).unwrap_or_default();
-    let leader = format!("{}:{}", host.0, port.1);
+    let (asked, leader) = HostPort::split(asked).zip(HostPort::split(leader)).unwrap_or_default();
+    let leader = format!("{}:{}", asked.host, leader.port);
     Encryption::default().open(&leader).await.map(|_| leader.clone()).map_err(|error| {
         format!(
             "ERR the leader knows itself only by a loopback address, and cannot be reached at \

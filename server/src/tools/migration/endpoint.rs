@@ -1,6 +1,6 @@
 //! The address, login and TLS of one side. The last two come from the environment, because others can read a command line.
 
-use holdfast_config::{secrets, words};
+use holdfast_config::{HostPort, secrets, words};
 use holdfast_tls::ToolOptions;
 
 use super::error::MigrationError;
@@ -104,8 +104,8 @@ pub(super) fn variable(name: &str) -> Option<String> {
 
 /// Reads `host`, `host:port` or `[address]:port`.
 pub(super) fn parse_address(text: &str) -> Option<Address> {
-    let (host, port) = match text.rsplit_once(':') {
-        Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
+    let (host, port) = match HostPort::split(text) {
+        Some(HostPort { host, port }) if !host.contains(':') || host.ends_with(']') => {
             (host, port.parse().ok()?)
         }
         _ => (text, PORT_DEFAULT),

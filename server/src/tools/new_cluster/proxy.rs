@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::path::Path;
 
+use holdfast_config::HostPort;
 use holdfast_config::special::reason_of;
 use holdfast_os::files;
 
@@ -58,7 +59,7 @@ fn machine_of(line: &str) -> Option<&str> {
 }
 
 fn host_of(peer: &str) -> &str {
-    peer.rsplit_once(':').map_or(peer, |(host, _)| host).trim_matches(['[', ']'])
+    HostPort::split_or_host(peer).bare_host()
 }
 
 /// One line for each peer, if `line` is one of the model's.
