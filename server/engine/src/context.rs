@@ -9,7 +9,7 @@ use crate::time::{ClockMillis, DbIndex};
 /// The newest version of the protocol between the members of a cluster. It also numbers what
 /// commands do: members of two releases apply the same log, and must stay alike. So a new command,
 /// and any change of what a command writes, begins with a new version. [`Rules`] has what differs.
-pub const PROTOCOL: u8 = 5;
+pub const PROTOCOL: u8 = 6;
 
 /// The bits of a record's access value: seconds, as in Redis.
 pub const ACCESS_CLOCK_MASK: u32 = 0x00ff_ffff;

@@ -10,6 +10,8 @@ const RECORDS: u8 = 2;
 /// Change feeds exist, and must get every expiry.
 pub const FEEDS: u8 = 3;
 // Versions 4 and 5 have added records for popped jobs and an action for dates, and changed no rule.
+/// Commands and scripts follow Redis 8.12 and Valkey 9.2.
+pub const REDIS_8_12: u8 = 6;
 
 /// Defines [`Rules`] from rows of `name: the first version in which it holds`.
 macro_rules! rules {
@@ -77,4 +79,11 @@ rules! {
     sweep_purges_locks: FEEDS,
     /// A script that only one node runs may have `os.clock`.
     scripts_may_have_clock: FEEDS,
+
+    /// Each script of a transaction draws other random numbers. Before, all began with the same seed.
+    scripts_have_own_seeds: REDIS_8_12,
+    /// `math.randomseed` begins the same sequence as in Redis.
+    randomseed_follows_redis: REDIS_8_12,
+    /// The metatable with which `cjson` marks an array is one that scripts can read, copy and write themselves.
+    cjson_marks_arrays_by_field: REDIS_8_12,
 }

@@ -382,7 +382,7 @@ impl<'e> Player<'e> {
             let seed = seed.unwrap_or(0);
             // Version 1 of SET stores a key whose expiry has passed. Clients cannot see that key, but
             // in a replica's journal a renewal may follow, with an earlier time.
-            const { assert!(PROTOCOL == 5, "do commands on strings still store the same otherwise?") };
+            const { assert!(PROTOCOL == 6, "do commands on strings still store the same otherwise?") };
             let protocol = if row.group == Group::String { rules::FIRST } else { PROTOCOL };
             let context = Context { db, seed, touch, protocol, ..Context::at(now, self.sequence) };
             self.engine.keyspace().locks().replay_token(token);
