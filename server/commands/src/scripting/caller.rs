@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 
 use holdfast_engine::command::{Args, Flags, Group, Reach};
+use holdfast_engine::context::rules::Rules;
 use holdfast_engine::effects::{Effects, Straying};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::error::CommandError;
@@ -421,7 +422,15 @@ impl Caller for ScriptCaller<'_, '_> {
     }
 
     fn seed(&self) -> u64 {
-        self.view.context().seed
+        if self.rules().scripts_have_own_seeds {
+            self.view.random()
+        } else {
+            self.view.context().seed
+        }
+    }
+
+    fn rules(&self) -> Rules {
+        self.view.context().rules()
     }
 
     fn clock_ns(&self) -> u64 {

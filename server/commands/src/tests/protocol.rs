@@ -62,6 +62,24 @@ fn version_1_keeps_what_its_commands_write() {
     }
 }
 
+/// Members of 0.9.0 run some scripts of these entries too.
+#[test]
+fn version_5_keeps_what_its_scripts_compute() {
+    let marked = "return cjson.encode(setmetatable({}, {__is_cjson_array = true}))";
+    for (script, fifth, sixth) in [
+        ("math.randomseed(7) return math.random(1000)", Reply::Integer(390), Reply::Integer(267)),
+        (marked, Reply::bulk(b"{}"), Reply::bulk(b"[]")),
+        (
+            "cjson.decode_array_with_array_mt(true) return cjson.encode(cjson.decode('[[]]'))",
+            Reply::bulk(b"[[]]"),
+            Reply::bulk(b"[[]]"),
+        ),
+    ] {
+        assert_eq!(bench_of(5).run(&["EVAL", script, "0"]), fifth, "{script}");
+        assert_eq!(bench_of(6).run(&["EVAL", script, "0"]), sixth, "{script}");
+    }
+}
+
 #[test]
 fn a_message_that_version_1_has_stored_is_known_in_version_2() {
     let mut bench = bench_of(1);

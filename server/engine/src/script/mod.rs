@@ -44,6 +44,8 @@ pub use shebang::Shebang;
 pub use thread::{compile, with_vm, with_vm_for, with_vm_of};
 pub use vm::{Limits, REGISTRATION_FAILED, Vm};
 
+use crate::context::PROTOCOL;
+use crate::context::rules::Rules;
 use crate::{CommandError, Reply};
 
 /// What the engine gives a running script.
@@ -55,8 +57,13 @@ pub trait Caller {
     /// `redis.log(level, text)`; level 0 (debug) to 3 (warning).
     fn log(&mut self, level: i64, text: &[u8]);
 
-    /// The seed of `math.random`. The same seed gives the same numbers.
+    /// The seed of `math.random`, which a run asks for at most once. The same seed gives the same numbers.
     fn seed(&self) -> u64;
+
+    /// The rules by which the script runs.
+    fn rules(&self) -> Rules {
+        Rules::of(PROTOCOL)
+    }
 
     /// The monotonic time of `os.clock`.
     fn clock_ns(&self) -> u64 {

@@ -70,6 +70,19 @@ fn a_script_that_meets_another_slot_is_undone_and_runs_once() {
 }
 
 #[test]
+fn the_scripts_of_a_transaction_draw_different_numbers() {
+    let cluster = form(3, 4, &[]);
+    let client = &mut cluster.nodes[0].client();
+    expect(client, "MULTI", "OK");
+    for key in ["a", "c"] {
+        client.cmd(&["EVAL", "return math.random(1e15)", "1", key]);
+    }
+    let drawn = flat(&client.line("EXEC"));
+    let (first, second) = drawn.split_once(' ').unwrap();
+    assert_ne!(first.parse::<u64>().unwrap(), second.parse::<u64>().unwrap());
+}
+
+#[test]
 fn a_script_outlives_its_driver_and_a_snapshot() {
     alone(|| {
         let mut cluster = form(3, 4, &[]);

@@ -119,6 +119,7 @@ impl<'a> Driver<'a> {
         let (drivers, number) = (self.drivers, self.number);
         let (node, owners) = (Arc::clone(drivers.groups.home().env()), self.owners().await);
         let colocation = drivers.groups.home().applied().ledger().layout.colocation();
+        let protocol = drivers.groups.home().applied().protocol();
         let mut thread = tasks::converse(move |tell| {
             let send = |round| {
                 let (answer, answered) = mpsc::sync_channel(1);
@@ -126,7 +127,7 @@ impl<'a> Driver<'a> {
                 answered.recv().unwrap_or(Err(Halt::Over))
             };
             if let Some(finished) =
-                interpret::run(&node, (number, &program), (owners, colocation), &send)
+                interpret::run(&node, (number, &program), protocol, (owners, colocation), &send)
             {
                 tell(Told::Finished(finished));
             }

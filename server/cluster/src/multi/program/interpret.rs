@@ -2,11 +2,12 @@
 //!
 //! Invariant: only the program and the results of its steps decide which calls it makes.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use bytes::Bytes;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::context::Context;
+use holdfast_engine::context::rules::Rules;
 use holdfast_engine::effects::{Effects, EventClass, Wait};
 use holdfast_engine::handler::{Command, Handler, Runner, ScriptError, ScriptHandler, Stepper};
 use holdfast_engine::host::Alone;
@@ -39,6 +40,7 @@ pub(super) struct Finished {
 pub(super) fn run(
     node: &Environment,
     (number, program): (u64, &Program),
+    protocol: u8,
     (owners, colocation): (Owners, Colocation),
     send: &dyn Fn(Round) -> Result<Vec<Kept>, Halt>,
 ) -> Option<Finished> {
@@ -52,7 +54,15 @@ pub(super) fn run(
         return Some(Finished { outcome: Reply::Nil.into(), end });
     };
     let calls = RefCell::new(Calls::new((job, number), engine, owners, send));
-    let interpreter = Interpreter { node, job, program, calls, messages: RefCell::default() };
+    let interpreter = Interpreter {
+        node,
+        job,
+        program,
+        protocol,
+        scripts: Cell::new(0),
+        calls,
+        messages: RefCell::default(),
+    };
     let outcome =
         if job.source.is_some() { interpreter.replay(&jobs).into() } else { interpreter.outcome() };
     let messages = interpreter.messages.take();
@@ -76,6 +86,10 @@ struct Interpreter<'a> {
     node: &'a Environment,
     job: &'a Job<'a>,
     program: &'a Program,
+    /// The version that all members speak, because any of them may become the driver.
+    protocol: u8,
+    /// How many scripts it has begun.
+    scripts: Cell<u64>,
     calls: RefCell<Calls<'a>>,
     /// They are sent at its end, so that a subscriber finds all its changes.
     messages: RefCell<Vec<Message>>,
@@ -211,9 +225,17 @@ impl Interpreter<'_> {
         let engine = self.node.engine();
         let promises = engine.promises(call.row, &call.args);
         self.calls.borrow_mut().allows_oom = promises.is_some_and(|flags| flags.allow_oom);
-        let seed = self.program.seed.wrapping_add(self.calls.borrow().id.0.into());
-        let (empty, context) =
-            (engine.stage(), Context { seed, ..Context::in_db(call.db, self.program.since) });
+        let nth = match Rules::of(self.protocol).scripts_have_own_seeds {
+            true => self.scripts.replace(self.scripts.get() + 1),
+            false => self.calls.borrow().id.0.into(),
+        };
+        let seed = self.program.seed.wrapping_add(nth);
+        let context = Context {
+            seed,
+            protocol: self.protocol,
+            ..Context::in_db(call.db, self.program.since)
+        };
+        let empty = engine.stage();
         let mut view = View::lock(empty.keyspace(), &Plan::All, LockMode::Write, context, &host)?;
         run(self, &mut view, &call.args, &mut Effects::new(EventClass::NONE)).map_err(|error| {
             match error {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_engine::Reply;
 use holdfast_engine::across::{Loan, Part};
 use holdfast_engine::command::Group;
-use holdfast_engine::context::Context;
+use holdfast_engine::context::{Context, PROTOCOL};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Handler;
@@ -73,7 +73,8 @@ pub(super) fn run(
             .map(|(_, step)| stage.borrow_mut().step(step).ok_or(Halt::Over))
             .collect()
     };
-    let finished = interpret::run(node, (0, program), layout, &send)?;
+    // No other member repeats a rehearsal.
+    let finished = interpret::run(node, (0, program), PROTOCOL, layout, &send)?;
     let Stage { copied, mut calls, unwatchable, .. } = stage.into_inner();
     let messages = Job::all(finished.end.bytes(), node.engine()).ok()?.pop()?.calls;
     calls.extend(messages.iter().map(|call| Made { db: call.db, args: owned(call), reply: None }));

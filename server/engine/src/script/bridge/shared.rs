@@ -12,6 +12,8 @@ use mlua::ffi::{self, lua_State};
 use super::heap::HeapLimit;
 use super::scoped::CallerSlot;
 use crate::collections::FixedMap;
+use crate::context::rules::Rules;
+use crate::random::Generator;
 use crate::script::Caller;
 use crate::script::cjson::Settings as JsonSettings;
 use crate::{CommandError, Reply};
@@ -26,7 +28,7 @@ pub(crate) struct Shared {
     /// Whether the script chose RESP3 for the replies it reads.
     pub(crate) resp3: Cell<bool>,
     /// The state of `math.random`; `None` until a run first draws.
-    pub(crate) random: Cell<Option<u64>>,
+    pub(crate) random: Cell<Option<Generator>>,
     /// The settings that this run has changed, for each instance of `cjson` by the address of its own table.
     pub(crate) json_settings: RefCell<FixedMap<usize, JsonSettings>>,
     /// Most bytes that a run may allocate; 0 if they are not counted.
@@ -71,6 +73,11 @@ impl Shared {
     #[inline]
     pub(crate) fn ask<R>(&self, question: impl FnOnce(&mut dyn Caller) -> R) -> Option<R> {
         self.catching(|| self.caller.with(question)).flatten()
+    }
+
+    /// Whether the script runs by this rule.
+    pub(crate) fn follows(&self, rule: fn(Rules) -> bool) -> bool {
+        self.ask(|caller| rule(caller.rules())).unwrap_or(true)
     }
 
     /// Runs code that Lua has called; `None` if it panicked.

@@ -2,6 +2,7 @@
 
 use smallvec::SmallVec;
 
+use super::mark::array_mark;
 use super::settings::Settings;
 use crate::script::LibError;
 use crate::script::args::Args;
@@ -118,7 +119,8 @@ impl<'a> Decoder<'a, '_> {
                 Token::ArrayBegin => {
                     self.check_depth(open.len() + 1)?;
                     let is_marked = self.settings.decode_array_with_array_mt;
-                    let table = maker.table(is_marked.then_some(self.args.own))?;
+                    let table =
+                        maker.table(is_marked.then(|| array_mark(self.args)).transpose()?)?;
                     token = self.token();
                     if !matches!(token.1, Token::ArrayEnd) {
                         open.push(Open { table, key: Value::Number(1.0) });

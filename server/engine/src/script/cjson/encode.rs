@@ -2,6 +2,7 @@
 
 use smallvec::SmallVec;
 
+use super::mark::marks_array;
 use super::settings::{InvalidNumbers, Settings};
 use crate::script::LibError;
 use crate::script::args::Args;
@@ -148,7 +149,9 @@ impl<'a> Encoder<'a, '_> {
 
     /// A table is an array if all its keys are positive integers and it has not too many gaps.
     fn shape(&self, table: Table<'a>) -> Result<Shape, LibError> {
-        if table.metatable() == Some(self.args.own) {
+        if let Some(metatable) = table.metatable()
+            && marks_array(self.args, metatable)?
+        {
             return Ok(Shape::Array(self.args.maker.border(table)));
         }
         let (mut highest, mut count) = (0, 0);

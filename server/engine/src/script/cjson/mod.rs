@@ -6,6 +6,7 @@
 
 mod decode;
 mod encode;
+mod mark;
 mod settings;
 
 pub(crate) use settings::Settings;
@@ -19,7 +20,7 @@ use crate::script::bridge::value::{Table, Value};
 
 /// `cjson.new`
 pub(crate) static NEW: Builtin = Builtin::new("new", |args| {
-    let own = array_metatable(args.maker)?;
+    let own = own_table(args.maker)?;
     // An instance that is garbage may have had the same address.
     args.shared.json_settings.borrow_mut().remove(&own.address());
     one(instance(args.maker, own)?)
@@ -47,11 +48,11 @@ const FUNCTIONS: &[Builtin] = &[
 
 /// The library that scripts find.
 pub(crate) fn table<'a>(maker: &Maker<'a>) -> Result<Value<'a>, LibError> {
-    instance(maker, array_metatable(maker)?)
+    instance(maker, own_table(maker)?)
 }
 
-/// The metatable that marks arrays. Each instance has one, which is its functions' [`Args::own`].
-fn array_metatable<'a>(maker: &Maker<'a>) -> Result<Table<'a>, LibError> {
+/// The table that stands for an instance, as its functions' [`Args::own`]. In old entries it is the metatable of arrays.
+fn own_table<'a>(maker: &Maker<'a>) -> Result<Table<'a>, LibError> {
     let table = maker.table(None)?;
     // Hidden from scripts, because their changes to it would outlive the run.
     maker.set_field(table, "__metatable", Value::Boolean(false))?;
