@@ -5,7 +5,8 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{Options, database, is};
 use holdfast_engine::handler::{Command, NamedDatabases, Retold};
-use holdfast_engine::keyspace::View;
+use holdfast_engine::keyspace::{Told, View};
+use holdfast_engine::record::{Record, Value};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::{Object, integer_text};
@@ -71,27 +72,64 @@ fn copy(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     Ok(Reply::flag(done))
 }
 
-/// `MOVE key db`: 1; 0 if the key does not exist here, or already exists in the other database.
-/// O(1).
+/// `MOVE key db [REPLACE]`: 1; 0 if the key does not exist here, or if it exists in the other database
+/// and REPLACE is not given. O(1).
 fn move_(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let key = args[1];
+    let replace = match args[3..] {
+        [] => false,
+        [word] if is(word, "REPLACE") && view.context().rules().has_options_of_valkey_9_2 => true,
+        _ => return Err(CommandError::wrong_arity("move")),
+    };
     let (from, to) = (view.db(), database(args[2], view.databases())?);
     if from == to {
         return Err(CommandError::SAME_OBJECT);
     }
     spare_lock(view, key)?;
     let taken = in_db(view, to, |view| view.peek(key).is_some());
-    if view.uncounted(|view| view.get(key)).is_none() || taken {
+    if view.uncounted(|view| view.get(key)).is_none() || taken && !replace {
         return Ok(Reply::Integer(0));
+    }
+    if taken {
+        in_db(view, to, |view| spare_lock(view, key).and_then(|()| spare_feed(view, key)))?;
     }
     let Some(record) = view.take(key, effects) else {
         return Ok(Reply::Integer(0));
     };
-    in_db(view, to, |view| view.put(record, effects));
+    in_db(view, to, |view| {
+        let old = OldType::of(view, key, effects);
+        view.put(record, effects);
+        old.report(view, key, effects);
+        // A new key wakes blocked clients by itself. They may also wait for a key of another type.
+        if taken && view.host().has_blocked_clients() {
+            effects.ready(to, key);
+        }
+    });
     effects.changed(1);
     effects.event(EventClass::GENERIC, "move_from", from, key);
     effects.event(EventClass::GENERIC, "move_to", to, key);
     Ok(Reply::Integer(1))
+}
+
+/// Fails for a change feed. The engine protects only those in the database that MOVE takes from.
+fn spare_feed(view: &View<'_>, key: &[u8]) -> Result<(), CommandError> {
+    match view.peek(key).map(Record::value) {
+        Some(Value::Object(Object::Stream(stream))) if stream.feed.is_some() => {
+            Err(CommandError::is_feed(key))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Only Valkey 9.2 has REPLACE, so replicas remove the other key first.
+fn tell_move(view: &View<'_>, args: Args<'_>, reply: &Reply, told: &mut Told) {
+    if args.len() > 3
+        && *reply == Reply::Integer(1)
+        && let Ok(to) = database(args[2], view.databases())
+    {
+        told.removal(to, args[1]);
+    }
+    told.push(view.db(), &[b"MOVE", args[1], args[2]]);
 }
 
 /// The database after the last option DB.
@@ -117,7 +155,7 @@ pub const ROWS: &[Command] = &[
             "source destination [DB destination-db] [REPLACE]",
             "Copies the value of a key to a new key.",
         ),
-    Command::write("move", 3, Group::Generic, move_).retold(Retold::Same)
+    Command::write("move", -3, Group::Generic, move_).retold(Retold::With(tell_move))
         .keys(&[KeySpec::one(1, Access::Update)])
         .scope(Scope::KeysInTwoDbs)
         .databases(|args| NamedDatabases::These([integer_text(args[2]), None]))
@@ -125,9 +163,10 @@ pub const ROWS: &[Command] = &[
         .doc(
             "1.0.0",
             "O(1)",
-            "key db",
+            "key db [REPLACE]",
             "Moves a key to another database.",
-        ),
+        )
+        .differs("Has REPLACE, as Valkey 9.2."),
 ];
 
 #[cfg(test)]
@@ -184,6 +223,19 @@ mod tests {
             assert_eq!(bench.show(&format!("GET {key}")), "\"1\"", "{db}");
             assert_eq!(bench.show(&format!("TTL {key}")), "100", "{db}");
             assert_eq!(bench.show("DBSIZE"), "1", "{db}");
+        }
+    }
+
+    #[test]
+    fn a_move_replaces_neither_a_lock_nor_a_feed() {
+        let mut bench = Bench::new();
+        bench.line("LOCK.ACQUIRE lock owner 1000");
+        bench.line("FEED.CREATE feed PREFIX p MAXLEN 9");
+        bench.db = DbIndex(1);
+        for key in ["lock", "feed"] {
+            bench.line(&format!("SET {key} v"));
+            assert!(bench.line(&format!("MOVE {key} 0 REPLACE")).is_error(), "{key}");
+            assert_eq!(bench.show(&format!("EXISTS {key}")), "1");
         }
     }
 

@@ -2,6 +2,8 @@
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
+use holdfast_engine::error::CommandError;
+use holdfast_engine::handler::options::is;
 use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
@@ -20,7 +22,7 @@ fn add(
     key: &[u8],
     members: Args<'_>,
     effects: &mut Effects,
-) -> Result<usize, holdfast_engine::CommandError> {
+) -> Result<usize, CommandError> {
     let limits = view.limits();
     let insert_all =
         |set: &mut Set| members.iter().filter(|member| set.insert(member, limits)).count();
@@ -85,11 +87,14 @@ fn smove(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     };
     let is_there = has_member(view, from, member);
     let expires_at = from.expiry_of(member);
-    if let Some(record) = view.uncounted(|view| view.get(destination)) {
-        set_of(record)?;
-    }
+    let to = view.uncounted(|view| view.get(destination)).map(set_of).transpose()?;
     if source == destination || !is_there {
         return Ok(Reply::flag(is_there));
+    }
+    let follows_redis = view.context().rules().smove_follows_redis;
+    if follows_redis && to.is_some_and(|set| set.mortal().is_some()) {
+        // A long removal of expired members starts the command again, so it must precede the move.
+        edit_set(view, destination, effects, |_| Edit::Declined(()))?;
     }
     let emptied = edit_set(view, source, effects, |set| {
         set.remove(member);
@@ -105,7 +110,8 @@ fn smove(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
         effects.event(EventClass::SET, "sadd", view.db(), destination);
     }
     let before = view.uncounted(|view| set_at(view, destination))?;
-    if before.and_then(|set| set.expiry_of(member)) != expires_at {
+    let is_other = before.and_then(|set| set.expiry_of(member)) != expires_at;
+    if is_other || follows_redis && expires_at.is_some() {
         edit_set(view, destination, effects, |set| {
             set.set_expiry(member, expires_at);
             Edit::Made(())
@@ -121,10 +127,17 @@ fn has_member(view: &View<'_>, set: &Set, member: &[u8]) -> bool {
     set.contains(member) && !set.has_expired(member, view.now())
 }
 
-/// `SISMEMBER key member`: 1 if the set has this member, else 0. O(1).
+/// `SISMEMBER key member [XX]`: 1 if the set has this member, else 0. With XX, -1 if the key does not exist. O(1).
 fn sismember(view: &View<'_>, args: Args<'_>) -> CommandResult {
-    let set = set_at(view, args[1])?;
-    Ok(Reply::flag(set.is_some_and(|set| has_member(view, set, args[2]))))
+    let without_key = match args[3..] {
+        [] => 0,
+        [word] if is(word, "XX") && view.context().rules().has_options_of_valkey_9_2 => -1,
+        _ => return Err(CommandError::wrong_arity("sismember")),
+    };
+    Ok(match set_at(view, args[1])? {
+        Some(set) => Reply::flag(has_member(view, set, args[2])),
+        None => Reply::Integer(without_key),
+    })
 }
 
 /// `SMISMEMBER key member [member ...]`: 1 or 0 for each member, as SISMEMBER. O(1) per member.
@@ -195,15 +208,16 @@ pub const ROWS: &[Command] = &[
             "source destination member",
             "Moves a member from one set to another.",
         ),
-    Command::read("sismember", 3, Group::Set, sismember)
+    Command::read("sismember", -3, Group::Set, sismember)
         .keys(&[KeySpec::one(1, Access::Look)])
         .flags(Flags::FAST)
         .doc(
             "1.0.0",
             "O(1)",
-            "key member",
+            "key member [XX]",
             "Determines whether a member belongs to a set.",
-        ),
+        )
+        .differs("Has XX, as Valkey 9.2."),
     Command::read("smismember", -3, Group::Set, smismember)
         .keys(&[KeySpec::one(1, Access::Read)])
         .flags(Flags::FAST)

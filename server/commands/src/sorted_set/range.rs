@@ -1,6 +1,7 @@
 //! ZRANGE in all its forms, the older commands it replaces, and ZRANGESTORE.
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
+use holdfast_engine::context::rules::Rules;
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::Command;
@@ -28,7 +29,7 @@ struct Form {
     direction: Option<Direction>,
     /// Index of the key; `min` and `max` follow.
     key: usize,
-    /// ZRANGESTORE: WITHSCORES is not an option.
+    /// ZRANGESTORE: WITHSCORES and XX are no options.
     stores: bool,
 }
 
@@ -39,6 +40,8 @@ struct Query<'a> {
     offset: i64,
     limit: i64,
     with_scores: bool,
+    /// `XX`: the reply is nil if the key does not exist.
+    needs_key: bool,
 }
 
 enum Range<'a> {
@@ -48,9 +51,10 @@ enum Range<'a> {
 }
 
 impl<'a> Query<'a> {
-    fn parse(args: Args<'a>, form: Form) -> Result<Self, CommandError> {
+    fn parse(args: Args<'a>, form: Form, rules: Rules) -> Result<Self, CommandError> {
         let (mut by, mut direction) = (form.by, form.direction);
         let (mut offset, mut limit, mut with_scores) = (0, -1, false);
+        let mut needs_key = false;
         let mut at = form.key + 3;
         while let Some(option) = args.get(at) {
             if !form.stores && is(option, "WITHSCORES") {
@@ -65,6 +69,8 @@ impl<'a> Query<'a> {
                 by = Some(By::Lex);
             } else if by.is_none() && is(option, "BYSCORE") {
                 by = Some(By::Score);
+            } else if !form.stores && is(option, "XX") && rules.has_options_of_valkey_9_2 {
+                needs_key = true;
             } else {
                 return Err(CommandError::SYNTAX);
             }
@@ -93,7 +99,7 @@ impl<'a> Query<'a> {
             By::Score => Range::Score(ScoreRange::parse(min, max)?),
             By::Lex => Range::Lex(LexRange::parse(min, max)?),
         };
-        Ok(Self { range, direction, offset, limit, with_scores })
+        Ok(Self { range, direction, offset, limit, with_scores, needs_key })
     }
 
     fn run(&self, set: &Living<'_, SortedSet>) -> Run {
@@ -109,9 +115,13 @@ impl<'a> Query<'a> {
 }
 
 fn answer(view: &View<'_>, args: Args<'_>, form: Form) -> CommandResult {
-    let query = Query::parse(args, form)?;
+    let query = Query::parse(args, form, view.context().rules())?;
     let Some(set) = living_sorted_set_at(view, args[form.key])? else {
-        return Ok(Reply::Bulks(BulkList::default()));
+        return Ok(if query.needs_key {
+            Reply::NilArray
+        } else {
+            Reply::Bulks(BulkList::default())
+        });
     };
     let run = query.run(&set);
     view.expects(run.count)?;
@@ -160,7 +170,7 @@ fn zrevrangebylex(view: &View<'_>, args: Args<'_>) -> CommandResult {
 /// stored. O(log N + M).
 fn zrangestore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let form = Form { by: None, direction: None, key: 2, stores: true };
-    let query = Query::parse(args, form)?;
+    let query = Query::parse(args, form, view.context().rules())?;
     let limits = view.limits();
     let mut result = SortedSet::default();
     if let Some(set) = living_sorted_set_at(view, args[2])? {
@@ -180,6 +190,8 @@ fn zrangestore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Co
 
 const KEY: &[KeySpec] = &[KeySpec::one(1, Access::Read)];
 
+const HAS_XX: &str = "Has XX, as Valkey 9.2.";
+
 const COMPLEXITY: &str = "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned.";
 
 /// The rows of this file.
@@ -189,49 +201,55 @@ pub const ROWS: &[Command] = &[
         .doc(
             "1.2.0",
             COMPLEXITY,
-            "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
+            "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES] [XX]",
             "Returns members in a sorted set within a range of indexes.",
-        ),
+        )
+        .differs(HAS_XX),
     Command::read("zrevrange", -4, Group::SortedSet, zrevrange)
         .keys(KEY)
         .doc(
             "1.2.0",
             COMPLEXITY,
-            "key start stop [WITHSCORES]",
+            "key start stop [WITHSCORES] [XX]",
             "Returns members in a sorted set within a range of indexes in reverse order.",
-        ),
+        )
+        .differs(HAS_XX),
     Command::read("zrangebyscore", -4, Group::SortedSet, zrangebyscore)
         .keys(KEY)
         .doc(
             "1.0.5",
             COMPLEXITY,
-            "key min max [WITHSCORES] [LIMIT offset count]",
+            "key min max [WITHSCORES] [LIMIT offset count] [XX]",
             "Returns members in a sorted set within a range of scores.",
-        ),
+        )
+        .differs(HAS_XX),
     Command::read("zrevrangebyscore", -4, Group::SortedSet, zrevrangebyscore)
         .keys(KEY)
         .doc(
             "2.2.0",
             COMPLEXITY,
-            "key max min [WITHSCORES] [LIMIT offset count]",
+            "key max min [WITHSCORES] [LIMIT offset count] [XX]",
             "Returns members in a sorted set within a range of scores in reverse order.",
-        ),
+        )
+        .differs(HAS_XX),
     Command::read("zrangebylex", -4, Group::SortedSet, zrangebylex)
         .keys(KEY)
         .doc(
             "2.8.9",
             COMPLEXITY,
-            "key min max [LIMIT offset count]",
+            "key min max [LIMIT offset count] [XX]",
             "Returns members in a sorted set within a lexicographical range.",
-        ),
+        )
+        .differs(HAS_XX),
     Command::read("zrevrangebylex", -4, Group::SortedSet, zrevrangebylex)
         .keys(KEY)
         .doc(
             "2.8.9",
             COMPLEXITY,
-            "key max min [LIMIT offset count]",
+            "key max min [LIMIT offset count] [XX]",
             "Returns members in a sorted set within a lexicographical range in reverse order.",
-        ),
+        )
+        .differs(HAS_XX),
     Command::write("zrangestore", -5, Group::SortedSet, zrangestore)
         .keys(&[
             KeySpec::one(1, Access::Overwrite),

@@ -53,10 +53,12 @@ struct Request<'a> {
     lifetime: Lifetime<'a>,
     /// `ENX`
     only_without_expiry: bool,
+    /// Whether the key must exist (`XX`), or must not (`NX`).
+    must_exist: Option<bool>,
 }
 
 impl<'a> Request<'a> {
-    fn parse(args: Args<'a>) -> Result<Self, CommandError> {
+    fn parse(args: Args<'a>, rules: Rules) -> Result<Self, CommandError> {
         let mut request = Self {
             increment: None,
             lower: None,
@@ -64,6 +66,7 @@ impl<'a> Request<'a> {
             saturates: false,
             lifetime: Lifetime::Default,
             only_without_expiry: false,
+            must_exist: None,
         };
         let mut options = Options::after(args, 2);
         while let Some(option) = options.next() {
@@ -81,6 +84,11 @@ impl<'a> Request<'a> {
                 request.saturates = true;
             } else if is(option, "ENX") && !request.only_without_expiry {
                 request.only_without_expiry = true;
+            } else if (is(option, "NX") || is(option, "XX"))
+                && request.must_exist.is_none()
+                && rules.has_options_of_valkey_9_2
+            {
+                request.must_exist = Some(is(option, "XX"));
             } else if is(option, "PERSIST") && !has_lifetime {
                 request.lifetime = Lifetime::Cleared;
             } else if has_lifetime || !request.lifetime.read_expiry(option, &mut options)? {
@@ -94,6 +102,11 @@ impl<'a> Request<'a> {
             }
             _ => Ok(request),
         }
+    }
+
+    /// Whether NX or XX rules out a key with this record.
+    fn declines(&self, before: Option<&Record>) -> bool {
+        self.must_exist == Some(before.is_none())
     }
 }
 
@@ -166,6 +179,12 @@ struct Counted<T> {
     stores: bool,
 }
 
+impl<T: Count> Counted<T> {
+    fn unchanged(value: T) -> Self {
+        Self { value, applied: T::ZERO, stores: false }
+    }
+}
+
 impl<T: Count> Step<T> {
     /// # Errors
     /// `ERR LBOUND can't be greater than UBOUND`, or that of `read`.
@@ -198,7 +217,7 @@ impl<T: Count> Step<T> {
             None => self.upper,
         };
         if !self.saturates {
-            return Ok(Counted { value: before, applied: T::ZERO, stores: false });
+            return Ok(Counted::unchanged(before));
         }
         let applied = bound.minus(before).ok_or(T::TOO_FAR)?;
         Ok(Counted { value: bound, applied, stores: true })
@@ -215,14 +234,15 @@ fn count_integer(
         "ERR UBOUND is not an integer or out of range",
     ];
     let step = Step::new(by, request, integer_text, errors)?;
-    step.take(match before {
+    let value = match before {
         Some(record) => match record.value() {
             Value::Integer(number) => number,
             _ => integer_text(string_bytes(record, &mut itoa::Buffer::new())?)
                 .ok_or(CommandError::NOT_AN_INTEGER)?,
         },
         None => 0,
-    })
+    };
+    if request.declines(before) { Ok(Counted::unchanged(value)) } else { step.take(value) }
 }
 
 fn count_float(
@@ -233,6 +253,7 @@ fn count_float(
 ) -> Result<Counted<LongDouble>, CommandError> {
     let errors = ["ERR LBOUND is not a valid float", "ERR UBOUND is not a valid float"];
     let step = Step::new(by, request, LongDouble::parse, errors)?;
+    let is_declined = request.declines(before);
     let before = match before {
         Some(record) => LongDouble::parse(string_bytes(record, &mut itoa::Buffer::new())?)
             .ok_or(CommandError::NOT_A_FLOAT)?,
@@ -240,6 +261,9 @@ fn count_float(
     };
     if before.is_infinite() {
         return Err(CommandError::known("ERR value cannot be Infinity"));
+    }
+    if is_declined {
+        return Ok(Counted::unchanged(before));
     }
     let mut counted = step.take(before)?;
     // A script in an old entry may have stored the reply.
@@ -250,14 +274,14 @@ fn count_float(
 }
 
 /// `INCREX key [BYINT increment | BYFLOAT increment] [LBOUND bound] [UBOUND bound] [SATURATE] [EX s
-/// | PX ms | EXAT t | PXAT t | PERSIST] [ENX]`: the new value and the increment that was applied.
+/// | PX ms | EXAT t | PXAT t | PERSIST] [ENX] [NX | XX]`: the new value and the increment that was applied.
 /// O(1).
 ///
-/// If the sum is outside the bounds and SATURATE is missing, the key and its expiry stay as they
-/// are, and the reply is the old value and 0. An expiry in the past deletes the key.
+/// If NX or XX fails, or the sum is outside the bounds and SATURATE is missing, the key and its expiry
+/// stay as they are, and the reply is the old value and 0. An expiry in the past deletes the key.
 fn increx(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let key = args[1];
-    let request = Request::parse(args)?;
+    let request = Request::parse(args, view.context().rules())?;
     let until = match request.lifetime {
         Lifetime::Until(expiry) => {
             Some(expiry.resolve(view.now(), view.date_offset(), "increx")?)
@@ -317,10 +341,10 @@ pub const ROWS: &[Command] = &[Command::write("increx", -2, Group::String, incre
     .doc(
         "8.8.0",
         "O(1)",
-        "key [BYFLOAT increment-float | BYINT increment] [LBOUND lowerbound] [UBOUND upperbound] [SATURATE] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX]",
+        "key [BYFLOAT increment-float | BYINT increment] [LBOUND lowerbound] [UBOUND upperbound] [SATURATE] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX] [NX | XX]",
         "Increments the numeric value of a key by a number and sets its expiration time. Uses 0 as initial value if the key doesn't exist.",
     )
-    .differs("Not in Redis 7.2; as Redis 8.8.")];
+    .differs("Not in Redis 7.2; as Redis 8.8. Has NX and XX, as Valkey 9.2.")];
 
 #[cfg(test)]
 mod tests {

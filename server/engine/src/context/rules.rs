@@ -64,6 +64,13 @@ rules! {
     /// A REPLICAOF source's SET, and its transactions on streams, run at an adjusted time.
     adjusts_source_time: RECORDS,
 
+    /// SUNIONSTORE, SINTERSTORE and SDIFFSTORE give the members of their result expiries.
+    stored_sets_keep_expiries: REDIS_8_12,
+    /// SMOVE sweeps its destination before it takes the member, and reports every expiry that it brings.
+    smove_follows_redis: REDIS_8_12,
+    /// MOVE takes REPLACE, INCREX takes NX and XX, and SISMEMBER and the ZRANGE family take XX.
+    has_options_of_valkey_9_2: REDIS_8_12,
+
     /// With several groups, a command may reach keys and leases of another group that it has not named.
     commands_reach_other_groups: RECORDS,
     /// With several groups, the settings that decide what entries do can change.
