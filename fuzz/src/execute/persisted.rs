@@ -59,6 +59,7 @@ pub(super) fn begin(side: &Side) -> Vec<u8> {
 pub(super) fn check(side: &Side, base: &[u8], context: Context) {
     let again = read(base, 5);
     let mut player = Player::new(&again.engine);
+    player.follow(context.protocol);
     for record in &*side.world.records.0.lock().expect("no thread has panicked") {
         player.play(record).expect("a record that was just written");
     }

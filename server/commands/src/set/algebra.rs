@@ -9,8 +9,10 @@ use holdfast_engine::handler::options::{Options, integer, is};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::limits::Limits;
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
+use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::Object;
 use holdfast_engine::value::listpack::{Entry, Listpack};
+use holdfast_engine::value::mortal::Perishable;
 use holdfast_engine::value::set::Set;
 
 use super::{living_set_at, remove_emptied};
@@ -224,6 +226,34 @@ fn sdiffcard(view: &View<'_>, args: Args<'_>) -> CommandResult {
     }
 }
 
+/// Those of `sets` whose expiries a stored result gets.
+fn expiring<'v>(view: &View<'_>, sets: &[Input<'v>]) -> Vec<&'v Set> {
+    if !view.context().rules().stored_sets_keep_expiries {
+        return Vec::new();
+    }
+    sets.iter().flatten().map(Living::stored).filter(|set| set.mortal().is_some()).collect()
+}
+
+/// Gives each member of `result` the earliest expiry that it has in any of `sets`.
+fn keep_earliest_expiries(result: &mut Set, sets: &[&Set]) {
+    if !sets.is_empty() {
+        result.set_expiries(|member| sets.iter().filter_map(|set| set.expiry_of(member)).min());
+    }
+}
+
+/// Gives each member of `result` the latest expiry that it has in any of `sets`. As in Redis, it expires even if
+/// another set has it for ever.
+fn keep_latest_expiries(result: &mut Set, sets: &[&Set]) {
+    let Some(most) = sets.iter().map(|set| set.expiring_len()).max() else { return };
+    let mut latest = ordered_map::<Box<[u8]>, ClockMillis>(most);
+    for set in sets {
+        set.each_expiry(|member, at| {
+            latest.entry(member.into()).and_modify(|known| *known = at.max(*known)).or_insert(at);
+        });
+    }
+    result.set_expiries(|member| latest.get(member).copied());
+}
+
 /// Stores a result at `key`, whatever it held before. An empty result deletes the key.
 fn store(
     view: &mut View<'_>,
@@ -258,13 +288,16 @@ fn sinterstore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Co
     };
     let mut result = empty.filled(intersection(&sets), limits);
     result.prefer_ints(limits);
+    keep_earliest_expiries(&mut result, &expiring(view, &sets));
     store(view, args[1], result, "sinterstore", effects)
 }
 
 /// `SUNIONSTORE destination key [key ...]`: the size of the union. O(N).
 fn sunionstore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let limits = view.limits();
-    let union = Set::default().filled(all_members(&whole_sets_at(view, &args[2..])?), limits);
+    let sets = whole_sets_at(view, &args[2..])?;
+    let mut union = Set::default().filled(all_members(&sets), limits);
+    keep_latest_expiries(&mut union, &expiring(view, &sets));
     store(view, args[1], union, "sunionstore", effects)
 }
 
@@ -272,10 +305,11 @@ fn sunionstore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Co
 fn sdiffstore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let limits = view.limits();
     let sets = whole_sets_at(view, &args[2..])?;
-    let result = match difference(&sets) {
+    let mut result = match difference(&sets) {
         Some(members) => Set::default().filled(members, limits),
         None => subtract(&sets, Set::default(), limits),
     };
+    keep_earliest_expiries(&mut result, &expiring(view, &sets[..1]));
     store(view, args[1], result, "sdiffstore", effects)
 }
 

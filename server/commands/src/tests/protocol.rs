@@ -80,6 +80,31 @@ fn version_5_keeps_what_its_scripts_compute() {
     }
 }
 
+/// A member of 0.9.0 applies the same entries.
+#[test]
+fn version_5_stores_no_expiries_of_members_and_lacks_the_options_of_valkey_9_2() {
+    for (line, fifth, sixth) in [
+        ("SPTTL union MEMBERS 1 m", "[-1]", "[50]"),
+        ("SPTTL inter MEMBERS 1 m", "[-1]", "[50]"),
+        ("SPTTL diff MEMBERS 1 m", "[-1]", "[50]"),
+        ("MOVE s 1 REPLACE", "-ERR wrong number of arguments for 'move' command", "1"),
+        ("SISMEMBER none m XX", "-ERR wrong number of arguments for 'sismember' command", "-1"),
+        ("ZRANGE none 0 1 XX", "-ERR syntax error", "nil"),
+        ("INCREX n NX", "-ERR syntax error", "[1 1]"),
+    ] {
+        for (protocol, expected) in [(5, fifth), (6, sixth)] {
+            bench_of(protocol).check(&[
+                ("SADD s m", "1"),
+                ("SPEXPIRE s 50 MEMBERS 1 m", "[1]"),
+                ("SUNIONSTORE union s", "1"),
+                ("SINTERSTORE inter s", "1"),
+                ("SDIFFSTORE diff s", "1"),
+                (line, expected),
+            ]);
+        }
+    }
+}
+
 #[test]
 fn a_message_that_version_1_has_stored_is_known_in_version_2() {
     let mut bench = bench_of(1);

@@ -259,6 +259,27 @@ pub trait Perishable: Sized + Default + Clone {
         self.forget_expiries();
     }
 
+    /// Gives each member of a collection without expiries the one that `expiry_of` returns. O(N) in every encoding.
+    fn set_expiries(&mut self, expiry_of: impl Fn(&[u8]) -> Option<ClockMillis>) {
+        if !self.is_large() {
+            let mut numbers = Vec::with_capacity(self.count());
+            self.each_numbered(|number, _| numbers.push(number));
+            numbers.sort_unstable();
+            if numbers.array_windows().any(|[one, next]| one == next) {
+                self.enlarge();
+            }
+        }
+        let mut deadlines = Deadlines::default();
+        self.each_numbered(|number, member| {
+            if let Some(at) = expiry_of(member) {
+                deadlines.set(number, at);
+            }
+        });
+        if deadlines.len() > 0 {
+            *self = Self::from_mortal(Mortal::new(std::mem::take(self), deadlines));
+        }
+    }
+
     /// Removes members that have expired at `now`: all, or about `most` of the earliest. Returns
     /// their number.
     fn remove_expired(&mut self, now: ClockMillis, most: usize) -> usize {

@@ -23,6 +23,8 @@ pub use manifest::{Location, Manifest, Names};
 pub(crate) use origin::Origin;
 pub use queue::{Journal, OnFailure, Policy, Relay, Stage, Target};
 pub use repair::repair;
-pub use replay::{CLOCK, DATE_OFFSET, Player, Replayed, Replaying, SETTINGS_RECORD, Tail, replay};
+pub use replay::{
+    CLOCK, DATE_OFFSET, Player, RULES, Replayed, Replaying, SETTINGS_RECORD, Tail, replay,
+};
 pub(super) use replay::{is_blank, total_len};
 pub use tap::Tap;

@@ -4,9 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::PathBuf;
 
-use holdfast_engine::command::Group;
-use holdfast_engine::context::rules;
-use holdfast_engine::context::{Context, PROTOCOL};
+use holdfast_engine::context::{Context, PROTOCOL, rules};
 use holdfast_engine::dump::journal::{Act, Facts, Reader};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
@@ -32,6 +30,12 @@ pub const DATE_OFFSET: &str = "date-offset";
 
 /// In such a record, this name has a time that the clock has reached. Expiries leave no other trace.
 pub const CLOCK: &str = "clock";
+
+/// In such a record, this name has the version of the protocol by whose rules the calls from here on have run.
+pub const RULES: &str = "protocol";
+
+/// The version for the calls before any such record: that of the last release which wrote none.
+const UNSTATED_PROTOCOL: u8 = 5;
 
 /// Releases before 0.9.0 wrote this name when they had set their clock to the time in the value. That
 /// happened only while no live key had an expiry, so a key that has one in the replay had expired by
@@ -330,13 +334,19 @@ pub struct Player<'e> {
     sequence: u64,
     calls: u64,
     last: ClockMillis,
+    protocol: u8,
 }
 
 impl<'e> Player<'e> {
     /// A player that continues from the engine's current state.
     #[must_use]
     pub fn new(engine: &'e Engine) -> Self {
-        Self { engine, sequence: 0, calls: 0, last: ClockMillis(0) }
+        Self { engine, sequence: 0, calls: 0, last: ClockMillis(0), protocol: UNSTATED_PROTOCOL }
+    }
+
+    /// Replays the following calls by the rules of this version.
+    pub fn follow(&mut self, protocol: u8) {
+        self.protocol = protocol;
     }
 
     /// Runs the calls of one record.
@@ -382,8 +392,8 @@ impl<'e> Player<'e> {
             let seed = seed.unwrap_or(0);
             // Version 1 of SET stores a key whose expiry has passed. Clients cannot see that key, but
             // in a replica's journal a renewal may follow, with an earlier time.
-            const { assert!(PROTOCOL == 6, "do commands on strings still store the same otherwise?") };
-            let protocol = if row.group == Group::String { rules::FIRST } else { PROTOCOL };
+            const { assert!(PROTOCOL == 6, "does SET still store the same otherwise?") };
+            let protocol = if row.name == "set" { rules::FIRST } else { self.protocol };
             let context = Context { db, seed, touch, protocol, ..Context::at(now, self.sequence) };
             self.engine.keyspace().locks().replay_token(token);
             let has_failed = match self.engine.keyspace().has_feeds() {
@@ -416,6 +426,7 @@ impl<'e> Player<'e> {
             match name {
                 DATE_OFFSET => self.engine.keyspace().set_date_offset(DateOffset(value)),
                 CLOCK => self.last = self.last.max(ClockMillis(value)),
+                RULES if let Ok(protocol) = u8::try_from(value) => self.follow(protocol),
                 CLOCK_WAS_SET => {
                     self.expire_everything();
                     self.last = ClockMillis(value);
@@ -455,6 +466,26 @@ mod tests {
         let mut bytes = Vec::new();
         changes.write(now, &mut bytes);
         bytes
+    }
+
+    #[test]
+    fn calls_replay_by_the_rules_that_the_journal_has_stated_before_them() {
+        let engine = Engine::new(table(), 1, 1);
+        let mut player = Player::new(&engine);
+        let mut play = |now, line: &str| {
+            player.play(&record(now, &Vec::from_iter(line.split(' ').map(str::as_bytes)))).unwrap();
+        };
+        let now = ClockMillis(1000);
+        play(now, "SADD s m");
+        play(now, "SPEXPIRE s 50 MEMBERS 1 m");
+        play(now, "SUNIONSTORE old s");
+        play(SETTINGS_RECORD, "protocol 6");
+        play(now, "SUNIONSTORE new s");
+        play(now, "INCREX n NX");
+        let is_left = |key: &[u8]| {
+            engine.look_at(DbIndex(0), key, now, |record| !record.is_emptied(ClockMillis(2000)))
+        };
+        assert_eq!([&b"old"[..], b"new", b"n"].map(is_left), [true, false, true].map(Some));
     }
 
     #[test]

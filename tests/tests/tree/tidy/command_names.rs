@@ -20,6 +20,8 @@ const RECOGNISE: &[&str] = &[
     "cluster/src/entry/first_release.rs",
     // Writes whose long replies stay out of the log.
     "cluster/src/machine/answers.rs",
+    // SET, which a journal replays by the rules of the first version.
+    "store/src/journal/replay.rs",
     // Forms of commands that only a Redis master sends.
     "commands/src/foreign.rs",
     // Releases of locks, in input that has not been admitted yet.
