@@ -112,7 +112,8 @@ STRINGS = [
         BITOP XOR: BITOP XOR to:$N k:$N other:$N
         BITOP NOT: BITOP NOT to:$N k:$N
         BITOP ONE: BITOP ONE to:$N k:$N other:$N"""),
-    ([Data("small", "SETBIT k:$N 127 1", SMALL_KEYS), Data("large", f"SETBIT k:$N {8 * MEGABYTE - 1} 1")], "BITPOS k:$N 1"),
+    ([Data("small", "SETBIT k:$N 127 1", SMALL_KEYS), Data("large", f"SETBIT k:$N {8 * MEGABYTE - 1} 1")],
+     "BITPOS k:$N 1\nBITRANGEINTARRAY k:$N 0 -1"),
     ([Data(name, "MSET a $A b $B", values={"A": text(length), "B": text(length + 1)})
       for name, length in (("small", 16), ("large", 1000))], "LCS a b"),
     ([Data("", "SET k:$N 1000 EX 3600", SMALL_KEYS, LATER)], """
@@ -214,6 +215,7 @@ SETS = [
         SMOVE k:$N to:$N $M; SMOVE to:$N k:$N $M
         SADD new:$N a b; SPOP new:$N; SPOP new:$N
         SPOP of all: SUNIONSTORE new:$N k:$N; SPOP new:$N $MID; SPOP new:$N $MID
+        SADDEX new:$N EX 3600 MEMBERS 1 new; SREM new:$N new
         SCARD k:$N
         SISMEMBER k:$N $M
         SMISMEMBER k:$N m00001 $M absent
@@ -246,6 +248,8 @@ SORTED_SETS = [
         ZADD k:$N 1e9 new; BZPOPMAX k:$N 1
         ZADD k:$N -1 new; ZMPOP 1 k:$N MIN
         ZADD k:$N -1 new; BZMPOP 1 1 k:$N MIN
+        ZMOVE k:$N moved:$N MIN; BZMOVE moved:$N k:$N MIN 1
+        ZMOVEMEMBER k:$N moved:$N MEMBERS 1 $M; ZMOVEMEMBER moved:$N k:$N MEMBERS 1 $M
         ZADD k:$N -1 new; ZREMRANGEBYRANK k:$N 0 0
         ZADD k:$N -1 new; ZREMRANGEBYSCORE k:$N -inf -1
         ZCARD k:$N

@@ -90,7 +90,12 @@ mod tests {
         let (row, grant) = run(&args);
         let release = undoing((row, &args), DbIndex(0), &grant).expect("a release");
         assert_eq!(run(&release.arg_slices()).1, Reply::Integer(1));
-        for line in ["blpop none 0", "blmove l m left left 0", "lock.acquire k owner 1000"] {
+        for line in [
+            "blpop none 0",
+            "blmove l m left left 0",
+            "bzmove z y min 0",
+            "lock.acquire k owner 1000",
+        ] {
             let args = words(line);
             let (row, reply) = run(&args);
             assert!(undoing((row, &args), DbIndex(0), &reply).is_none(), "{line}");

@@ -11,7 +11,7 @@ use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::set::Set;
 use holdfast_engine::value::sorted_set::SortedSet;
 
-use super::hash::expire::{Condition, parse_instant, seconds};
+use super::hash::expire::{Condition, parse_instant, seconds, split_fields, unknown_argument};
 use super::living::{Collection, edit, find, remove_emptied};
 
 /// The member does not exist.
@@ -47,40 +47,46 @@ impl Events for SortedSet {
     const DELETED: &'static str = "zrem";
 }
 
+/// The error for a second MEMBERS.
+pub(crate) const REPEATED_MEMBERS: CommandError =
+    CommandError::known("ERR MEMBERS keyword specified multiple times");
+/// The error for options without MEMBERS.
+pub(crate) const NO_MEMBERS: CommandError = CommandError::known("ERR missing MEMBERS argument");
+
 /// Parses `[NX|XX|GT|LT]` and `MEMBERS nummembers member [member …]`, in any order.
-fn parse_options(args: Args<'_>) -> Result<(Condition, Args<'_>), CommandError> {
-    let (mut condition, mut members) = (Condition::Always, None);
-    let mut rest = args;
-    while let [word, after @ ..] = rest {
-        rest = after;
-        if is(word, "MEMBERS") {
-            if members.is_some() {
-                return Err(CommandError::known("ERR MEMBERS keyword specified multiple times"));
-            }
-            let [count, after @ ..] = after else { return Err(WRONG_COUNT) };
-            let count = usize::try_from(integer(count).unwrap_or(0)).unwrap_or(0);
-            if count == 0 {
-                return Err(CommandError::known(
-                    "ERR Parameter `numMembers` should be greater than 0",
-                ));
-            }
-            let (found, after) = after.split_at_checked(count).ok_or(WRONG_COUNT)?;
-            (members, rest) = (Some(found), after);
-        } else if let Some(given) = Condition::of(word) {
-            if condition != Condition::Always && condition != given {
-                return Err(CommandError::known("ERR Multiple condition flags specified"));
-            }
-            condition = given;
+fn parse_options(mut args: Args<'_>) -> Result<(Condition, Args<'_>), CommandError> {
+    let (mut condition, mut members, mut are_several) = (None, None, false);
+    while let [word, after @ ..] = args {
+        if !is(word, "MEMBERS") {
+            let named = Condition::of(word).ok_or_else(|| unknown_argument(word))?;
+            are_several |= condition.replace(named).is_some_and(|before| before != named);
+            args = after;
+        } else if members.is_some() {
+            return Err(REPEATED_MEMBERS);
+        } else if after.len() < 2 {
+            let error = "ERR MEMBERS requires at least nummembers and one member argument";
+            return Err(CommandError::known(error));
         } else {
-            let word = String::from_utf8_lossy(&word[..word.len().min(128)]);
-            return Err(CommandError::new(format!("ERR unknown argument: {word}")));
+            let bad_count = "ERR Parameter `numMembers` should be greater than 0";
+            let (found, after) = split_fields(after, 1, bad_count)?;
+            (members, args) = (Some(found), after);
         }
     }
-    let members = members.ok_or(CommandError::known("ERR missing MEMBERS argument"))?;
-    Ok((condition, members))
+    let members = members.ok_or(NO_MEMBERS)?;
+    if are_several {
+        return Err(CommandError::known("ERR Multiple condition flags specified"));
+    }
+    Ok((condition.unwrap_or(Condition::Always), members))
 }
 
-const WRONG_COUNT: CommandError = CommandError::known("ERR wrong number of arguments");
+/// Passes `parsed` on. As in Redis, a key of another type is reported before invalid arguments.
+fn type_first<C: Collection, T>(
+    view: &View<'_>,
+    key: &[u8],
+    parsed: Result<T, CommandError>,
+) -> Result<T, CommandError> {
+    parsed.map_err(|error| view.uncounted(|view| find::<C>(view, key)).err().unwrap_or(error))
+}
 
 /// Parses `MEMBERS nummembers member [member …]`, which must be all of `args`.
 fn parse_members(args: Args<'_>) -> Result<Args<'_>, CommandError> {
@@ -113,8 +119,9 @@ fn set_expiry<C: Events>(
     effects: &mut Effects,
 ) -> CommandResult {
     let (key, name) = (args[1], String::from_utf8_lossy(args[0]).to_ascii_lowercase());
-    let at = parse_instant(args[2], form, view, &name)?;
-    let (condition, members) = parse_options(&args[3..])?;
+    let parsed = parse_instant(args[2], form, view, &name)
+        .and_then(|at| Ok((at, parse_options(&args[3..])?)));
+    let (at, (condition, members)) = type_first::<C, _>(view, key, parsed)?;
     let passed = at <= view.now();
     let done = edit(view, key, effects, |set: &mut C| {
         let mut codes = Vec::with_capacity(members.len());
@@ -182,7 +189,8 @@ fn pexpireat<C: Events>(
 /// `SPERSIST key MEMBERS nummembers member [member …]`: for each member -2 if it does not exist, -1
 /// if it has no expiry, 1 if the expiry was removed. O(N).
 fn persist<C: Events>(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
-    let (key, members) = (args[1], parse_members(&args[2..])?);
+    let key = args[1];
+    let members = type_first::<C, _>(view, key, parse_members(&args[2..]))?;
     let codes = edit(view, key, effects, |set: &mut C| {
         let mut codes = Vec::with_capacity(members.len());
         for member in members {
@@ -212,8 +220,8 @@ fn of_expiries<C: Events>(
     args: Args<'_>,
     tell: impl Fn(ClockMillis) -> i64,
 ) -> CommandResult {
-    let members = parse_members(&args[2..])?;
     let set: Option<&C> = find(view, args[1])?;
+    let members = parse_members(&args[2..])?;
     let code_of = |member: &&[u8]| match set.filter(|set| set.has(member)) {
         Some(set) => match set.expiry_of(member) {
             Some(at) if at <= view.now() => NO_MEMBER,
@@ -251,7 +259,6 @@ const READ: &[KeySpec] = &[KeySpec::one(1, Access::Read)];
 const SET_FLAGS: Flags = Flags::DENYOOM.with(Flags::FAST);
 const COMPLEXITY: &str = "O(N) where N is the number of specified members";
 const MEMBERS: &str = "key MEMBERS nummembers member [member ...]";
-const OURS: &str = "Holdfast's own, as HEXPIRE and its like for hashes.";
 
 const SECONDS: &str = "key seconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]";
 const MILLIS: &str = "key milliseconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]";
@@ -262,7 +269,11 @@ const AT_MILLI: &str =
 
 /// Documents a command of this file.
 const fn documented(row: Command, syntax: &'static str, summary: &'static str) -> Command {
-    row.doc("holdfast 0.1", COMPLEXITY, syntax, summary).differs(OURS)
+    let (since, difference) = match row.group {
+        Group::Set => ("8.12.0", "As Redis 8.12."),
+        _ => ("holdfast 0.1", "Holdfast's own, as SEXPIRE and its like for sets."),
+    };
+    row.doc(since, COMPLEXITY, syntax, summary).differs(difference)
 }
 
 /// A row that sets expiries.

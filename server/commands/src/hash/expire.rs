@@ -52,7 +52,7 @@ pub(super) fn parse_fields(args: Args<'_>) -> Result<Args<'_>, CommandError> {
 }
 
 /// Parses `numfields` and as many groups of `each` arguments. Also returns the arguments after them.
-pub(super) fn split_fields<'a>(
+pub(crate) fn split_fields<'a>(
     args: Args<'a>,
     each: usize,
     bad_count: &'static str,
@@ -70,7 +70,7 @@ pub(super) const REPEATED_FIELDS: CommandError =
 pub(super) const NO_FIELDS: CommandError = CommandError::known("ERR missing FIELDS argument");
 
 /// The error for a word that is no option.
-pub(super) fn unknown_argument(word: &[u8]) -> CommandError {
+pub(crate) fn unknown_argument(word: &[u8]) -> CommandError {
     CommandError::new(format!("ERR unknown argument: {}", String::from_utf8_lossy(word)))
 }
 

@@ -3,6 +3,7 @@
 pub mod algebra;
 pub mod basic;
 pub mod random;
+pub mod saddex;
 pub mod scan;
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,7 @@ pub mod add;
 pub mod algebra;
 mod bounds;
 pub mod lookup;
+pub mod moves;
 pub mod pop;
 pub mod random;
 pub mod range;

@@ -21,6 +21,23 @@ use crate::stepwise;
 /// Popped members with their scores.
 type Popped = Vec<(Reply, Reply)>;
 
+/// Parses `MIN` or `MAX` into the direction that begins at that end.
+pub(super) fn direction_of(word: &[u8]) -> Result<Direction, CommandError> {
+    match word {
+        word if is(word, "MIN") => Ok(Direction::Ascending),
+        word if is(word, "MAX") => Ok(Direction::Descending),
+        _ => Err(CommandError::SYNTAX),
+    }
+}
+
+/// The event of a pop in this direction.
+pub(super) fn pop_event(direction: Direction) -> &'static str {
+    match direction {
+        Direction::Ascending => "zpopmin",
+        Direction::Descending => "zpopmax",
+    }
+}
+
 /// Removes up to `count` elements from the sorted set at `key`, beginning at the end where
 /// `direction` begins. `count` must be at least 1. `None` if the key does not exist.
 fn pop(
@@ -50,11 +67,7 @@ fn pop(
     let Some((popped, emptied)) = popped else {
         return Ok(None);
     };
-    let event = match direction {
-        Direction::Ascending => "zpopmin",
-        Direction::Descending => "zpopmax",
-    };
-    effects.event(EventClass::SORTED_SET, event, view.db(), key);
+    effects.event(EventClass::SORTED_SET, pop_event(direction), view.db(), key);
     effects.changed(popped.len() as u64);
     if emptied {
         remove_emptied(view, key, effects);
@@ -114,7 +127,7 @@ fn zpopmax(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
 ///
 /// # Errors
 /// If the text is not a number, or the timeout is negative or out of range.
-fn timeout(text: &[u8], view: &View<'_>) -> Result<Wait, CommandError> {
+pub(super) fn timeout(text: &[u8], view: &View<'_>) -> Result<Wait, CommandError> {
     /// The first number of milliseconds that is too large.
     const TOO_LARGE: f64 = i64::MAX as f64;
     let seconds =
@@ -182,11 +195,7 @@ impl<'a> ManyKeys<'a> {
             return Err(CommandError::SYNTAX);
         }
         let (keys, rest) = rest.split_at(numkeys);
-        let direction = match rest[0] {
-            word if is(word, "MIN") => Direction::Ascending,
-            word if is(word, "MAX") => Direction::Descending,
-            _ => return Err(CommandError::SYNTAX),
-        };
+        let direction = direction_of(rest[0])?;
         let count = match &rest[1..] {
             [] => 1,
             [option, count, more @ ..] if is(option, "COUNT") => {

@@ -87,13 +87,13 @@ fn getbit(view: &View<'_>, args: Args<'_>) -> CommandResult {
 
 /// The unit of a range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Unit {
+pub(super) enum Unit {
     Byte,
     Bit,
 }
 
 impl Unit {
-    fn parse(arg: Option<&&[u8]>) -> Result<Self, CommandError> {
+    pub(super) fn parse(arg: Option<&&[u8]>) -> Result<Self, CommandError> {
         match arg {
             None => Ok(Self::Byte),
             Some(arg) if is(arg, "BYTE") => Ok(Self::Byte),
@@ -113,6 +113,12 @@ impl Unit {
         }
         let (start, end) = (start as u64, end as u64 + 1);
         if self == Self::Bit { start..end } else { start * 8..end * 8 }
+    }
+
+    /// [`Unit::bits`] with both ends. Two negative ones in the wrong order give an empty range, even if
+    /// clamping would make them equal.
+    pub(super) fn given_bits(self, len: usize, start: i64, end: i64) -> std::ops::Range<u64> {
+        if start < 0 && end < start { 0..0 } else { self.bits(len, start, Some(end)) }
     }
 }
 
@@ -195,10 +201,7 @@ fn bitcount(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let bytes = string_bytes(record, &mut digits)?;
     let bits = match range {
         None => 0..bytes.len() as u64 * 8,
-        // Two negative bounds in the wrong order give an empty range, even if clamping would make
-        // them equal.
-        Some((start, end, _)) if start < 0 && end < 0 && start > end => 0..0,
-        Some((start, end, unit)) => unit.bits(bytes.len(), start, Some(end)),
+        Some((start, end, unit)) => unit.given_bits(bytes.len(), start, end),
     };
     if bits.is_empty() {
         return Ok(Reply::Integer(0));
@@ -210,7 +213,7 @@ fn bitcount(view: &View<'_>, args: Args<'_>) -> CommandResult {
 }
 
 /// The position of the first bit in `bits` that equals `wanted`.
-fn position(bytes: &[u8], bits: std::ops::Range<u64>, wanted: bool) -> Option<u64> {
+pub(super) fn position(bytes: &[u8], bits: std::ops::Range<u64>, wanted: bool) -> Option<u64> {
     // Search for a one. To find a zero, search the complement.
     let flip = if wanted { 0 } else { 0xff };
     let (first, last) = ((bits.start >> 3) as usize, ((bits.end - 1) >> 3) as usize);

@@ -12,6 +12,7 @@ pub mod digest;
 pub mod increx;
 pub mod lcs;
 pub mod msetex;
+pub mod offsets;
 pub mod range;
 pub mod set;
 pub mod throttle;

@@ -412,6 +412,7 @@ fn one_element_wakes_a_wait_across_groups_although_its_commit_is_slow() {
                 ("BLMOVE d {c}taken LEFT LEFT 5", "MULTI;SET b 1;RPUSH d job;EXEC"),
                 ("BRPOP c d 5", "RPUSH d job"),
                 ("BZPOPMIN c d 5", "ZADD d 1 job"),
+                ("BZMOVE d {c}sorted MIN 5", "ZADD d 1 job"),
                 ("XREAD BLOCK 5000 STREAMS {c}r {d}r $ $", "XADD {d}r * f job"),
                 ("XREADGROUP GROUP g c BLOCK 5000 STREAMS {c}s {d}s > >", "XADD {d}s * f job"),
             ] {
