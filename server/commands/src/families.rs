@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 use holdfast_engine::handler::{Command, CommandTable, Renamed};
 
 use crate::{
-    feed, functions, geo, hash, hyperloglog, keys, list, lock, members, scripting, server, set,
-    sorted_set, stream, string,
+    conditions, feed, functions, geo, hash, hyperloglog, keys, list, lock, members, scripting,
+    server, set, sorted_set, stream, string,
 };
 
 /// Every row of the engine, family by family.
@@ -94,7 +94,7 @@ static RENAMED: OnceLock<Renamed> = OnceLock::new();
 #[must_use]
 pub fn table() -> &'static CommandTable {
     static TABLE: OnceLock<CommandTable> = OnceLock::new();
-    TABLE.get_or_init(|| CommandTable::new(FAMILIES, renamed()))
+    TABLE.get_or_init(|| CommandTable::new(FAMILIES, renamed()).with_internal(&conditions::CHECK))
 }
 
 /// Renames commands, for clients and scripts. Works only once, and only before the table is first

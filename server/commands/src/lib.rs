@@ -1,6 +1,7 @@
 //! The commands on keys: one folder per type, one file per group of commands. The rows are at the
 //! end of each file, after their handlers.
 
+pub mod conditions;
 mod families;
 pub mod feed;
 pub mod foreign;

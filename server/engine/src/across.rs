@@ -63,10 +63,10 @@ impl Engine {
     /// nothing. Returns `None` if the transaction must not run.
     ///
     /// # Errors
-    /// `BUSY …` if the shards could not be locked.
+    /// `BUSY …` if the shards could not be locked, and `EXECABORT …` if a condition cannot be checked.
     pub fn prepare_part(&self, part: Part<'_>) -> Result<Option<Vec<Loan>>, CommandError> {
         let mut view = self.view_of(part, LockMode::Read)?;
-        let runs = may_run(part.steps, part.watches, &mut view);
+        let runs = may_run(part.steps, part.watches, &mut view)?;
         Ok(runs.then(|| part.loans.iter().map(|loan| read(loan, &mut view)).collect()))
     }
 
@@ -74,7 +74,7 @@ impl Engine {
     /// borrowed keys that have changed; `None` if a watch or a condition fails.
     ///
     /// # Errors
-    /// If the shards could not be locked or a record is damaged. Nothing has changed then.
+    /// As [`Engine::prepare_part`], or if a record is damaged. Nothing has changed then.
     pub fn decide_part(
         &self,
         part: Part<'_>,
@@ -82,7 +82,7 @@ impl Engine {
     ) -> Result<Option<(Replies, Vec<Loan>)>, CommandError> {
         let records = records_of(part.loans, part.context.now)?;
         let mut view = self.view_of(part, LockMode::Write)?;
-        if !may_run(part.steps, part.watches, &mut view) {
+        if !may_run(part.steps, part.watches, &mut view)? {
             return Ok(None);
         }
         if records.iter().flatten().any(|record| feed_of(record).is_some()) {

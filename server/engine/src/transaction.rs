@@ -69,7 +69,10 @@ impl FromIterator<CommandOutcome> for Replies {
     }
 }
 
-/// Runs a step if it is a condition (LOCK.CHECK); otherwise returns `None`.
+/// The error of a condition of EXEC that does not hold. Its client gets nil instead.
+pub const UNMET: CommandError = CommandError::known("UNMET a condition of EXEC does not hold");
+
+/// Runs a step if it is a condition (LOCK.CHECK, or one of EXEC); otherwise returns `None`.
 fn run_condition(step: &Step<'_>, view: &View<'_>) -> Option<CommandResult> {
     match step.row.handler {
         Handler::Read(run) if step.row.flags.has(Flags::CONDITION) => Some(run(view, step.args)),
@@ -80,18 +83,26 @@ fn run_condition(step: &Step<'_>, view: &View<'_>) -> Option<CommandResult> {
 /// Whether the error means that a condition does not hold. Other errors are about its arguments.
 #[must_use]
 pub fn is_refusal(error: &CommandError) -> bool {
-    matches!(error.code(), "FENCED" | "WRONGTYPE")
+    matches!(error.code(), "FENCED" | "UNMET" | "WRONGTYPE")
+}
+
+/// Whether the error of a condition is the reply to the whole transaction.
+#[must_use]
+pub fn is_abort(error: &CommandError) -> bool {
+    error.code() == "EXECABORT"
 }
 
 /// Whether every condition of a transaction holds. Checked before any step runs.
-fn conditions_hold(steps: &[Step<'_>], view: &mut View<'_>) -> bool {
-    steps.iter().all(|step| {
-        if !step.row.flags.has(Flags::CONDITION) {
-            return true;
-        }
+fn conditions_hold(steps: &[Step<'_>], view: &mut View<'_>) -> Result<bool, CommandError> {
+    for step in steps.iter().filter(|step| step.row.flags.has(Flags::CONDITION)) {
         view.select(step.db);
-        !matches!(run_condition(step, view), Some(Err(error)) if is_refusal(&error))
-    })
+        match run_condition(step, view) {
+            Some(Err(error)) if is_refusal(&error) => return Ok(false),
+            Some(Err(error)) if is_abort(&error) => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(true)
 }
 
 /// Adds the shards of the change feeds that the steps concern.
@@ -100,12 +111,19 @@ pub(crate) fn add_feed_shards(all: &Feeds, steps: &[Step<'_>], places: &mut Smal
 }
 
 /// Whether no watched key has changed, and every condition holds.
-pub(crate) fn may_run(steps: &[Step<'_>], watches: &[Watch], view: &mut View<'_>) -> bool {
+///
+/// # Errors
+/// `EXECABORT …` if a condition cannot be checked.
+pub(crate) fn may_run(
+    steps: &[Step<'_>],
+    watches: &[Watch],
+    view: &mut View<'_>,
+) -> Result<bool, CommandError> {
     let is_unchanged = |watch: &Watch| {
         view.select(watch.db);
         view.has_version(&watch.key, watch.version)
     };
-    watches.iter().all(is_unchanged) && conditions_hold(steps, view)
+    Ok(watches.iter().all(is_unchanged) && conditions_hold(steps, view)?)
 }
 
 impl Engine {
@@ -113,7 +131,8 @@ impl Engine {
     /// changed or a condition does not hold. A step that fails does not stop the others.
     ///
     /// # Errors
-    /// `BUSY …` if the shards could not be locked, and `EXECABORT …` if a script needs memory and there is none.
+    /// `BUSY …` if the shards could not be locked, and `EXECABORT …` if a script needs memory and there is none,
+    /// or if a condition cannot be checked.
     pub fn transaction(
         &self,
         steps: &[Step<'_>],
@@ -122,13 +141,10 @@ impl Engine {
         host: &dyn Host,
         effects: &mut Effects,
     ) -> Result<Option<Vec<CommandOutcome>>, CommandError> {
-        Ok(self.transaction_with_lookups(steps, watches, context, host, effects)?.0)
+        self.transaction_with_lookups(steps, watches, context, host, effects).0
     }
 
     /// As [`Engine::transaction`]. It also returns what all look-ups have met, including those of watches and conditions.
-    ///
-    /// # Errors
-    /// See [`Engine::transaction`].
     pub fn transaction_with_lookups(
         &self,
         steps: &[Step<'_>],
@@ -136,11 +152,12 @@ impl Engine {
         context: Context,
         host: &dyn Host,
         effects: &mut Effects,
-    ) -> Result<(Option<Vec<CommandOutcome>>, Lookups), CommandError> {
-        if steps.len() < LONG_STEPS {
-            return self.run_steps(steps, watches, context, host, effects);
-        }
-        self.keyspace().stalls().run(|| self.run_steps(steps, watches, context, host, effects))
+    ) -> (Result<Option<Vec<CommandOutcome>>, CommandError>, Lookups) {
+        let mut lookups = Lookups::default();
+        let mut run = || self.run_steps(steps, watches, context, host, effects, &mut lookups);
+        let outcomes =
+            if steps.len() < LONG_STEPS { run() } else { self.keyspace().stalls().run(run) };
+        (outcomes, lookups)
     }
 
     fn run_steps(
@@ -150,7 +167,8 @@ impl Engine {
         context: Context,
         host: &dyn Host,
         effects: &mut Effects,
-    ) -> Result<(Option<Vec<CommandOutcome>>, Lookups), CommandError> {
+        lookups: &mut Lookups,
+    ) -> Result<Option<Vec<CommandOutcome>>, CommandError> {
         let plan = self.plan_of_transaction(steps, watches);
         let reads_only = steps
             .iter()
@@ -175,14 +193,15 @@ impl Engine {
             let is_trusted = scripts.all(|of| self.trusts(of.row, of.args));
             view.begin_undo(if is_trusted { Copies::Small } else { Copies::All }, effects);
         }
-        let outcomes =
-            may_run(steps, watches, &mut view).then(|| self.run_in_view(steps, &mut view, effects));
+        let outcomes = may_run(steps, watches, &mut view)
+            .map(|runs| runs.then(|| self.run_in_view(steps, &mut view, effects)));
         if view.is_taken_back() {
             return Err(CommandError::known(
                 "EXECABORT Transaction discarded because a script has exceeded lua-memory-limit; nothing was done",
             ));
         }
-        Ok((outcomes, view.lookups()))
+        *lookups = view.lookups();
+        outcomes
     }
 
     /// Runs steps whose conditions hold, on a view that holds their shards.

@@ -59,7 +59,8 @@ impl Databases {
             NamedDatabases::None => [None, None],
             NamedDatabases::These(named) => named,
         };
-        let uses_selected = !row.keys.is_empty()
+        // EXEC has keys only if it has conditions.
+        let uses_selected = !row.keys.is_empty() && args.len() > 1
             || row.flags.has(Flags::KEYSPACE)
             || matches!(row.handler, Handler::Script(_));
         let selected = selected.filter(|_| uses_selected).map(|db| i64::from(db.0));

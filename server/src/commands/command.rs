@@ -59,6 +59,7 @@ fn key_spec(spec: &KeySpec) -> Reply {
         ]),
     };
     let find = match spec.find {
+        Find::Unknown(_) => unknown(),
         _ if matches!(spec.begin, Begin::Unknown(_)) => unknown(),
         Find::Range { last, step, limit } => map(vec![
             ("type", bulk("range")),

@@ -1,6 +1,7 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH. How EXEC runs the queue is in [`exec`](mod@crate::route::exec).
 
-use holdfast_engine::command::{Flags, Group};
+use holdfast_commands::conditions;
+use holdfast_engine::command::{Access, Flags, Group, KeySpec};
 use holdfast_engine::handler::Command;
 use holdfast_engine::watched::WatchedKeys;
 use holdfast_engine::{CommandError, Reply};
@@ -55,9 +56,10 @@ fn unwatch(call: &mut Call<'_>) -> Answer {
     Reply::Ok.into()
 }
 
-/// `EXEC`: runs the queue atomically. Nil if a watched key has changed.
+/// `EXEC [IFEQ key value | IFNE key value | NX key | XX key ...]`: runs the queue atomically. Nil if a watched key
+/// has changed, or a condition does not hold.
 fn exec(call: &mut Call<'_>) -> Answer {
-    match exec::prepare(call.node, call.session) {
+    match exec::prepare(call.node, call.session, call.args) {
         Ok(transaction) => {
             let mut scratch = Scratch::default();
             exec::run(call.node, call.session, &transaction, call.tracked, &mut scratch).into()
@@ -81,7 +83,8 @@ pub const ROWS: &[ServerCommand] = &[
         multi,
     ),
     ServerCommand::new(
-        Command::server("exec", 1, Group::Transactions)
+        Command::server("exec", -1, Group::Transactions)
+            .keys(&[KeySpec::scattered(conditions::find_keys, Access::Read)])
             .flags(Flags::NOSCRIPT)
             .flags(Flags::LOADING)
             .flags(Flags::STALE)
@@ -90,9 +93,10 @@ pub const ROWS: &[ServerCommand] = &[
             .doc(
                 "1.2.0",
                 "Depends on commands in the transaction",
-                "",
+                "[<IFEQ key value | IFNE key value | NX key | XX key> [...]]",
                 "Executes all commands in a transaction.",
-            ),
+            )
+            .differs("Has conditions, as Valkey 9.2."),
         At::Exec,
         exec,
     ),
@@ -115,12 +119,7 @@ pub const ROWS: &[ServerCommand] = &[
     ),
     ServerCommand::new(
         Command::server("watch", -2, Group::Transactions)
-            .keys(&[holdfast_engine::command::KeySpec::range(
-                1,
-                -1,
-                1,
-                holdfast_engine::command::Access::Look,
-            )])
+            .keys(&[KeySpec::range(1, -1, 1, Access::Look)])
             .flags(Flags::NOSCRIPT)
             .flags(Flags::LOADING)
             .flags(Flags::STALE)

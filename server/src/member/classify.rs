@@ -136,11 +136,10 @@ fn has_steps(node: &Node, queue: &Queue) -> bool {
 }
 
 /// Whether EXEC needs the data.
-fn needs_log(node: &Node, session: &Session) -> bool {
+fn needs_log(node: &Node, session: &Session, args: Args<'_>) -> bool {
+    let is_conditional = args.len() > 1 || !session.watched.watches().is_empty();
     let queue = session.queue.as_ref();
-    queue.is_some_and(|queue| {
-        has_steps(node, queue) || !queue.failed && !session.watched.watches().is_empty()
-    })
+    queue.is_some_and(|queue| has_steps(node, queue) || !queue.failed && is_conditional)
 }
 
 /// Returns how an admitted command runs.
@@ -170,7 +169,7 @@ pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args
             _ => Kind::Write,
         },
         RunBy::Server(_) => match entry.at {
-            At::Exec if !session.watch_lost && needs_log(node, session) => Kind::Exec,
+            At::Exec if !session.watch_lost && needs_log(node, session, args) => Kind::Exec,
             At::Watch if session.queue.is_none() => Kind::Watch,
             At::Barrier => Kind::AfterBarrier,
             At::Once if tagged(args).is_ok() => Kind::Once,

@@ -86,7 +86,10 @@ pub fn crosses_slots(
         });
     };
     match kind {
-        Kind::Exec => each_queued(session, look),
+        Kind::Exec => {
+            look(entry, args);
+            each_queued(session, look);
+        }
         Kind::Once => {
             if let Ok((_, args)) = tagged(args)
                 && let Ok(entry) = table().resolve(args)

@@ -111,10 +111,11 @@ impl Repropose {
                 Ok(())
             }
             (_, At::Exec) => {
-                let transaction = exec::prepare(node, session).map_err(|reply| match reply {
-                    Reply::Error(error) => failed(&error),
-                    _ => failed(&CommandError::known("ERR the transaction was discarded")),
-                })?;
+                let transaction =
+                    exec::prepare(node, session, args).map_err(|reply| match reply {
+                        Reply::Error(error) => failed(&error),
+                        _ => failed(&CommandError::known("ERR the transaction was discarded")),
+                    })?;
                 propose::propose_transaction(node, session, &transaction, &mut self.items);
                 session.db = self.selected;
                 Ok(())

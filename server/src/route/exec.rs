@@ -12,7 +12,8 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use holdfast_cluster::Refusal;
 use holdfast_cluster::entry::batch::{ArgList, Items};
-use holdfast_engine::command::{Flags, Group};
+use holdfast_commands::conditions::{self, CHECK};
+use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::context::Context;
 use holdfast_engine::handler::ScriptName;
 use holdfast_engine::keyspace::ANY_RECORD;
@@ -86,6 +87,8 @@ impl Queued {
 #[derive(Debug)]
 pub struct Transaction {
     commands: Vec<Queued>,
+    /// The calls that check the conditions of EXEC, each with its database. They precede the other steps.
+    conditions: Vec<(DbIndex, PackedCommand)>,
     watched: WatchedKeys,
     /// Whether [`finish`] must add the scripts of its EVALs to this node's cache: because they ran in
     /// another engine, or before a SCRIPT FLUSH that precedes them in the queue.
@@ -140,7 +143,18 @@ impl Transaction {
     /// The database and the arguments of each step, with the texts of the scripts that were looked up.
     pub fn calls(&self) -> impl Iterator<Item = (DbIndex, ArgList<'_>)> {
         let steps = self.commands.iter().filter(|queued| queued.is_step());
-        steps.map(|queued| (queued.db, queued.step().1))
+        self.condition_calls().chain(steps.map(|queued| (queued.db, queued.step().1)))
+    }
+
+    fn condition_calls(&self) -> impl Iterator<Item = (DbIndex, ArgList<'_>)> {
+        self.conditions.iter().map(|(db, call)| (*db, call.args()))
+    }
+
+    /// Whether EXEC's arguments, or a command such as LOCK.CHECK, can fail it although its watched keys are untouched.
+    #[must_use]
+    pub fn has_condition(&self) -> bool {
+        !self.conditions.is_empty()
+            || self.steps().any(|(entry, _)| entry.row.flags.has(Flags::CONDITION))
     }
 
     /// The commands that the engine is to run.
@@ -198,11 +212,29 @@ impl Transaction {
     }
 }
 
-/// Takes the queue and the watches from the session and checks them.
+/// The calls that check the conditions among the arguments of EXEC.
+fn conditions_of(
+    exec: Args<'_>,
+    db: DbIndex,
+) -> Result<Vec<(DbIndex, PackedCommand)>, CommandError> {
+    let call =
+        |words: Args<'_>| PackedCommand::from(&[&[CHECK.name.as_bytes()][..], words].concat()[..]);
+    Ok(conditions::parse(exec)?.into_iter().map(|words| (db, call(words))).collect())
+}
+
+/// Takes the queue and the watches from the session and checks them. `exec` has the arguments of EXEC.
 ///
 /// # Errors
 /// The reply of EXEC if the transaction does not run.
-pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, Reply> {
+pub fn prepare(
+    node: &Arc<Node>,
+    session: &mut Session,
+    exec: Args<'_>,
+) -> Result<Transaction, Reply> {
+    let conditions = conditions_of(exec, session.db).map_err(|error| {
+        session.discard();
+        Reply::error(discarded(&error))
+    })?;
     let Some(queue) = session.queue.take() else {
         return Err(Reply::error(CommandError::known("ERR EXEC without MULTI")));
     };
@@ -253,7 +285,8 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
     }
     let needs_order = node.mode().raft().is_some()
         || commands.iter().any(|queued| scripts::manages_cache(queued.entry));
-    let mut transaction = Transaction { commands, watched, remembers_scripts: needs_order };
+    let mut transaction =
+        Transaction { commands, conditions, watched, remembers_scripts: needs_order };
     if needs_order {
         transaction.look_up_scripts(node);
     }
@@ -299,9 +332,15 @@ pub fn run(
             track_reads(node, tracked, entry.row, args);
         }
     }
-    let steps = commands.iter().zip(&calls).filter(|(queued, _)| queued.is_step());
-    let steps: SmallVec<Step<'_>, 8> =
-        steps.map(|(queued, (entry, args))| Step { row: entry.row, args, db: queued.db }).collect();
+    let conditions: Vec<_> = transaction.condition_calls().collect();
+    let mut steps: SmallVec<Step<'_>, 8> =
+        conditions.iter().map(|(db, args)| Step { row: &CHECK, args, db: *db }).collect();
+    let queued = commands.iter().zip(&calls).filter(|(queued, _)| queued.is_step());
+    steps.extend(queued.map(|(queued, (entry, args))| Step {
+        row: entry.row,
+        args,
+        db: queued.db,
+    }));
     let now = session.at.unwrap_or_else(|| node.now());
     let context = context::new(session.db, now, session.touch);
     scratch.effects.want(deliver::wanted_events(node));
@@ -309,14 +348,16 @@ pub fn run(
     let live = Live::new(node).by(session.caller()).tracked(tracked).sent_by(session.sender);
     let watches = watched.watches();
     let engine = &node.replica.engine;
-    let outcomes =
+    let (outcomes, lookups) =
         engine.transaction_with_lookups(&steps, watches, context, &live, &mut scratch.effects);
     session.seen = match &outcomes {
         // The server's own commands run after the steps, and may look at anything.
-        Ok((Some(_), lookups)) if steps.len() == commands.len() => live.last_record(lookups),
+        Ok(Some(_)) if steps.len() == conditions.len() + commands.len() => {
+            live.last_record(&lookups)
+        }
         _ => ANY_RECORD,
     };
-    let done = match outcomes.map(|(outcomes, _)| outcomes) {
+    let done = match outcomes {
         Ok(Some(outcomes)) => outcomes.into_iter().collect(),
         Ok(None) if has_lost_track(node, watched, context) => {
             return Reply::error(discarded(&WATCH_LOST));
@@ -360,7 +401,7 @@ pub async fn finish(
     scratch.tally.lookups(done.hits, done.misses);
     // The commands ran under one lock, so each counts an equal share of the total time.
     let share_ns = took_ns / done.replies.len().max(1) as u64;
-    let mut done = done.replies.into_iter();
+    let mut done = done.replies.into_iter().skip(transaction.conditions.len());
     let mut replies = Vec::with_capacity(transaction.commands.len());
     for Queued { entry, command, refused, reply, .. } in &transaction.commands {
         if let Some(error) = refused {

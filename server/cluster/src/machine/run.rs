@@ -436,14 +436,12 @@ impl<'a> Run<'a> {
                 engine.transaction_with_lookups(&rows, watches, context, host, effects)
             })
         });
-        let Some(done) = done else { return self.undone(&rows) };
-        if let Ok((_, lookups)) = &done {
-            self.note_lookups(*lookups);
-        }
+        let Some((done, lookups)) = done else { return self.undone(&rows) };
+        self.note_lookups(lookups);
         self.effects.wait = None;
         let took_us = self.took_since(began_us);
         match done {
-            Ok((outcomes, _)) => Outcome::Transaction(
+            Ok(outcomes) => Outcome::Transaction(
                 outcomes.map(|outcomes| (outcomes.into_iter().collect(), took_us)),
             ),
             Err(error) => reply(Reply::error(error)),

@@ -39,6 +39,8 @@ pub enum Find {
         /// Distance between keys.
         step: usize,
     },
+    /// Those with which this function calls back. It gets all arguments. COMMAND INFO calls it `unknown`.
+    Unknown(fn(Args<'_>, &mut dyn FnMut(usize))),
 }
 
 /// What the command does with these keys: the flags of COMMAND INFO's key specifications.
@@ -126,6 +128,12 @@ impl KeySpec {
     pub const fn unknown(find: fn(Args<'_>) -> Option<usize>, access: Access) -> Self {
         let one = Find::Range { last: 0, step: 1, limit: 0 };
         Self { begin: Begin::Unknown(find), find: one, access }
+    }
+
+    /// Any number of keys, at the arguments with which `find` calls back.
+    #[must_use]
+    pub const fn scattered(find: fn(Args<'_>, &mut dyn FnMut(usize)), access: Access) -> Self {
+        Self { begin: Begin::Unknown(|_| Some(1)), find: Find::Unknown(find), access }
     }
 
     /// A count at argument `at`, directly followed by the keys.

@@ -77,6 +77,7 @@ impl Command {
                         found(index, spec.access);
                     }
                 }
+                Find::Unknown(find) => find(args, &mut |index| found(index, spec.access)),
             }
         }
         Ok(())
@@ -126,7 +127,7 @@ impl Command {
                 return narrowed;
             }
             Find::Count { .. } => narrowed[first - 1] = places.len().to_string().into_bytes(),
-            Find::Range { .. } => {}
+            Find::Range { .. } | Find::Unknown(_) => {}
         }
         narrowed.extend(args[first + count..].iter().map(|arg| arg.to_vec()));
         narrowed

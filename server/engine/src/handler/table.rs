@@ -11,6 +11,8 @@ pub type Renamed = Vec<(&'static str, Option<&'static str>)>;
 #[derive(Debug)]
 pub struct CommandTable {
     rows: Vec<&'static Command>,
+    /// How many of `rows` are for clients. The internal ones follow them.
+    listed_len: usize,
     by_name: NameIndex,
 }
 
@@ -33,13 +35,21 @@ impl CommandTable {
             }
             rows.push(row);
         }
-        Self { rows, by_name }
+        Self { listed_len: rows.len(), rows, by_name }
     }
 
-    /// All rows, with subcommands inside their containers. Removed commands are included.
+    /// Adds a row that only the server itself calls. It is found by name, but not listed.
+    #[must_use]
+    pub fn with_internal(mut self, row: &'static Command) -> Self {
+        self.by_name.insert(row.name, self.rows.len());
+        self.rows.push(row);
+        self
+    }
+
+    /// All rows for clients, with subcommands inside their containers. Removed commands are included.
     #[must_use]
     pub fn rows(&self) -> &[&'static Command] {
-        &self.rows
+        &self.rows[..self.listed_len]
     }
 
     /// The row with this name, ignoring case.

@@ -28,13 +28,19 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("no_multi", "migrate"),
     // Their replies tell of the value, so they also need the right to read it.
-    ("key 0 access", "delex xautoclaim"),
+    ("key 0 access", "delex exec xautoclaim"),
     ("key 0 variable_flags", "delex"),
     // These need the same rights either way.
     ("key 0 OW", "sinterstore"),
     ("key 0 RW", "sinterstore"),
     ("key 0 update", "xackdel"),
     ("key 1 incomplete", "migrate"),
+    // Options of Valkey 9.2. The conditions of EXEC name keys.
+    ("arity", "exec move sismember"),
+    ("movablekeys", "exec"),
+    ("key 0 RO", "exec"),
+    ("key 0 begin_search", "exec"),
+    ("key 0 find_keys", "exec"),
     // The stream for dead letters is a further key.
     ("movablekeys", "xgroup|create"),
     ("key 1 RW", "xgroup|create"),

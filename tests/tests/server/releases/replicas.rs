@@ -64,6 +64,25 @@ fn a_consumer_that_reads_without_acknowledgements_exists() {
     });
 }
 
+#[test]
+fn commands_of_the_newest_releases_arrive_as_older_ones() {
+    each_replica(|source, theirs| {
+        let mut ours = source.client();
+        attach(theirs, source);
+        run(
+            &mut ours,
+            &["ZADD a -inf w 0.1 x 3 y 4 z", "ZMOVE a b MIN COUNT 2", "BZMOVE a b MAX 0"],
+        );
+        run(&mut ours, &["ZMOVEMEMBER b a MEMBERS 1 x", "SADDEX s EX 1000 MEMBERS 1 m"]);
+        run(&mut ours, &["SET k old", "SELECT 1", "SET k new", "MOVE k 0 REPLACE", "SELECT 0"]);
+        run(&mut ours, &["MULTI", "INCREX n NX", "EXEC IFEQ k new"]);
+        catch_up(&mut ours, theirs);
+        let sorted = ["ZRANGE a 0 -1", "ZRANGE b 0 -1 WITHSCORES", "ZCOUNT a 0.1 0.1"];
+        assert_alike(theirs, &mut ours, &sorted);
+        assert_alike(theirs, &mut ours, &["SMEMBERS s", "MGET k n"]);
+    });
+}
+
 /// Writes what Redis 7.0 has no form for, to keys with this prefix.
 fn write_newer(ours: &mut Client, prefix: &str) {
     for line in [

@@ -15,7 +15,7 @@ use holdfast_engine::keyspace::{LockMode, Plan, View};
 use holdfast_engine::scripts::Scripts;
 use holdfast_engine::slots::Colocation;
 use holdfast_engine::time::{ClockMillis, DbIndex};
-use holdfast_engine::transaction::{Replies, is_refusal};
+use holdfast_engine::transaction::{Replies, is_abort, is_refusal};
 use holdfast_engine::{CommandError, CommandResult, Reply};
 
 use super::calls::{Calls, Halt, Owners, Round, Tally};
@@ -150,8 +150,10 @@ impl Interpreter<'_> {
     }
 
     fn transaction(&self) -> Outcome {
-        if self.calls.borrow_mut().next(Calls::check).reply != Reply::Ok {
-            return Outcome::Transaction(None);
+        match self.calls.borrow_mut().next(Calls::check).reply {
+            Reply::Ok => {}
+            Reply::Error(error) if is_abort(&error) => return (*error).into(),
+            _ => return Outcome::Transaction(None),
         }
         let mut replies = Vec::new();
         for call in &self.job.calls {

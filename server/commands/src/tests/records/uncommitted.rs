@@ -111,8 +111,11 @@ fn send(
         Way::InTransaction => {
             let steps = [Step { row, args: &args, db: context.db }];
             let (outcomes, lookups) =
-                engine.transaction_with_lookups(&steps, &[], context, log, effects).unwrap();
-            return Some((outcomes.map_or_else(String::new, |all| show(&all[0].reply)), lookups));
+                engine.transaction_with_lookups(&steps, &[], context, log, effects);
+            return Some((
+                outcomes.unwrap().map_or_else(String::new, |all| show(&all[0].reply)),
+                lookups,
+            ));
         }
         Way::InScript if !row.flags.has(Flags::NOSCRIPT) => {
             args.splice(..0, ["EVAL", "return redis.pcall(unpack(ARGV))", "0"].map(str::as_bytes));

@@ -294,7 +294,7 @@ impl CommandQueue {
                 self.run_batch_alone();
                 Ok(())
             }
-            Kind::Exec => exec::prepare(node, session).map(|prepared| {
+            Kind::Exec => exec::prepare(node, session, args).map(|prepared| {
                 propose::propose_transaction(node, session, &prepared, &mut self.batch.items);
                 let sent = exec.insert(Box::new(SentExec::new(node, prepared, sender)));
                 // MONITOR shows a transaction when it is answered, and other commands before.

@@ -2,7 +2,6 @@
 
 use holdfast_cluster::entry::batch::{Items, Sender};
 use holdfast_cluster::{Cluster, CommandResult, Completion};
-use holdfast_engine::command::Flags;
 use holdfast_engine::transaction::Watch;
 use holdfast_engine::watched::WATCH_LOST;
 
@@ -63,15 +62,10 @@ impl SentExec {
                 );
                 return Ok(Some(items));
             }
-            Ok(true) if self.has_condition() => {}
+            Ok(true) if self.transaction.has_condition() => {}
             Ok(false) => {}
             Ok(true) | Err(_) => *result = admit::discarded(&WATCH_LOST).into(),
         }
         Ok(None)
-    }
-
-    /// Whether a command such as LOCK.CHECK can fail it, although its watched keys are untouched.
-    fn has_condition(&self) -> bool {
-        self.transaction.steps().any(|(entry, _)| entry.row.flags.has(Flags::CONDITION))
     }
 }
