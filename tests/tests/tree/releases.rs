@@ -8,6 +8,7 @@ mod data;
 mod dates;
 mod jobs;
 mod memory;
+mod sixth;
 
 use std::fs;
 use std::path::{Path, PathBuf};
