@@ -349,7 +349,6 @@ fn again(
     wish.ask(view, term, last)?;
     tie(view, wish, term)?;
     purge(view, wish.key, effects);
-    let db = view.db();
     let before = find(view, wish.key)?
         .and_then(|(lock, expires_at)| lock.find(wish.owner, expires_at, view.now()))
         .map(|holder| (holder.expires_at, holder.lease, holder.is_unconfirmed));
@@ -381,7 +380,7 @@ fn again(
     }
     if let Some((expires_at, lease, _)) = before {
         if let Some(lease) = lease.filter(|lease| *lease != term.lease) {
-            view.locks().untie(lease, db, wish.key);
+            super::lease::untie_lock(view, lease, wish.key);
         }
         if term.expires_at < expires_at {
             wake(view, wish.key, effects);

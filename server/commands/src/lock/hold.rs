@@ -11,6 +11,7 @@ use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::lock::Lock;
 
+use super::lease::untie_lock;
 use super::{
     LOCK_KEY, TOKEN_OUT_OF_RANGE, change, confirm, find, owner_of, token_of, ttl_of, wake,
 };
@@ -94,10 +95,7 @@ fn release(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     {
         return Ok(Reply::Integer(0));
     }
-    let token = holder.token;
-    if let Some(lease) = holder.lease {
-        view.locks().untie(lease, view.db(), key);
-    }
+    let (token, lease) = (holder.token, holder.lease);
     match lock {
         Lock::Short(_) => {
             view.remove(key, effects);
@@ -107,6 +105,9 @@ fn release(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
             change(view, key, effects, |full| full.remove(owner));
             wake(view, key, effects);
         }
+    }
+    if let Some(lease) = lease {
+        untie_lock(view, lease, key);
     }
     locks::count(&view.locks().counts.released, 1);
     effects.changed(1);

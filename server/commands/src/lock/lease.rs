@@ -85,6 +85,15 @@ fn grant(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     Ok(number(id))
 }
 
+/// Called once a hold has left its lease. The lock stays in the lease's table while another hold depends on that.
+pub(super) fn untie_lock(view: &View<'_>, id: u64, key: &[u8]) {
+    let is_needed = view.context().rules().leases_keep_shared_locks
+        && matches!(view.peek(key).map(super::lock_in), Some(Ok((lock, _))) if lock.has_lease(id, view.now()));
+    if !is_needed {
+        view.locks().untie(id, view.db(), key);
+    }
+}
+
 /// The keys in the lease's table that still belong to it.
 fn tied(
     view: &mut View<'_>,

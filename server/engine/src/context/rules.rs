@@ -93,4 +93,6 @@ rules! {
     randomseed_follows_redis: REDIS_8_12,
     /// The metatable with which `cjson` marks an array is one that scripts can read, copy and write themselves.
     cjson_marks_arrays_by_field: REDIS_8_12,
+    /// A lease keeps a lock until the last of its holds has left it. Before, the first took the lock along.
+    leases_keep_shared_locks: REDIS_8_12,
 }
