@@ -43,6 +43,13 @@ impl Reply {
         }
     }
 
+    /// The value of this name in a map, which RESP2 sends as an array; an empty array if there is none.
+    pub(crate) fn field(&self, name: &str) -> &Self {
+        static MISSING: Reply = Reply::List(Vec::new());
+        let (pairs, _) = self.items().as_chunks::<2>();
+        pairs.iter().find(|[key, _]| key.text() == name).map_or(&MISSING, |[_, value]| value)
+    }
+
     /// The elements of an array; none for anything else.
     pub(crate) fn items(&self) -> &[Self] {
         match self {

@@ -4,6 +4,7 @@ use holdfast_config::migration::{Direction, Migration};
 
 use super::error::MigrationError::{self, Stopped};
 use super::info::Info;
+use super::left_behind::{self, Target};
 use super::progress::report;
 use super::remote::Remote;
 use super::settings::Values;
@@ -61,6 +62,7 @@ pub(super) fn before_copy(
             require_pause(source)?;
         }
     }
+    report_left_behind(source, &at_target)?;
     report_missing_settings(source, target)?;
     report_missing_users(source, target)
 }
@@ -172,6 +174,15 @@ fn require_matching_tls(source: &Remote, target: &mut Remote) -> Result<(), Migr
 
 fn has_data(server: &mut Remote) -> Result<bool, MigrationError> {
     Ok(server.has_keys()? || !server.query(&["FUNCTION", "LIST"])?.items().is_empty())
+}
+
+fn report_left_behind(source: &mut Remote, at_target: &Info) -> Result<(), MigrationError> {
+    let target = if at_target.is_holdfast() { Target::Holdfast } else { Target::Redis };
+    let lines = left_behind::lines(source, target)?;
+    if !lines.is_empty() {
+        report(&format!("Warning: not everything of {source} can move:\n  {}", lines.join("\n  ")));
+    }
+    Ok(())
 }
 
 fn report_missing_settings(source: &mut Remote, target: &mut Remote) -> Result<(), MigrationError> {

@@ -55,9 +55,9 @@ impl Info {
         self.numbered("db", part).iter().filter_map(|(_, count)| count.parse::<u64>().ok()).sum()
     }
 
-    /// The highest database that has keys.
-    pub(super) fn last_database(&self) -> Option<u64> {
-        self.numbered("db", "keys").iter().map(|(db, _)| *db).max()
+    /// The databases that have keys.
+    pub(super) fn databases(&self) -> Vec<u64> {
+        self.numbered("db", "keys").iter().map(|(db, _)| *db).collect()
     }
 
     /// The bytes that it compares with `maxmemory`.

@@ -11,6 +11,7 @@ mod endpoint;
 mod error;
 mod history;
 mod info;
+mod left_behind;
 mod login;
 mod memory;
 mod progress;

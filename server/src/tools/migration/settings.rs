@@ -70,7 +70,8 @@ impl Values {
         for name in ["maxmemory", "maxmemory-policy", "maxclients"] {
             values.extend(info.get(&name.replace('-', "_")).map(|value| (name, value.to_owned())));
         }
-        let beyond_default = info.last_database().filter(|db| *db >= DATABASES_DEFAULT);
+        let beyond_default =
+            info.databases().into_iter().max().filter(|db| *db >= DATABASES_DEFAULT);
         values.extend(beyond_default.map(|db| ("databases", (db + 1).to_string())));
         for [name, value] in server.ask(&["CONFIG", "GET", "*"])?.items().as_chunks::<2>().0 {
             if let Some(index) = find(name.text().as_bytes()) {

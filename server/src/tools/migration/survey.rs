@@ -1,8 +1,9 @@
 //! `--check-migration`: looks at a running Redis or Valkey server and says what would not work
 //! here.
 //!
-//! It only reads: INFO, CONFIG GET, MODULE LIST, FUNCTION LIST, ACL USERS, PUBSUB NUMSUB, and for a
-//! moment MONITOR if scripts are in use. It tries PSYNC and CLIENT PAUSE with arguments that no server accepts.
+//! It only reads: INFO, CONFIG GET, MODULE LIST, FUNCTION LIST, ACL USERS, PUBSUB NUMSUB, the lists of Holdfast's locks
+//! and feeds, and for a moment MONITOR if scripts are in use. It tries PSYNC and CLIENT PAUSE with arguments that no
+//! server accepts.
 
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,7 @@ use holdfast_engine::script::{Collision, add_library};
 
 use super::endpoint::{Endpoint, Side, variable};
 use super::error::MigrationError;
+use super::left_behind::{self, Target};
 use super::login;
 use super::remote::Remote;
 use super::settings::Values;
@@ -29,13 +31,41 @@ const WATCHED_FOR: Duration = Duration::from_secs(2);
 /// Every Redis 6 lists these directives, which later versions have dropped.
 const RETIRED_DEFAULTS: [(&str, &str); 2] =
     [("gopher-enabled", "no"), ("lua-replicate-commands", "yes")];
+/// The commands whose difference can break a program that works at the source. The others only offer more here, or
+/// have limits beyond any use.
+const RISKY_COMMANDS: [&str; 9] = [
+    "bgrewriteaof",
+    "debug",
+    "failover",
+    "fcall",
+    "fcall_ro",
+    "migrate",
+    "module|load",
+    "module|loadex",
+    "script|debug",
+];
+/// The directives without effect on which a program can depend. The others only tune the source.
+const RISKY_DIRECTIVES: [&str; 10] = [
+    "list-compress-depth",
+    "locale-collate",
+    "lua-enable-deprecated-api",
+    "lua-enable-insecure-api",
+    "rdma-port",
+    "socket-mark-id",
+    "stream-idmp-duration",
+    "stream-idmp-maxsize",
+    "tls-ciphers",
+    "unixsocketgroup",
+];
 
 /// What was found.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Survey {
     /// What would fail here.
     pub(crate) problems: Vec<String>,
-    /// What would work differently.
+    /// What replication does not carry.
+    left_behind: Vec<String>,
+    /// What would work differently, in a way that could break a program.
     differences: Vec<String>,
     /// The lines of configuration without which applications would notice the move.
     settings: Vec<String>,
@@ -46,6 +76,7 @@ impl std::fmt::Display for Survey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (title, lines) in [
             ("Would not work here:", &self.problems),
+            ("Not everything can move:", &self.left_behind),
             ("Would work differently:", &self.differences),
             ("Applications can notice these settings. Set them on every node:", &self.settings),
         ] {
@@ -54,7 +85,7 @@ impl std::fmt::Display for Survey {
                 lines.iter().try_for_each(|line| writeln!(f, "  {line}"))?;
             }
         }
-        if self.problems.is_empty() && self.settings.is_empty() {
+        if self.problems.is_empty() && self.left_behind.is_empty() && self.settings.is_empty() {
             writeln!(f, "Nothing was found that would not work here.")?;
         }
         Ok(())
@@ -69,15 +100,13 @@ pub(crate) fn survey(address: &str) -> Result<Survey, MigrationError> {
     let mut found = Survey::default();
     judge_info(server.query(&["INFO", "all"])?.text(), &mut found);
     judge_replication(&mut server, &mut found)?;
+    found.left_behind = left_behind::lines(&mut server, Target::Holdfast)?;
     found.settings = Values::read(&mut server)?.lines_for(&Values::defaults());
     for module in server.ask(&["MODULE", "LIST"])?.items() {
-        let name = module.items().get(1).map_or("", Reply::text);
-        match name {
-            // Valkey 9.1 runs scripts in a module.
-            "lua" => {}
-            // Every Redis 8 has it. If clients use it, its commands are named as well.
-            "vectorset" => found.differences.push("there are no vector sets".to_owned()),
-            _ => found.problems.push(format!("the module {name}: its commands and its keys")),
+        let name = module.field("name").text();
+        // Valkey runs scripts in the first, and every Redis 8 has the second. If clients use that, its commands are named.
+        if !["lua", "vectorset"].contains(&name) {
+            found.problems.push(format!("the module {name}: its commands and its keys"));
         }
     }
     match server.ask(&["CONFIG", "GET", "*"])? {
@@ -127,11 +156,8 @@ fn judge_replication(server: &mut Remote, found: &mut Survey) -> Result<(), Migr
 fn judge_libraries(listed: &[Reply], found: &mut Survey) {
     let (limits, mut loaded) = (Limits::default(), Libraries::default());
     for library in listed {
-        let (pairs, _) = library.items().as_chunks::<2>();
-        let field = |name| {
-            pairs.iter().find(|[key, _]| key.text() == name).map_or("", |[_, value]| value.text())
-        };
-        let (name, code) = (field("library_name"), field("library_code").as_bytes());
+        let name = library.field("library_name").text();
+        let code = library.field("library_code").text().as_bytes();
         let added = add_library((&limits, PROTOCOL), &mut loaded, code, Collision::Refused, &Alone);
         if let Err(error) = added {
             found.problems.push(format!("the library {name}: {error}"));
@@ -195,9 +221,8 @@ fn judge_info(info: &str, found: &mut Survey) {
             Some(index) => {
                 let row = table().rows()[index];
                 found.uses_scripts |= matches!(row.handler, Handler::Script(_));
-                let difference = row.difference;
-                if !difference.is_empty() {
-                    found.differences.push(format!("{name} ({calls} calls): {difference}"));
+                if RISKY_COMMANDS.contains(&name) {
+                    found.differences.push(format!("{name} ({calls} calls): {}", row.difference));
                 }
             }
         }
@@ -221,8 +246,10 @@ fn judge_config(pairs: &[Reply], found: &mut Survey) {
             continue;
         }
         match row.class {
-            Class::Active => {}
-            Class::Inert(why) => found.differences.push(format!("{name} has no effect: {why}")),
+            Class::Inert(why) if RISKY_DIRECTIVES.contains(&name) => {
+                found.differences.push(format!("{name} has no effect: {why}"));
+            }
+            Class::Active | Class::Inert(_) => {}
             Class::Refused(instead) => found.problems.push(format!("{name}: {instead}")),
         }
     }
@@ -242,6 +269,22 @@ mod tests {
         .map(str::to_owned);
         assert_eq!(undeclared_key(lines[..2].iter().cloned()), None);
         assert_eq!(undeclared_key(lines.into_iter()), Some(b"b".to_vec()));
+    }
+
+    #[test]
+    fn only_differences_that_can_break_a_program_are_named() {
+        let mut found = Survey::default();
+        let names = ["set", "xadd", "dbsize", "info"].iter().chain(&RISKY_COMMANDS);
+        judge_info(
+            &String::from_iter(names.map(|name| format!("cmdstat_{name}:calls=1\r\n"))),
+            &mut found,
+        );
+        let names = ["io-threads", "lazyfree-lazy-expire"].iter().chain(&RISKY_DIRECTIVES);
+        let pairs = names.flat_map(|name| [name, "other"].map(|text| Reply::Text(text.to_owned())));
+        judge_config(&Vec::from_iter(pairs), &mut found);
+        let named = found.differences.iter().filter_map(|line| line.split(' ').next());
+        assert_eq!(Vec::from_iter(named), [&RISKY_COMMANDS[..], &RISKY_DIRECTIVES].concat());
+        assert!(found.differences.iter().all(|line| !line.ends_with(": ")), "{found:?}");
     }
 
     #[test]

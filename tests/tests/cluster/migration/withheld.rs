@@ -5,9 +5,9 @@ use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::samples::catch_up;
 use holdfast_tests::server::{Kind, Server};
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 
-use super::cut_over::{cut_over, run};
+use super::cut_over::{cut_over, expect, intercept, run, spawn};
 
 fn source() -> Server {
     Server::start(Kind::Ours, &["--repl-ping-replica-period", "1"])
@@ -63,6 +63,32 @@ fn a_cut_over_waits_for_the_locks_in_the_snapshot_and_passes_their_tokens() {
     crate::backup::end_quarantine(&mut client);
     assert!(token(&mut client, "job", 600_000) > held);
     target.assert_alike();
+}
+
+#[test]
+fn the_wait_and_the_end_of_a_feed_are_told_before_anything_changes() {
+    let (source, mut target) = (source(), Cluster::new(1, &[]));
+    let (mut theirs, check) = (source.client(), format!("--check-migration {}", source.addr()));
+    assert!(theirs.line("SET k v").is_ok());
+    run(&check, 0, "Nothing was found");
+    token(&mut theirs, "brief", 600_000);
+    assert!(theirs.line("SELECT 3").is_ok());
+    token(&mut theirs, "report", 3_600_000);
+    assert!(theirs.line("FEED.CREATE changes PREFIX order: MAXLEN 9").is_ok());
+    let told =
+        ["refuses ALL locks", "'report', in 3", "feed 'changes' ends", "restart it as a member"];
+    for text in told {
+        run(&check, 0, text);
+    }
+
+    let (address, orders) = intercept(target.nodes[0].addr(), "replica-priority");
+    let migration = spawn(&cut_over(source.addr(), address), &[]);
+    let order = orders.recv_timeout(TIME_LIMIT).unwrap();
+    drop(orders);
+    assert!(told.iter().all(|text| migration.log().contains(text)), "{}", migration.log());
+    assert_eq!(target.client().info("replication", "role"), "master");
+    order.send(()).unwrap();
+    expect(migration, 0, "It refuses native locks for");
 }
 
 #[test]
