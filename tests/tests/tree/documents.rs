@@ -8,6 +8,7 @@
 //! files that they are given must exist.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+mod conversion;
 mod groups;
 mod hosts;
 mod machines;
@@ -41,7 +42,7 @@ const PAGES: [&str; 14] = [
     "docs/modes.md",
     "docs/locks.md",
     "docs/queues.md",
-    "docs/cluster.md",
+    CLUSTER_PAGE,
     "docs/autopilot.md",
     "docs/install.md",
     "server/packaging/helm/holdfast/README.md",
@@ -64,6 +65,9 @@ const PRODUCTION_SECTION: &str = "With the autopilot";
 /// One section of this page needs a fault, and a cluster of its own.
 const RECOVERY_PAGE: &str = "docs/recovery.md";
 const DELETION_SECTION: &str = "Deleted files";
+/// One section of this page begins with a single server, on [`machines`].
+const CLUSTER_PAGE: &str = "docs/cluster.md";
+const CONVERSION_SECTION: &str = "From one server to a cluster";
 
 /// The text of every `sh` block, in order.
 fn blocks(document: &str) -> Vec<String> {
@@ -130,6 +134,7 @@ fn common_part(name: &str) -> String {
         .replace(&members_section(GROUPS_SECTION), "")
         .replace(&members_section(PRODUCTION_SECTION), "")
         .replace(&section(RECOVERY_PAGE, DELETION_SECTION), "")
+        .replace(&section(CLUSTER_PAGE, CONVERSION_SECTION), "")
         .replace(&staging_block(), "true")
 }
 
@@ -315,4 +320,12 @@ fn the_lines_for_the_debian_package_form_a_cluster() {
     let Some(_turn) = turn() else { return };
     let Some(mut machines) = Machines::new() else { return };
     production::edit_the_packaged_file(&page("docs/install.md"), &mut machines);
+}
+
+#[test]
+fn one_server_becomes_a_cluster_with_its_locks_and_feeds() {
+    let Some(_turn) = turn() else { return };
+    let Some(mut machines) = Machines::new() else { return };
+    let blocks = blocks(&section(CLUSTER_PAGE, CONVERSION_SECTION));
+    conversion::keep_keys_locks_and_feeds(&blocks, &mut machines);
 }
