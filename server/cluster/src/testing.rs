@@ -11,6 +11,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Candidate, Lookups};
 use holdfast_engine::time::ClockMillis;
+use holdfast_raft::types::NodeId;
 
 use crate::entry::batch::Sender;
 use crate::entry::batch::decode::Decoder;
@@ -80,6 +81,12 @@ impl<T: StubHost> Host for T {
         let read = engine.run(row, &decoder.args, context, &Alone, effects);
         (read.reply.into(), read.lookups)
     }
+
+    fn is_slow(&self, _: u64) -> bool {
+        false
+    }
+
+    fn note_slow(&self, _: NodeId, _: &Command, _: &[&[u8]], _: u64) {}
 
     fn evict(&self, _: EvictionGoal, _: &mut dyn FnMut(&Candidate) -> bool) -> bool {
         true

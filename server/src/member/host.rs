@@ -24,6 +24,7 @@ use holdfast_engine::host::Host;
 use holdfast_engine::keyspace::{Candidate, Lookups};
 use holdfast_engine::script::Sha;
 use holdfast_engine::time::ClockMillis;
+use holdfast_raft::types::NodeId;
 use parking_lot::Mutex;
 
 use super::peers::{forwarded, uses};
@@ -31,11 +32,12 @@ use super::propose;
 use crate::acl::{User, Users};
 use crate::context;
 use crate::node::{CHANGES, Node, steady_us};
+use crate::observe::slowlog;
 use crate::pubsub::Carrier;
 use crate::route::live::Live;
 use crate::route::table::table;
 use crate::route::track::{each_use, track_reads};
-use crate::route::{deliver, memory};
+use crate::route::{deliver, memory, tally};
 use crate::session::tracking::{Reads, Tracked};
 use crate::settings::shared;
 
@@ -241,6 +243,19 @@ impl holdfast_cluster::host::Host for ReplicaHost {
         );
         effects.end();
         read
+    }
+
+    fn is_slow(&self, took_us: u64) -> bool {
+        tally::is_slow(&self.node, took_us)
+    }
+
+    fn note_slow(&self, from: NodeId, row: &Command, args: &[&[u8]], took_us: u64) {
+        let members = self.node.mode().raft().map(|raft| raft.monitor.status().members);
+        let member = members.iter().flatten().find(|member| member.id == from);
+        // Libraries parse the address, so an unknown one has the form that it has in Redis.
+        let address = member.map_or_else(|| "?:0".into(), |one| one.member.to_string());
+        let sender = slowlog::Sender { address: &address, name: "(forwarded)" };
+        tally::note_slow(&self.node, sender, row, args, took_us);
     }
 
     fn memory(&self) -> Memory {

@@ -223,17 +223,28 @@ pub fn is_slow(node: &Node, elapsed_us: u64) -> bool {
 #[inline]
 pub fn note_duration(node: &Node, client: &Client, row: &Command, args: Args<'_>, elapsed_us: u64) {
     if is_slow(node, elapsed_us) {
-        note_slow(node, client, row, args, elapsed_us);
+        note_slow_of_client(node, client, row, args, elapsed_us);
     }
 }
 
 #[cold]
-fn note_slow(node: &Node, client: &Client, row: &Command, args: Args<'_>, elapsed_us: u64) {
+fn note_slow_of_client(
+    node: &Node,
+    client: &Client,
+    row: &Command,
+    args: Args<'_>,
+    elapsed_us: u64,
+) {
+    let name = client.names().name;
+    let sender = Sender { address: &client.addr, name: &String::from_utf8_lossy(&name) };
+    note_slow(node, sender, row, args, elapsed_us);
+}
+
+/// Enters a command that [`is_slow`] in SLOWLOG and LATENCY.
+pub fn note_slow(node: &Node, sender: Sender<'_>, row: &Command, args: Args<'_>, elapsed_us: u64) {
     if !row.flags.has(Flags::SKIP_SLOWLOG)
         && slowlog::is_slow(node.settings.slowlog_log_slower_than_us(), elapsed_us)
     {
-        let name = client.names().name;
-        let sender = Sender { address: &client.addr, name: &String::from_utf8_lossy(&name) };
         let len_max = node.settings.slowlog_max_len();
         let unix_s = node.clock.date().unix_s();
         let shown = without_passwords(row, args);

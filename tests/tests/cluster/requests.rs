@@ -9,5 +9,6 @@ mod order;
 mod pipelines;
 mod reads;
 mod sessions;
+mod slow_log;
 mod stalls;
 mod transfers;

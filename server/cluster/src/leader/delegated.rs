@@ -18,6 +18,7 @@ use tokio::time::sleep;
 
 use super::liveness::{Answers, Liveness};
 use super::service::Service;
+use super::slow;
 use super::waiter::blocking_command;
 use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
 use crate::entry::tickets::Ticket;
@@ -104,7 +105,10 @@ impl Delegations {
         let (all, mut line) =
             (Arc::clone(self), Line { id, answers: connection.answers().clone(), reports });
         tasks::spawn(async move {
-            let served = all.keep_place(request, &delegation, &mut line, &mut resumed).await;
+            let served = all.keep_place(&request, &delegation, &mut line, &mut resumed).await;
+            if let Some(served) = &served {
+                slow::report_waiter(all.replica.env(), &request, served.took_us);
+            }
             all.by_ticket.lock().remove(&delegation.ticket);
             while let Ok(later) = resumed.try_recv() {
                 line = later;
@@ -155,7 +159,7 @@ impl Delegations {
     /// `None` if the leader has not run the command.
     async fn keep_place(
         &self,
-        Delegate { db, touch, args, .. }: Delegate,
+        &Delegate { db, touch, ref args, .. }: &Delegate,
         delegation: &Arc<Delegation>,
         line: &mut Line,
         resumed: &mut mpsc::UnboundedReceiver<Line>,

@@ -13,12 +13,13 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use futures_util::FutureExt;
 use holdfast_raft::runtime::workers;
+use holdfast_raft::types::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::LeaderHandle;
 use super::sequence::Sequences;
 use super::uncommitted::Uncommitted;
+use super::{LeaderHandle, slow};
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::SequenceState;
 use crate::protocol::delegate::Delegate;
@@ -144,11 +145,13 @@ impl State {
 /// The batches that one link has brought, from their arrival until their answers may leave.
 pub(crate) struct Forwarded {
     leader: Arc<LeaderHandle>,
+    /// The member at the other end.
+    from: NodeId,
     state: Mutex<State>,
 }
 
 impl Forwarded {
-    pub(crate) fn new(leader: &Arc<LeaderHandle>) -> Arc<Self> {
+    pub(crate) fn new(leader: &Arc<LeaderHandle>, from: NodeId) -> Arc<Self> {
         let state = State {
             arrived: VecDeque::new(),
             running: HashMap::default(),
@@ -159,7 +162,7 @@ impl Forwarded {
             uncommitted: VecDeque::new(),
             writer: None,
         };
-        Arc::new(Self { leader: Arc::clone(leader), state: Mutex::new(state) })
+        Arc::new(Self { leader: Arc::clone(leader), from, state: Mutex::new(state) })
     }
 
     pub(crate) fn push(self: &Arc<Self>, arrival: Arrival) {
@@ -200,6 +203,9 @@ impl Forwarded {
         let mut began = Instant::now();
         while let Some((Arrival { id, place, items, delegate }, mut sequence)) = self.take(last) {
             let result = self.leader.run_forwarded(&items, place.ticket, &mut sequence).await;
+            if let Ok(ran) = &result {
+                slow::report(self.leader.replica().env(), self.from, &items, ran.outcomes());
+            }
             self.hold(Answer { id, result, delegate }, &place, sequence);
             last = Some(place.connection);
             if began.elapsed() > TURN_MAX {

@@ -27,6 +27,7 @@ pub(crate) mod multi;
 pub(crate) mod redelivery;
 pub(crate) mod sequence;
 pub(crate) mod service;
+pub(crate) mod slow;
 mod taken;
 #[cfg(test)]
 mod tests;

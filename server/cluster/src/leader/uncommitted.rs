@@ -101,6 +101,11 @@ impl Uncommitted {
         self.0.woken = woken;
     }
 
+    /// What has run, whether or not it will be committed.
+    pub(super) fn outcomes(&self) -> &[Outcome] {
+        &self.0.ran.outcomes
+    }
+
     /// The wait of a lone blocking command that has found nothing.
     pub(crate) fn wait(&self) -> Option<Wait> {
         if let [Outcome::Wait(wait)] = self.0.ran.outcomes[..] { Some(wait) } else { None }

@@ -1,5 +1,6 @@
 //! Answers the requests that have a number of their own.
 
+use holdfast_raft::types::NodeId;
 use holdfast_raft::wire::Malformed;
 
 use crate::archive::captures::{CancelBackup, Capture, CopySnapshot, FetchPiece};
@@ -36,6 +37,7 @@ use crate::upkeep::repair;
 pub(super) async fn answer(
     cluster: &Cluster,
     own: &LocalGroup,
+    sender: NodeId,
     bytes: &[u8],
 ) -> Result<Response, RpcError> {
     macro_rules! by_number {
@@ -52,7 +54,7 @@ pub(super) async fn answer(
     }
     let Cluster { groups, gossip, multi, captures, collector, .. } = cluster;
     by_number! {
-        Query { slots, items } => own.reader.serve(Query { slots, items }).await?,
+        Query { slots, items } => own.reader.serve(sender, Query { slots, items }).await?,
         GetReadPoint { from, vote } => own.read_point(GetReadPoint { from, vote }).await?,
         Outvote { term, by } => repair::accept_outvote(own, term, by)?,
         Evict { keys } => own.leader.evict(keys).await?,

@@ -28,6 +28,7 @@ use crate::groups::local::LocalGroup;
 use crate::leader::delegated::Reporter;
 use crate::leader::forwarded::{Answer, Arrival, Forwarded};
 use crate::leader::liveness::Liveness;
+use crate::leader::slow;
 use crate::multi::waiters::remote::keep_place;
 use crate::peers::link::{WRITE_LEN_AIM, push_answer, request_of};
 use crate::protocol::delegate::Delegate;
@@ -72,7 +73,7 @@ pub(super) async fn serve(
         node: from,
         liveness: Liveness::new(from, tell),
         staleness: Staleness::default(),
-        forwarded: Forwarded::new(&group.leader),
+        forwarded: Forwarded::new(&group.leader, from),
         parked: Mutex::default(),
     };
     let wake = || group.leader.wake(group.env().waiters.keys());
@@ -189,8 +190,9 @@ async fn read(
                     runs_commands(&request) && !group.group_rules().batches_have_tasks;
                 let (cluster, group, answers) =
                     (Arc::clone(cluster), Arc::clone(group), answers.clone());
+                let from = member.node;
                 let task = async move {
-                    let answer = answer(&cluster, &group, request).await;
+                    let answer = answer(&cluster, &group, from, request).await;
                     let _ = answers.send((id, answer));
                 };
                 if takes_turns {
@@ -213,7 +215,7 @@ fn runs_commands(request: &Request) -> bool {
     }
 }
 
-async fn answer(cluster: &Cluster, group: &LocalGroup, request: Request) -> Response {
+async fn answer(cluster: &Cluster, group: &LocalGroup, from: NodeId, request: Request) -> Response {
     let origin =
         if matches!(request, Request::SubmitTurn(..)) { Origin::Turn } else { Origin::Client };
     match request {
@@ -221,6 +223,7 @@ async fn answer(cluster: &Cluster, group: &LocalGroup, request: Request) -> Resp
             .leader
             .execute(&items, Some(ticket), origin)
             .await
+            .inspect(|done| slow::report(group.env(), from, &items, &done.outcomes))
             .map_or_else(Response::Refused, RpcReply::into_response),
         Request::ReadAt => match group.read_barrier().await {
             // Taken after the barrier, so that it covers everything on which the barrier relied.
@@ -229,9 +232,9 @@ async fn answer(cluster: &Cluster, group: &LocalGroup, request: Request) -> Resp
             }
             Err(refusal) => Response::Refused(refusal),
         },
-        Request::Groups(bytes) => {
-            numbered::answer(cluster, group, &bytes).await.unwrap_or_else(RpcError::into_response)
-        }
+        Request::Groups(bytes) => numbered::answer(cluster, group, from, &bytes)
+            .await
+            .unwrap_or_else(RpcError::into_response),
         // Boxed, so that the frequent requests need not move its bytes.
         request => Box::pin(answer_rare(group, request)).await.unwrap_or_else(Response::Refused),
     }

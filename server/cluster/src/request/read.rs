@@ -26,6 +26,7 @@ use holdfast_engine::time::ClockMillis;
 use holdfast_engine::transaction::{Step, Watch};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::{LongWork, park_while, run_copy};
+use holdfast_raft::types::NodeId;
 use tokio::time::{Instant, timeout};
 
 use self::decoded::Read;
@@ -38,7 +39,7 @@ use crate::entry::action::{Action, Answer};
 use crate::entry::batch::{DecodedBatch, Decoder, Items, Proposal};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Outcome, REPLIES_LEN_MAX, Refusal, RetryReason};
-use crate::leader::{LeaderHandle, expiry};
+use crate::leader::{LeaderHandle, expiry, slow};
 use crate::protocol::requests::{Executed, Query};
 use crate::replica::Replica;
 use crate::replica::rounds::SharedRounds;
@@ -111,11 +112,16 @@ impl Reader {
     }
 
     /// Runs the reads that another node has sent to the leader.
-    pub(crate) async fn serve(&self, Query { slots, items }: Query) -> Result<Executed, Refusal> {
+    pub(crate) async fn serve(
+        &self,
+        from: NodeId,
+        Query { slots, items }: Query,
+    ) -> Result<Executed, Refusal> {
         let now = self.replica.read_barrier().await?;
         self.wait_for_shards(&items).await;
         self.watch_for_member(&items, now);
         let here = self.run(ReadLocation::Here(now).into(), slots, Access::Read.into(), &items, 1);
+        slow::report(self.replica.env(), from, &items, &here.outcomes);
         match self.settle(here, &items).await? {
             LocalReads { needs_leader: true, .. } => Err(Refusal::NotLeader),
             LocalReads { outcomes, .. } => Ok(Executed { next: 0, outcomes }),
