@@ -17,7 +17,28 @@ const OF_EACH_NODE: [&str; 7] = [
     "raft-outage",
 ];
 
+/// The leader applies its own values of these to the clients of all nodes, or the most cautious ones of any member.
+/// A value that only the client's node had would change nothing for that client.
+const SPREAD: [&str; 10] = [
+    "maxmemory",
+    "maxmemory-policy",
+    "evictable-keys-policy",
+    "maxmemory-samples",
+    "maxmemory-eviction-tenacity",
+    "lfu-log-factor",
+    "lfu-decay-time",
+    "active-expire-effort",
+    "busy-reply-threshold",
+    "busy-reply-scope",
+];
+
 impl Directive {
+    /// Whether CONFIG SET changes it on every running member, although each starts with its own value.
+    #[must_use]
+    pub fn is_spread(&self) -> bool {
+        SPREAD.contains(&self.name)
+    }
+
     /// Whether members compare it. `requirepass` is compared as a part of the users, and the floor of tokens
     /// counts only when it is raised.
     #[must_use]

@@ -122,8 +122,10 @@ pub fn set(config: &Config, args: &[&[u8]], client: Origin) -> CommandResult {
 pub struct Split {
     /// Names and values of directives that all members of the cluster share.
     pub shared: Vec<Vec<u8>>,
-    /// Names and values of directives of this node only.
+    /// Names and values of directives that each node has for itself.
     pub own: Vec<Vec<u8>>,
+    /// Those of `own` that the other members get too, as CONFIG GET would show them.
+    pub spread: Vec<[Vec<u8>; 2]>,
 }
 
 /// Validates the pairs of a CONFIG SET without storing any.
@@ -137,8 +139,14 @@ pub fn split(config: &Config, args: &[&[u8]], client: Origin) -> Result<Split, C
     let values = config.values.read().clone();
     let mut split = Split::default();
     for pair in named(config, pairs, client)? {
-        read(&pair, &values[pair.index])?;
-        let side = if rows()[pair.index].shared { &mut split.shared } else { &mut split.own };
+        let row = rows()[pair.index];
+        let value = read(&pair, &values[pair.index])?;
+        if row.is_spread() {
+            // Of a name and its alias, the later one wins.
+            split.spread.retain(|[name, _]| name != row.name.as_bytes());
+            split.spread.push([row.name.into(), row.print(&value)]);
+        }
+        let side = if row.shared { &mut split.shared } else { &mut split.own };
         side.push(pair.name.into_bytes());
         side.push(pair.value.to_vec());
     }

@@ -2,22 +2,25 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::LocalGroup;
 use holdfast_cluster::entry::batch::Items;
-use holdfast_config::commands;
-use holdfast_config::rewrite::rewrite;
+use holdfast_config::commands::{self, Split};
 use holdfast_config::settings::Origin;
 use holdfast_config::table::is_sensitive;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::handler::Command;
-use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::runtime::threads::run_long;
+use holdfast_engine::{CommandError, CommandResult, Reply};
 
 use crate::member::peers::agreement;
+use crate::member::peers::spread::{self, Spread};
+use crate::node::Node;
 use crate::node::memory_limits::MemoryLimit;
-use crate::persistence::stored_data;
+use crate::persistence::config_file;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, lazyfree};
-use crate::settings::{early, masterauth, profile, shared};
+use crate::session::Client;
+use crate::settings::{early, masterauth, shared};
+use crate::task;
 
 /// Where the client of a call connects from.
 pub(super) fn origin(call: &Call<'_>) -> Origin {
@@ -56,21 +59,12 @@ fn set(call: &mut Call<'_>) -> Answer {
     let Some(raft) = call.node.mode().member().map(Arc::clone) else {
         return early::set(call.node, args, origin(call)).into();
     };
-    let mut split = match commands::split(&call.node.config, args, origin(call)) {
+    let split = match commands::split(&call.node.config, args, origin(call)) {
         Ok(split) => split,
         Err(error) => return error.into(),
     };
-    let limit = MemoryLimit::of(&call.node.settings);
     if shared::stays_here(&raft, &split) {
-        let reply = commands::set(&call.node.config, args, origin(call));
-        if call.in_transaction || MemoryLimit::of(&call.node.settings) == limit {
-            return reply.into();
-        }
-        let node = Arc::clone(call.node);
-        return proposed(async move {
-            agreement::announce(&node).await;
-            reply
-        });
+        return commands::set(&call.node.config, args, origin(call)).into();
     }
     if split.shared.iter().step_by(2).any(|name| name == b"raft-spread-keys")
         && call.node.replica.engine.keyspace().was_divided()
@@ -79,33 +73,60 @@ fn set(call: &mut Call<'_>) -> Answer {
     }
     let (node, origin) = (Arc::clone(call.node), origin(call));
     let client = Arc::clone(&call.session.client);
-    proposed(async move {
-        let mut items = Items::default();
-        let source_password = masterauth::take_out(&mut split.shared);
-        let pairs: Vec<&[u8]> = split.shared.iter().map(Vec::as_slice).collect();
-        shared::add_settings(&node, &mut items, &pairs);
-        client.set_changes_users(shared::password_in(&pairs).is_some());
-        let done = shared::propose(&raft, items).await;
-        client.set_changes_users(false);
-        done?;
-        if let Some(password) = shared::password_in(&pairs) {
-            shared::spread_password(&node, &raft, password).await;
-        }
-        if let Some(password) = source_password {
-            masterauth::spread(&node, &raft, password).await;
-        }
-        if let Some(cluster) = node.groups.get().filter(|cluster| cluster.has_several_groups()) {
-            cluster.settings_sync().spread_settings().await;
-        }
-        if !split.own.is_empty() {
-            let pairs: Vec<&[u8]> = split.own.iter().map(Vec::as_slice).collect();
-            commands::set(&node.config, &pairs, origin)?;
-        }
-        if MemoryLimit::of(&node.settings) != limit {
-            agreement::announce(&node).await;
-        }
-        Ok(Reply::Ok)
-    })
+    proposed(async move { set_in_cluster(&node, &raft, &client, split, origin).await })
+}
+
+async fn set_in_cluster(
+    node: &Node,
+    raft: &Arc<LocalGroup>,
+    client: &Client,
+    split: Split,
+    origin: Origin,
+) -> CommandResult {
+    let spread = Spread::plan(node, raft, &split.spread).await?;
+    let limit = MemoryLimit::of(&node.settings);
+    // These come first, so that no member evicts before it has the `evictable-keys` of the same command.
+    if !split.shared.is_empty() {
+        set_shared(node, raft, client, split.shared).await?;
+    }
+    if !split.own.is_empty() {
+        let pairs: Vec<&[u8]> = split.own.iter().map(Vec::as_slice).collect();
+        commands::set(&node.config, &pairs, origin)?;
+    }
+    if !split.spread.is_empty() {
+        node.agreement.note_spread();
+        spread.send(raft).await;
+    }
+    if MemoryLimit::of(&node.settings) != limit {
+        agreement::announce(node).await;
+    }
+    Ok(Reply::Ok)
+}
+
+async fn set_shared(
+    node: &Node,
+    raft: &Arc<LocalGroup>,
+    client: &Client,
+    mut pairs: Vec<Vec<u8>>,
+) -> Result<(), CommandError> {
+    let mut items = Items::default();
+    let source_password = masterauth::take_out(&mut pairs);
+    let pairs: Vec<&[u8]> = pairs.iter().map(Vec::as_slice).collect();
+    shared::add_settings(node, &mut items, &pairs);
+    client.set_changes_users(shared::password_in(&pairs).is_some());
+    let done = shared::propose(raft, items).await;
+    client.set_changes_users(false);
+    done?;
+    if let Some(password) = shared::password_in(&pairs) {
+        shared::spread_password(node, raft, password).await;
+    }
+    if let Some(password) = source_password {
+        masterauth::spread(node, raft, password).await;
+    }
+    if let Some(cluster) = node.groups.get().filter(|cluster| cluster.has_several_groups()) {
+        cluster.settings_sync().spread_settings().await;
+    }
+    Ok(())
 }
 
 /// The answer of a command whose reply comes once `work` is done.
@@ -125,32 +146,21 @@ fn resetstat(call: &mut Call<'_>) -> Answer {
 }
 
 /// `CONFIG REWRITE`
-fn rewrite_file(call: &mut Call<'_>) -> Answer {
-    let node = call.node;
-    if !node.acl.asks_password()
-        || crate::acl::file::replaces_requirepass(&node.acl, &node.settings)
-    {
-        // ACL SETUSER may have removed or replaced the password, and a file with both would not start.
-        node.config.note_requirepass(b"");
-    }
-    // If users have a file of their own, this one does not list them.
-    let users = match node.settings.aclfile().is_empty() {
-        true => crate::acl::file::configuration(&node.acl),
-        false => Vec::new(),
+fn rewrite(call: &mut Call<'_>) -> Answer {
+    let rewritten = config_file::rewrite(call.node);
+    let Some(raft) = call.node.mode().member().filter(|_| rewritten.is_ok()).map(Arc::clone) else {
+        return rewritten.into();
     };
-    let rewritten = run_long(|| {
-        stored_data::prepare_next_start(node)
-            .map_err(|error| CommandError::new(format!("ERR Rewriting config file: {error}")))?;
-        rewrite(&node.config, &users)
+    let others = async move { spread::rewrite_others(&raft).await };
+    if !call.in_transaction {
+        return proposed(others);
+    }
+    // EXEC waits only for what goes through the log.
+    task::spawn(async move {
+        if let Err(error) = others.await {
+            tracing::warn!("CONFIG REWRITE has failed: {error}");
+        }
     });
-    if rewritten.is_ok() {
-        shared::note_rewritten(node);
-    }
-    // With Raft the files stay until the log has their content.
-    if rewritten.is_ok() && !node.settings.raft() {
-        profile::forget(node, profile::SETTINGS);
-        node.settings.aclfile().is_empty().then(|| profile::forget(node, profile::USERS));
-    }
     rewritten.into()
 }
 
@@ -199,7 +209,7 @@ const CONFIG: &[ServerCommand] = &[
     ServerCommand::new(
         sub("rewrite", 2).doc("2.8.0", "O(1)", "", "Persists the effective configuration to file."),
         At::Here,
-        rewrite_file,
+        rewrite,
     ),
     ServerCommand::new(
         sub("set", -4).passwords(passwords).doc(

@@ -8,6 +8,7 @@ pub mod census;
 pub mod forwarded;
 pub mod members;
 pub mod redirect;
+pub mod spread;
 pub mod uses;
 
 use std::sync::Arc;
@@ -67,6 +68,11 @@ pub(crate) async fn serve(node: &Arc<Node>, args: &[Vec<u8>]) -> Option<Response
         agreement::SETTINGS => {
             Some(Response::Reply(agreement::accept(node, &args[1..]).unwrap_or(Reply::Nil)))
         }
+        spread::CAPACITY => Some(Response::Reply(spread::Capacity::of(node).encode())),
+        spread::SET => Some(Response::Reply(
+            spread::accept(node, &args[1..]).await.unwrap_or_else(Reply::error),
+        )),
+        spread::REWRITE => Some(Response::Reply(spread::rewrite(node))),
         shared::PASSWORD => {
             shared::show_password(node, args.get(1)?);
             Some(Response::Reply(Reply::Ok))

@@ -73,6 +73,9 @@ impl fmt::Display for Difference {
         }
         match row {
             Some(row) if row.shared => write!(f, "CONFIG SET {} VALUE sets it on all", self.name),
+            Some(row) if row.is_spread() => {
+                write!(f, "Give all the same value, in their files or by CONFIG SET {}", self.name)
+            }
             Some(_) => f.write_str("Give all the same value"),
             None => f.write_str("Compare their ACL LIST, and correct requirepass or the users"),
         }
@@ -91,6 +94,7 @@ struct State {
     differences: Vec<Difference>,
     eviction: EvictionScope,
     has_compared: bool,
+    has_unsaved_spread: bool,
 }
 
 impl State {
@@ -227,6 +231,21 @@ impl Agreement {
         let mut state = self.state.lock();
         state.members.retain(|id, _| counts(*id));
         state.compare(config);
+    }
+
+    /// Notes that a CONFIG SET for all members has reached this node outside the log.
+    pub fn note_spread(&self) {
+        self.state.lock().has_unsaved_spread = true;
+    }
+
+    /// Notes that this node's file has the values in force.
+    pub fn note_saved(&self) {
+        self.state.lock().has_unsaved_spread = false;
+    }
+
+    /// Whether a restart would undo a CONFIG SET for all members.
+    pub fn has_unsaved_spread(&self) -> bool {
+        self.state.lock().has_unsaved_spread
     }
 
     /// Notes that a majority of the members has answered.

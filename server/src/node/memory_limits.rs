@@ -15,6 +15,20 @@ use parking_lot::Mutex;
 /// The limit of a member that has stopped, or was removed, ends after this time.
 const VALID_FOR_US: u64 = 10_000_000;
 
+/// The highest `maxmemory` that leaves room for buffers and fragmentation, if the process may use this many bytes.
+#[must_use]
+pub fn room_in(available_bytes: u64) -> u64 {
+    /// What even a small server needs beside `maxmemory`.
+    const HEADROOM_MIN: u64 = 64 << 20;
+    available_bytes.saturating_sub((available_bytes / 4).max(HEADROOM_MIN))
+}
+
+/// [`room_in`] this machine, or its container; `None` if the system does not tell its memory.
+#[must_use]
+pub fn room_of_this_machine() -> Option<u64> {
+    holdfast_os::total_memory().into_iter().chain(holdfast_os::memory_limit()).min().map(room_in)
+}
+
 /// `maxmemory` with its policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryLimit {

@@ -4,6 +4,7 @@
 //! not loaded.
 
 pub mod clock;
+pub(crate) mod config_file;
 pub(crate) mod deleted_files;
 pub mod feeds;
 pub(crate) mod ignored_files;

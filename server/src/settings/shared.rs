@@ -27,7 +27,7 @@ const REDELIVER_KEYS: &[u8] = b"redeliver-keys";
 /// Brings a new `requirepass` for CONFIG GET, outside the log. See [`peers`](crate::member::peers).
 pub(crate) const PASSWORD: &[u8] = b"member.requirepass";
 
-/// Whether a command would propose a change of users or settings.
+/// Whether a command would change the users or settings of other members.
 pub fn proposes(node: &Node, entry: &CommandEntry, args: &[&[u8]]) -> bool {
     node.mode().member().is_some_and(|raft| match entry.at {
         At::Settings => commands::split(&node.config, &args[2..], Origin::Local)
@@ -36,12 +36,12 @@ pub fn proposes(node: &Node, entry: &CommandEntry, args: &[&[u8]]) -> bool {
     })
 }
 
-/// Whether a member takes these settings without the log. That includes the one which lets clients read from what
+/// Whether these settings concern no other member. That includes the one which lets clients read from what
 /// is left of a cluster, because without a majority the members cannot agree on it.
 pub fn stays_here(raft: &LocalGroup, split: &commands::Split) -> bool {
     match &split.shared[..] {
         [name, _] => name == b"raft-stale-reads" && !raft.monitor.sees_quorum(),
-        pairs => pairs.is_empty(),
+        pairs => pairs.is_empty() && split.spread.is_empty(),
     }
 }
 

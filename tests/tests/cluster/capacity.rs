@@ -5,4 +5,5 @@ mod eviction;
 mod expiry;
 mod limits;
 pub(crate) mod memory;
+mod one_address;
 mod uptime;

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use holdfast_config::Settings;
 
-/// What even a small server needs beside `maxmemory`.
-const HEADROOM_MIN: u64 = 64 << 20;
+use crate::node::memory_limits::room_in;
 
 pub(super) struct Machine {
     /// In bytes; 0 if it is unknown.
@@ -44,7 +43,7 @@ impl Machine {
             _ if self.memory == 0 || maxmemory == 0 => return None,
             _ => (self.memory, "this machine has"),
         };
-        let fits = available.saturating_sub((available / 4).max(HEADROOM_MIN));
+        let fits = room_in(available);
         let advice = match fits >> 20 {
             0 => "Give it more memory".to_owned(),
             mib => format!("Set 'maxmemory {mib}mb' or less"),

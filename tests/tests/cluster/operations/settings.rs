@@ -108,8 +108,8 @@ fn a_founder_keeps_no_limit_of_the_journal_that_it_has_replayed() {
 
 #[test]
 fn what_a_script_writes_by_the_leaders_own_policy_is_equal_everywhere() {
-    let mut cluster = Cluster::new(2, &[]);
-    ok(&cluster.nodes[1], "CONFIG SET maxmemory-policy allkeys-lfu");
+    let nodes = [Node::new(&[]), node_with("CONFIG SET maxmemory-policy allkeys-lfu")];
+    let mut cluster = Cluster::form(nodes.into_iter());
     ok(&cluster.nodes[0], "SET k v");
     let script = "local idle = redis.pcall('object', 'idletime', KEYS[1]) \
                   return redis.call('set', KEYS[1], type(idle))";

@@ -446,7 +446,7 @@ fn noloop_hides_no_change_by_a_client_of_another_node() {
     });
 }
 
-/// `maxmemory` is each node's own: a full follower refuses what its clients write, in scripts too.
+/// A full follower refuses what its clients write, in scripts too.
 #[test]
 fn a_full_follower_refuses_writes_of_scripts() {
     with_three(|cluster| {

@@ -1,0 +1,280 @@
+//! Passes CONFIG SET on to the other members, for the directives that they apply to this node's clients too.
+//!
+//! The values travel outside the log. So each member has them as if a client had set them there: they need no
+//! majority, and its file counts again at its next start, unless CONFIG REWRITE has followed.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use holdfast_cluster::LocalGroup;
+use holdfast_cluster::host::Memory;
+use holdfast_cluster::protocol::requests::RunCommand;
+use holdfast_config::agreement::directive;
+use holdfast_config::commands;
+use holdfast_config::directive::Directive;
+use holdfast_config::settings::Origin;
+use holdfast_engine::{CommandError, CommandResult, Reply};
+use holdfast_raft::types::NodeId;
+
+use super::agreement;
+use super::members::ANNOUNCE_EVERY;
+use crate::node::Node;
+use crate::node::memory_limits::{MemoryLimit, room_of_this_machine};
+use crate::persistence::config_file;
+use crate::route::memory;
+
+/// Asks for a [`Capacity`].
+pub(crate) const CAPACITY: &[u8] = b"member.capacity";
+/// Brings names and values. The answer is that of CONFIG SET.
+pub(crate) const SET: &[u8] = b"member.config-set";
+/// Asks a member to save the values that were spread. The answer is OK, or a string with the reason, because an error
+/// would look like that of a release which lacks the request.
+pub(crate) const REWRITE: &[u8] = b"member.config-rewrite";
+const MAXMEMORY: &[u8] = b"maxmemory";
+/// A member that takes a limit announces it in two requests, each of which may wait for a silent third member.
+const TIMEOUT: Duration = ANNOUNCE_EVERY.saturating_mul(3);
+
+/// The memory of a member. No limit, and a machine of unknown size, count as the greatest number.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Capacity {
+    limit: u64,
+    /// The highest limit that its machine can hold.
+    room: u64,
+    refuses_writes: bool,
+}
+
+impl Capacity {
+    pub(crate) fn of(node: &Node) -> Self {
+        let limit = MemoryLimit::of(&node.settings);
+        Self {
+            limit: limit.map_or(u64::MAX, |limit| limit.bytes),
+            room: room_of_this_machine().unwrap_or(u64::MAX),
+            refuses_writes: limit.is_some_and(MemoryLimit::is_exceeded)
+                && memory::level(node) >= Memory::Exhausted,
+        }
+    }
+
+    /// A later release may add numbers.
+    pub(crate) fn encode(self) -> Reply {
+        let numbers = [self.limit, self.room, self.refuses_writes.into()];
+        Reply::Array(numbers.map(|number| Reply::Integer(number.cast_signed())).into())
+    }
+
+    fn decode(reply: &Reply) -> Option<Self> {
+        use Reply::Integer;
+        let Reply::Array(numbers) = reply else { return None };
+        let [Integer(limit), Integer(room), Integer(refuses), ..] = numbers[..] else {
+            return None;
+        };
+        Some(Self {
+            limit: limit.cast_unsigned(),
+            room: room.cast_unsigned(),
+            refuses_writes: refuses != 0,
+        })
+    }
+}
+
+/// Which members hold a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Placement {
+    /// Every member has all data, so the lowest limit holds for all.
+    Everywhere,
+    /// Each has the keys of its own groups, and a limit to match.
+    ByGroup,
+}
+
+/// What a new `maxmemory` does to another member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Takes,
+    Keeps,
+    /// It must keep a limit by which the cluster would go on refusing writes.
+    Blocks,
+}
+
+fn judge(limit: u64, own: Capacity, other: Capacity, placement: Placement) -> Verdict {
+    if limit <= other.limit {
+        // With several groups, a lower limit could evict keys that the member would otherwise keep.
+        return if placement == Placement::Everywhere { Verdict::Takes } else { Verdict::Keeps };
+    }
+    // An operator who exceeds even this machine wants no protection.
+    if limit <= other.room || limit > own.room {
+        Verdict::Takes
+    } else if other.refuses_writes && placement == Placement::Everywhere {
+        Verdict::Blocks
+    } else {
+        Verdict::Keeps
+    }
+}
+
+/// Another member that is running.
+struct Other {
+    id: NodeId,
+    addr: String,
+}
+
+impl fmt::Display for Other {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "node {} at {}", self.id, self.addr)
+    }
+}
+
+impl Other {
+    fn all(raft: &LocalGroup) -> Vec<Self> {
+        let status = raft.monitor.status();
+        let others = status.members.iter().filter(|one| one.id != status.id && !one.is_lost);
+        others.map(|one| Self { id: one.id, addr: one.member.to_string() }).collect()
+    }
+
+    /// `None` if it is silent, or refuses.
+    async fn ask(&self, raft: &LocalGroup, request: Vec<Vec<u8>>) -> Option<Reply> {
+        raft.call(self.id, &RunCommand(request), TIMEOUT).await.ok()
+    }
+}
+
+/// The request that each other member gets.
+#[derive(Default)]
+pub struct Spread(Vec<(Other, Vec<Vec<u8>>)>);
+
+impl Spread {
+    /// Decides who gets which of these names and values, and changes nothing.
+    ///
+    /// # Errors
+    /// If a higher `maxmemory` could not end the refusal of writes.
+    pub async fn plan(
+        node: &Node,
+        raft: &LocalGroup,
+        pairs: &[[Vec<u8>; 2]],
+    ) -> Result<Self, CommandError> {
+        if pairs.is_empty() {
+            return Ok(Self::default());
+        }
+        let limit = pairs.iter().find(|[name, _]| name == MAXMEMORY).map(|[_, value]| {
+            let bytes = str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+            bytes.filter(|bytes| *bytes != 0).unwrap_or(u64::MAX)
+        });
+        let requests = Other::all(raft).into_iter().map(|other| async move {
+            let keeps_limit = match limit {
+                Some(limit) => keeps_limit(node, raft, &other, limit).await?,
+                None => false,
+            };
+            let taken = pairs.iter().filter(|[name, _]| !(keeps_limit && name == MAXMEMORY));
+            let request = std::iter::once(SET.to_vec()).chain(taken.flatten().cloned());
+            Ok((other, Vec::from_iter(request)))
+        });
+        let requests = join_all(requests).await.into_iter();
+        let mut requests = requests.collect::<Result<Vec<_>, CommandError>>()?;
+        requests.retain(|(_, request)| request.len() > 1);
+        Ok(Self(requests))
+    }
+
+    /// Returns once the members that answer have the values.
+    pub async fn send(self, raft: &LocalGroup) {
+        let calls = self.0.into_iter().map(|(other, request)| async move {
+            if other.ask(raft, request).await != Some(Reply::Ok) {
+                // The comparison of the settings names any difference that matters.
+                tracing::debug!("{other} has not taken a CONFIG SET");
+            }
+        });
+        join_all(calls).await;
+    }
+}
+
+async fn keeps_limit(
+    node: &Node,
+    raft: &LocalGroup,
+    other: &Other,
+    limit: u64,
+) -> Result<bool, CommandError> {
+    let told = other.ask(raft, vec![CAPACITY.to_vec()]).await;
+    let Some(capacity) = told.as_ref().and_then(Capacity::decode) else { return Ok(true) };
+    let placement = match node.replica.engine.keyspace().group_rules().members_share_maxmemory {
+        true => Placement::Everywhere,
+        false => Placement::ByGroup,
+    };
+    match judge(limit, Capacity::of(node), capacity, placement) {
+        Verdict::Takes => Ok(false),
+        Verdict::Keeps => Ok(true),
+        Verdict::Blocks => Err(CommandError::new(format!(
+            "ERR CONFIG SET failed (possibly related to argument 'maxmemory') - the cluster is full by the \
+             limit of {other}, whose machine has room for {} bytes. Choose at most that, give it more \
+             memory, or send this command to that node",
+            capacity.room
+        ))),
+    }
+}
+
+/// Answers [`SET`].
+pub(crate) async fn accept(node: &Node, args: &[Vec<u8>]) -> CommandResult {
+    if !args.iter().step_by(2).all(|name| directive(name).is_some_and(Directive::is_spread)) {
+        return Err(CommandError::known("ERR members do not pass this directive on"));
+    }
+    let limit = MemoryLimit::of(&node.settings);
+    commands::set(&node.config, &Vec::from_iter(args.iter().map(Vec::as_slice)), Origin::Local)?;
+    node.agreement.note_spread();
+    if MemoryLimit::of(&node.settings) != limit {
+        agreement::announce(node).await;
+    }
+    Ok(Reply::Ok)
+}
+
+/// Answers [`REWRITE`]. A file that lacks no spread value stays as it is, because its operator may have edited it.
+pub(crate) fn rewrite(node: &Arc<Node>) -> Reply {
+    if !node.agreement.has_unsaved_spread() {
+        return Reply::Ok;
+    }
+    config_file::rewrite(node).unwrap_or_else(|error| Reply::bulk(error.text().as_bytes()))
+}
+
+/// Has the other members save the values that were spread.
+///
+/// # Errors
+/// Names a member that could not.
+pub async fn rewrite_others(raft: &LocalGroup) -> CommandResult {
+    let others = Other::all(raft);
+    let calls = others.iter().map(|other| other.ask(raft, vec![REWRITE.to_vec()]));
+    for (other, reply) in others.iter().zip(join_all(calls).await) {
+        if let Some(Reply::Bulk(reason)) = reply {
+            let reason = String::from_utf8_lossy(&reason);
+            return Err(CommandError::new(format!("{reason} ({other})")));
+        }
+    }
+    Ok(Reply::Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Placement::{ByGroup, Everywhere};
+    use super::Verdict::{Blocks, Keeps, Takes};
+    use super::*;
+
+    #[test]
+    fn a_member_follows_unless_that_would_overload_its_machine_or_cost_it_keys() {
+        let own = Capacity { limit: 4, room: 12, refuses_writes: false };
+        for (limit, refuses_writes, placement, verdict) in [
+            (2, false, Everywhere, Takes),
+            (2, false, ByGroup, Keeps),
+            (6, true, Everywhere, Takes),
+            (6, true, ByGroup, Takes),
+            (7, false, Everywhere, Keeps),
+            (7, true, Everywhere, Blocks),
+            (7, true, ByGroup, Keeps),
+            (13, true, Everywhere, Takes),
+            (u64::MAX, true, Everywhere, Takes),
+        ] {
+            let other = Capacity { limit: 4, room: 6, refuses_writes };
+            assert_eq!(judge(limit, own, other, placement), verdict, "{limit} {placement:?}");
+        }
+    }
+
+    #[test]
+    fn a_capacity_is_frozen_and_may_grow() {
+        let reply =
+            |numbers: &[i64]| Reply::Array(numbers.iter().copied().map(Reply::Integer).collect());
+        let capacity = Capacity::decode(&reply(&[-1, 6, 1, 99])).expect("a capacity");
+        assert_eq!((capacity.limit, capacity.room), (u64::MAX, 6));
+        assert_eq!(capacity.encode(), reply(&[-1, 6, 1]));
+    }
+}
