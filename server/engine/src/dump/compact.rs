@@ -3,7 +3,7 @@
 //! Every reader first checks the whole encoding: lengths, counts and both directions.
 //! Source: the layouts described in Redis's documentation of the RDB format.
 
-use super::source::DumpError;
+use super::source::{DumpError, Source};
 use crate::value::intset::IntSet;
 use crate::value::listpack::{Entry, signed};
 use crate::value::stream::element::{self, back_len};
@@ -64,6 +64,26 @@ impl ListpackWriter {
 /// # Errors
 /// If it is invalid.
 pub fn listpack(bytes: &[u8]) -> Result<Vec<Entry<'_>>, DumpError> {
+    listpack_entries(bytes, &[])
+}
+
+/// The entries of a listpack that was read from `source`.
+///
+/// Redis 8.8 to 8.10 left out the leading zero of the back lengths that have one. A payload must still
+/// have it, because members of earlier releases would refuse the command that another has run.
+pub(super) fn listpack_from<'a, R>(
+    source: &Source<R>,
+    bytes: &'a [u8],
+) -> Result<Vec<Entry<'a>>, DumpError> {
+    const WITH_LEADING_ZERO: [usize; 3] = [(1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
+    listpack_entries(bytes, if source.is_payload { &[] } else { &WITH_LEADING_ZERO })
+}
+
+/// The back length of an entry with one of `shortened_lens` may lack its leading zero.
+fn listpack_entries<'a>(
+    bytes: &'a [u8],
+    shortened_lens: &[usize],
+) -> Result<Vec<Entry<'a>>, DumpError> {
     let (header, rest) = bytes.split_at_checked(LISTPACK_HEADER_LEN).ok_or(BAD_LISTPACK)?;
     let len = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
     let count = u16::from_le_bytes([header[4], header[5]]);
@@ -74,7 +94,8 @@ pub fn listpack(bytes: &[u8]) -> Result<Vec<Entry<'_>>, DumpError> {
     let mut entries = Vec::with_capacity(usize::from(count).min(rest.len() / 2));
     while !rest.is_empty() {
         let (entry, len) = element::decode(rest).ok_or(BAD_LISTPACK)?;
-        let back = back_len(len);
+        let is_shortened = shortened_lens.contains(&len) && rest.get(len) != Some(&0);
+        let back = back_len(len) - usize::from(is_shortened);
         let behind = rest.get(len..len + back).ok_or(BAD_LISTPACK)?;
         let told = behind.iter().fold(0usize, |sum, byte| sum << 7 | usize::from(byte & 0x7f));
         if told != len {
@@ -242,6 +263,26 @@ mod tests {
         let expected = b"\x10\0\0\0\x03\0\x01\x01\x82ab\x03\xdf\xff\x02\xff";
         assert_eq!(bytes, expected[..bytes.len()]);
         assert_eq!(bytes.len(), expected.len());
+    }
+
+    #[test]
+    fn a_file_may_have_the_short_back_length_of_redis_8_8() {
+        // With its head of 5 bytes, the entry has 16,383.
+        let text = [b'x'; 16_378];
+        let mut writer = ListpackWriter::with_capacity(0);
+        writer.push_bytes(&text);
+        writer.push(Entry::Integer(1));
+        let usual = writer.finish();
+        let (before, after) = usual.split_at(LISTPACK_HEADER_LEN + 16_383);
+        let mut short = [before, b"\x7f\xff", after.strip_prefix(b"\0\xff\xff").unwrap()].concat();
+        short[..4].copy_from_slice(&(usual.len() as u32 - 1).to_le_bytes());
+        let mut source = Source::new(&b""[..]);
+        for bytes in [&usual, &short] {
+            let entries = listpack_from(&source, bytes).unwrap();
+            assert_eq!(entries, [Entry::Bytes(&text), Entry::Integer(1)]);
+        }
+        source.is_payload = true;
+        assert!(listpack_from(&source, &short).is_err());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Reads values in RDB's encodings: those of every Redis up to 8.10, and of Valkey 9.2.
+//! Reads values in RDB's encodings: those of every Redis up to 8.12, and of Valkey 9.2.
 
 use std::io::Read;
 
@@ -6,18 +6,17 @@ use super::compact;
 use super::form::{Decoded, Fit, Form};
 use super::hash::{hash, hash_with_expiries, template_hash, valkey_hash};
 use super::kind::{self, NODE_PACKED, NODE_PLAIN};
-use super::source::{DumpError, Source, Writer, capacity, score_of_text};
+use super::set::{set, set_with_expiries};
+use super::source::{DumpError, Source, TWICE, Writer, score_of_text};
 use crate::collections::ordered_map;
 use crate::value::Object;
-use crate::value::intset::IntSet;
 use crate::value::list::{End, List, ListForm, NodeLimit};
 use crate::value::listpack::{Entry, Listpack};
-use crate::value::set::Set;
-use crate::value::set::filler::Filler;
 use crate::value::sorted_set::SortedSet;
 use crate::value::sorted_set::accumulator::Accumulator;
 
 pub(super) const PATH_HASH: DumpError = DumpError::Unsupported("a path hash of Valkey 9.2");
+pub(super) const BITMAP: DumpError = DumpError::Unsupported("a compressed bitmap of Redis 8.12");
 
 /// Checks that [`decode()`] knows a type, at least by name. After an unknown type the rest of a
 /// file cannot be parsed.
@@ -28,7 +27,7 @@ pub fn known(kind: u8, writer: Writer) -> Result<(), DumpError> {
     /// Opcodes are numbered down from 255 and types up from 0. No type is near this bound yet.
     const MARKS_FROM: u8 = 224;
     let newest = match writer {
-        Writer::Redis => kind::TEMPLATE_ARRAY_REF,
+        Writer::Redis => kind::SET_METADATA,
         Writer::Valkey => kind::VALKEY_PATH_HASH,
     };
     match kind {
@@ -76,6 +75,10 @@ pub fn decode<R: Read>(
         kind::TEMPLATE_LISTPACK..=kind::TEMPLATE_ARRAY_REF if !source.is_payload => {
             Object::Hash(template_hash(kind, source, fit)?)
         }
+        kind::SET_LISTPACK_EX | kind::SET_METADATA if !source.is_payload => {
+            Object::Set(set_with_expiries(kind, source, fit)?)
+        }
+        kind::BITMAP if !source.is_payload => return Err(BITMAP),
         kind::HASH_METADATA_PRE_GA..=kind::HASH_LISTPACK_EX => {
             Object::Hash(hash_with_expiries(kind, source, fit)?)
         }
@@ -148,7 +151,10 @@ fn list<R: Read>(kind: u8, source: &mut Source<R>, fit: Fit<'_>) -> Result<List,
             for _ in 0..source.length()? {
                 match source.length()? {
                     NODE_PLAIN => add(&[Entry::Bytes(&source.string()?)])?,
-                    NODE_PACKED => add(&compact::listpack(&source.string()?)?)?,
+                    NODE_PACKED => {
+                        let packed = source.string()?;
+                        add(&compact::listpack_from(source, &packed)?)?;
+                    }
                     _ => return Err(DumpError::Damaged("an unknown kind of list node")),
                 }
             }
@@ -158,57 +164,6 @@ fn list<R: Read>(kind: u8, source: &mut Source<R>, fit: Fit<'_>) -> Result<List,
         made = List::from_nodes(form, nodes);
     }
     if made.is_empty() { Err(DumpError::Empty) } else { Ok(made) }
-}
-
-pub(super) const TWICE: DumpError = DumpError::Damaged("a member occurs twice");
-
-fn set<R: Read>(kind: u8, source: &mut Source<R>, fit: Fit<'_>) -> Result<Set, DumpError> {
-    if kind == kind::SET_INTSET {
-        let numbers = compact::intset(&source.string()?)?;
-        let Some(first) = numbers.first() else { return Err(DumpError::Empty) };
-        let Fit::By(limits) = fit else { return Ok(Set::Ints(IntSet::of_ascending(&numbers))) };
-        return Ok(Set::of_ascending(&numbers, limits).unwrap_or_else(|| {
-            let room = &mut itoa::Buffer::new();
-            let empty = Set::for_members(room.format(*first).as_bytes(), numbers.len(), limits);
-            empty.filled(numbers.iter().copied().map(Entry::Integer), limits)
-        }));
-    }
-    if kind == kind::SET_LISTPACK {
-        let packed = source.string()?;
-        let entries = compact::listpack(&packed)?;
-        let first = *entries.first().ok_or(DumpError::Empty)?;
-        let mut made = set_for(entries.len() as u64, first, fit);
-        entries.into_iter().try_for_each(|entry| add_member(&mut made, entry, fit))?;
-        return Ok(made.finish());
-    }
-    let count = source.length()?;
-    let mut member = if count > 0 { source.string()? } else { return Err(DumpError::Empty) };
-    let mut made = set_for(count, Entry::Bytes(&member), fit);
-    add_member(&mut made, Entry::Bytes(&member), fit)?;
-    for _ in 1..count {
-        add_member(&mut made, Entry::Bytes(source.string_in(&mut member)?), fit)?;
-    }
-    Ok(made.finish())
-}
-
-fn set_for(count: u64, first: Entry<'_>, fit: Fit<'_>) -> Filler {
-    Filler::new(match fit {
-        Fit::As(Form::SmallSet) => Set::Pack(Listpack::new()),
-        Fit::As(_) => Set::hashed(capacity(count)),
-        Fit::By(limits) => {
-            Set::for_members(first.text(&mut itoa::Buffer::new()), capacity(count), limits)
-        }
-    })
-}
-
-fn add_member(set: &mut Filler, member: Entry<'_>, fit: Fit<'_>) -> Result<(), DumpError> {
-    let new = match fit {
-        Fit::By(limits) => set.insert(member, limits),
-        Fit::As(_) => {
-            set.insert_in_place(member).ok_or(DumpError::Damaged("a small set is too large"))?
-        }
-    };
-    if new { Ok(()) } else { Err(TWICE) }
 }
 
 fn sorted_set<R: Read>(
@@ -234,7 +189,7 @@ fn sorted_set<R: Read>(
             let entries = if kind == kind::ZSET_ZIPLIST {
                 compact::ziplist(&packed)?
             } else {
-                compact::listpack(&packed)?
+                compact::listpack_from(source, &packed)?
             };
             let (pairs, []) = entries.as_chunks::<2>() else {
                 return Err(DumpError::Damaged("a member without a score"));

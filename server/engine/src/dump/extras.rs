@@ -5,12 +5,12 @@
 
 use std::io::{BufRead, Read};
 
-use super::decode::{TWICE, decode};
+use super::decode::decode;
 use super::form::{Decoded, Fit, Form};
 use super::record::{
     AUX_ACTIVE_TIMES, AUX_FEED, AUX_FIELD_EXPIRIES, AUX_MEMBER_EXPIRIES, AUX_STREAM,
 };
-use super::source::{DumpError, Source, capacity};
+use super::source::{DumpError, Source, TWICE, capacity};
 use super::spool::Spool;
 use super::{kind, stream};
 use crate::limits::Limits;

@@ -100,7 +100,7 @@ pub(super) fn hash<R: Read>(
     let entries = match kind {
         kind::HASH_ZIPMAP => compact::zipmap(&packed)?,
         kind::HASH_ZIPLIST => compact::ziplist(&packed)?,
-        _ => compact::listpack(&packed)?,
+        _ => compact::listpack_from(source, &packed)?,
     };
     let (pairs, []) = entries.as_chunks::<2>() else {
         return Err(DumpError::Damaged("a field without a value"));
@@ -161,7 +161,7 @@ pub(super) fn hash_with_expiries<R: Read>(
         }
     } else {
         let packed = source.string()?;
-        let entries = compact::listpack(&packed)?;
+        let entries = compact::listpack_from(source, &packed)?;
         let (triplets, []) = entries.as_chunks::<3>() else {
             return Err(DumpError::Damaged("a field without a value or an expiry"));
         };

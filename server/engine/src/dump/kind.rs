@@ -65,6 +65,12 @@ pub const TEMPLATE_LISTPACK_REF: u8 = 30;
 pub const TEMPLATE_ARRAY: u8 = 31;
 /// The same in a file.
 pub const TEMPLATE_ARRAY_REF: u8 = 32;
+/// A compressed bitmap of Redis 8.12.
+pub const BITMAP: u8 = 33;
+/// A small set with expiring members, of Redis 8.12.
+pub const SET_LISTPACK_EX: u8 = 34;
+/// A set with expiring members, of Redis 8.12.
+pub const SET_METADATA: u8 = 35;
 /// A path hash of Valkey 9.2.
 pub const VALKEY_PATH_HASH: u8 = 23;
 

@@ -1,6 +1,6 @@
 //! Values in RDB's format, for DUMP, RESTORE and snapshots.
 //!
-//! [`encode()`] writes a value. [`decode()`] reads every format that Redis up to 8.10 wrote. Both
+//! [`encode()`] writes a value. [`decode()`] reads every format that Redis up to 8.12 wrote. Both
 //! work on memory and `std::io::Read`; files and their framing belong to `holdfast-store`. RDB does
 //! not preserve the exact encoding of a value. A [`Form`] beside it does, so that a replica loaded
 //! from a snapshot iterates in the same order as the leader. [`record`] adds key and expiry, and
@@ -20,6 +20,7 @@ pub mod lzf;
 pub(crate) mod packed;
 pub mod payload;
 pub mod record;
+mod set;
 mod sink;
 mod source;
 mod spool;

@@ -3,12 +3,15 @@
 //! The AUX field has what only Holdfast knows, such as delayed messages. Redis ignores whatever
 //! follows the value.
 
-use super::decode::{PATH_HASH, decode, known};
+use super::decode::{BITMAP, PATH_HASH, decode, known};
 use super::encode::{encode, encode_hash_with_expiries, kind_of};
 use super::extras::complete;
 use super::form::{Decoded, Fit};
 use super::kind;
-use super::record::{NotDue, expiring_hash, opcode, push_extras};
+use super::record::{
+    AUX_MEMBER_EXPIRIES, NotDue, expiring_hash, opcode, push_expiries, push_extras,
+};
+use super::set::{Member, members_with_expiries};
 use super::sink::Sink;
 use super::source::{DumpError, Source, Writer};
 use super::template;
@@ -148,7 +151,7 @@ impl<'a> Frame<'a> {
 /// replay. `None` if it needs no change, or its checksum is wrong.
 ///
 /// # Errors
-/// If its type is not supported, or it is a damaged template hash.
+/// If its type is not supported, or it is a damaged value of a type that must be rewritten.
 pub fn downgrade(payload: &[u8]) -> Result<Option<Vec<u8>>, DumpError> {
     let is_later = |frame: &Frame<'_>| {
         frame.omits_checksum() || !frame.has_known_version() && frame.is_intact()
@@ -176,10 +179,28 @@ pub fn downgrade(payload: &[u8]) -> Result<Option<Vec<u8>>, DumpError> {
             body = source.inner();
             RDB_VERSION_WRITTEN
         }
+        ([kind::BITMAP, ..], Writer::Redis) => return Err(BITMAP),
+        ([kind @ (kind::SET_LISTPACK_EX | kind::SET_METADATA), value @ ..], Writer::Redis) => {
+            let mut source = Source::new(value);
+            write_set(&members_with_expiries(*kind, &mut source)?, &mut sink);
+            body = source.inner();
+            RDB_VERSION_WRITTEN
+        }
         ([kind, ..], _) => known(*kind, writer).map(|()| newest)?,
     };
     sink.raw(body);
     Ok(Some(framed(sink, version)))
+}
+
+/// Writes what [`dump`] would of a set with these members.
+fn write_set(members: &[Member], sink: &mut Sink) {
+    sink.byte(kind::SET);
+    sink.len(members.len() as u64);
+    members.iter().for_each(|member| sink.string(&member.name));
+    let expiring = || members.iter().filter_map(|member| Some((&member.name, member.expires_on?)));
+    push_expiries(AUX_MEMBER_EXPIRIES, expiring().count(), sink, |push| {
+        expiring().for_each(|(name, date)| push(name, DateOffset::NONE.time(date)));
+    });
 }
 
 /// Decodes a body from [`unframe`].

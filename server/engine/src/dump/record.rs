@@ -22,6 +22,8 @@ use crate::value::stream::Stream;
 
 /// RDB's opcodes, which begin everything that is not a value. Persisted: never renumber.
 pub mod opcode {
+    /// Redis 8.12: BLESS protects the next key from eviction.
+    pub const NO_EVICT: u8 = 241;
     /// Redis 8.10: the fields that template hashes share.
     pub const HASH_TEMPLATE: u8 = 242;
     /// Redis 8.4: modules' metadata for the next key. Valkey 9: a slot that is being imported.

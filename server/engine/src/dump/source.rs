@@ -12,6 +12,8 @@ use crate::value::number::short_decimal;
 const WAY_AROUND: &str =
     "At the source, delete such keys, or store their content in a type of Redis 7";
 
+pub(super) const TWICE: DumpError = DumpError::Damaged("a member occurs twice");
+
 /// Why RDB data could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {

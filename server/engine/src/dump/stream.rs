@@ -100,7 +100,7 @@ pub(super) fn decode<R: Read>(kind: u8, source: &mut Source<R>) -> Result<Stream
         let first: [u8; 16] = source.string()?.try_into().map_err(|_| BAD_BLOCK)?;
         let first = StreamId::from_bytes(first);
         let listpack = source.string()?;
-        let elements = compact::listpack(&listpack)?;
+        let elements = compact::listpack_from(source, &listpack)?;
         let block = Block::from_untrusted(first, &elements, order).ok_or(BAD_BLOCK)?;
         let told = elements.first().and_then(|told| told.integer());
         if told != i64::try_from(block.live()).ok() {

@@ -59,7 +59,11 @@ fn strings<R: Read>(source: &mut Source<R>, count: u64) -> Result<Vec<Vec<u8>>, 
 fn own_fields<R: Read>(source: &mut Source<R>) -> Result<Fields, DumpError> {
     match source.length()? {
         FIELDS_PACKED => {
-            Ok(compact::listpack(&source.string()?)?.iter().map(|field| field.to_vec()).collect())
+            let packed = source.string()?;
+            Ok(compact::listpack_from(source, &packed)?
+                .iter()
+                .map(|field| field.to_vec())
+                .collect())
         }
         FIELDS_PLAIN => {
             let count = source.length()?;
@@ -76,7 +80,7 @@ fn shared_fields<R>(source: &Source<R>, id: u64) -> Result<Fields, DumpError> {
 /// Reads a listpack of a template's id and the values.
 fn packed_values<R: Read>(source: &mut Source<R>) -> Result<(u64, Vec<Vec<u8>>), DumpError> {
     let packed = source.string()?;
-    let mut entries = compact::listpack(&packed)?.into_iter();
+    let mut entries = compact::listpack_from(source, &packed)?.into_iter();
     let id = entries.next().and_then(|id| u64::try_from(id.integer()?).ok());
     let id = id.ok_or(DumpError::Damaged("a hash names no template"))?;
     Ok((id, entries.map(|value| value.to_vec()).collect()))

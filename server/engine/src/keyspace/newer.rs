@@ -1,6 +1,6 @@
 //! Tells replicas what only newer releases of Redis can store: expiries of fields (7.4), trims that
-//! regard groups (8.2), messages that producers may send again (8.6), and entries that were given
-//! back (8.8).
+//! regard groups (8.2), messages that producers may send again (8.6), entries that were given
+//! back (8.8), and expiries of the members of sets (8.12).
 //!
 //! Replicas do not say which release they are, and all get the same bytes. A command that one of
 //! them lacks would abort its whole transaction there. So these commands run in a script, which
@@ -10,6 +10,7 @@ use crate::command::Args;
 use crate::record::{Record, Value};
 use crate::time::DateOffset;
 use crate::value::hash::FIELD_EXPIRY_MAX;
+use crate::value::mortal::Perishable;
 use crate::value::stream::group::NOBODY;
 use crate::value::stream::{Entries, Stream, StreamId};
 use crate::value::{Object, integer_text};
@@ -52,6 +53,10 @@ impl<'a> Newer<'a> {
                     newer.attempt(&[b"HPEXPIREAT", at.as_bytes(), b"FIELDS", b"1", field], &[]);
                 }
             }
+            Value::Object(Object::Set(set)) => set.each_expiry(|member, at| {
+                let at = offset.date(at).min(FIELD_EXPIRY_MAX).0.to_string();
+                newer.attempt(&[b"SPEXPIREAT", at.as_bytes(), b"MEMBERS", b"1", member], &[]);
+            }),
             Value::Object(Object::Stream(stream)) => newer.add_stream(stream),
             _ => {}
         }

@@ -87,6 +87,8 @@ fn commands_of_the_newest_releases_arrive_as_older_ones() {
 fn write_newer(ours: &mut Client, prefix: &str) {
     for line in [
         "HSETEX #hash PXAT 40000000000000 FIELDS 1 f v",
+        "SADD #set a b",
+        "SPEXPIREAT #set 40000000000000 MEMBERS 1 a",
         "XADD #stream 1-1 f v",
         "XADD #stream 2-1 f v",
         "XGROUP CREATE #stream g 0",
@@ -114,7 +116,10 @@ fn snapshots_and_changes_carry_what_the_release_can_store() {
             let of = |prefix| lines.iter().map(move |line| line.replace('#', prefix));
             of("before:").chain(of("after:")).collect()
         };
-        let mut reads = for_both(&["XRANGE #stream - +"]);
+        let mut reads = for_both(&["XRANGE #stream - +", "SCARD #set"]);
+        if has(theirs, "spexpiretime") {
+            reads.extend(for_both(&["SPEXPIRETIME #set MEMBERS 2 a b"]));
+        }
         if has(theirs, "hpexpiretime") {
             reads.extend(for_both(&["HPEXPIRETIME #hash FIELDS 1 f"]));
         }
