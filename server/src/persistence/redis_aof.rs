@@ -153,7 +153,7 @@ fn load_snapshot(node: &Node, path: &Path, file: &mut File) -> io::Result<u64> {
     Read::by_ref(file).take(6).read_to_end(&mut head)?;
     file.seek(SeekFrom::Start(0))?;
     // Commands begin with an asterisk.
-    if !head.starts_with(b"REDIS") && head != b"VALKEY" {
+    if !rdb::begins_file(&head) {
         return Ok(0);
     }
     let options = ReadOptions {

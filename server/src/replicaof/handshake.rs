@@ -57,8 +57,9 @@ pub(super) fn log_in(node: &Node, host: &str, wire: &mut Wire) -> Result<(), Fai
     let about: [&[&[u8]]; 3] = [
         &[REPLCONF, b"listening-port", port.as_bytes()],
         &[REPLCONF, b"capa", b"eof", b"capa", b"psync2"],
-        // Without this, Valkey 9 refuses to send hashes whose fields expire.
-        &[REPLCONF, b"version", b"9.0.0"],
+        // Valkey sends no snapshot that has a type which this release of it lacks. We need its hashes
+        // whose fields expire, and would rather name a key that we cannot read than only lose the link.
+        &[REPLCONF, b"version", b"9.2.0"],
     ];
     let name: &[&[u8]] = &[b"CLIENT", b"SETNAME", Named::COPY];
     let is_copy = !node.mode().is_single() || node.settings.replica_priority() == 0;

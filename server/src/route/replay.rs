@@ -4,7 +4,7 @@
 //! The other server has run them already, so permissions, pauses and full memory do not matter.
 //! They run at a time at which their keys are alive, see [`holdfast_engine::source_time`].
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use holdfast_commands::foreign::translate;
 use holdfast_engine::command::{Args, Flags, Group};
@@ -124,7 +124,7 @@ pub(crate) fn named(args: Args<'_>) -> String {
 }
 
 /// Returns the table entry of a command that another server may send; `None` if the command is
-/// about that server's cluster, and means nothing here.
+/// about that server's cluster or its eviction, and means nothing here.
 ///
 /// # Errors
 /// If it cannot run here.
@@ -132,6 +132,15 @@ pub(crate) fn resolve(args: Args<'_>) -> Result<Option<&'static CommandEntry>, N
     let of_cluster = |name| matches!(args, [one, two, ..] if is(one, "CLUSTER") && is(two, name));
     if of_cluster("SYNCSLOTS") {
         // The progress of a migration of slots, whose keys come as ordinary commands.
+        return Ok(None);
+    }
+    if is(args[0], "BLESS") {
+        static WARNED: Once = Once::new();
+        WARNED.call_once(|| {
+            tracing::warn!(
+                "BLESS is skipped, so its keys are not protected from eviction: use 'evictable-keys' instead"
+            );
+        });
         return Ok(None);
     }
     if of_cluster("FLUSHSLOT") || is(args[0], "TRIMSLOTS") {

@@ -2,6 +2,16 @@
 
 /// The first bytes of every file, followed by four digits of version.
 pub(super) const MAGIC: &[u8] = b"REDIS";
+/// The same for Valkey 9, followed by three digits.
+pub(super) const VALKEY_MAGIC: &[u8] = b"VALKEY";
+/// The first bytes of a file that Valkey 9.2 has compressed as a whole.
+pub(super) const COMPRESSED_MAGIC: &[u8] = b"VCS";
+
+/// Whether these bytes begin an RDB file. Six are enough.
+#[must_use]
+pub fn begins_file(head: &[u8]) -> bool {
+    [MAGIC, VALKEY_MAGIC, COMPRESSED_MAGIC].iter().any(|magic| head.starts_with(magic))
+}
 
 /// AUX field: a number that two keyspaces share only if they place keys in the same shards. See
 /// `Keyspace::placement`.

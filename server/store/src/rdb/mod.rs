@@ -8,6 +8,7 @@
 mod dates;
 mod fields;
 mod input;
+mod loaded;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -16,7 +17,9 @@ mod write;
 
 pub use dates::WritersDates;
 pub(crate) use fields::AUX_DATE;
-pub use read::{Expired, Loaded, Pick, RdbError, ReadOptions, read, read_picked};
+pub use fields::begins_file;
+pub use loaded::Loaded;
+pub use read::{Expired, Pick, RdbError, ReadOptions, read, read_picked};
 pub use verify::verify;
 pub(crate) use write::mark_field_expiries;
 pub use write::{Joined, Written, write, write_functions, write_part};

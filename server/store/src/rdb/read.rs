@@ -3,17 +3,15 @@
 use std::io::Read;
 
 use holdfast_engine::access::SavedUse;
-use holdfast_engine::context::{Context, PROTOCOL};
+use holdfast_engine::context::PROTOCOL;
 use holdfast_engine::dump::record::{
     AUX_KEYS, AUX_LOCK, Beside, opcode, read_lock, skip_module_data,
 };
 use holdfast_engine::dump::{
     Decoded, DumpError, Extras, Fit, RDB_VERSION_VALKEY, Source, Writer, kind, known, read_template,
 };
-use holdfast_engine::effects::{Effects, EventClass};
-use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
-use holdfast_engine::keyspace::{Keyspace, Locks, Marks};
+use holdfast_engine::keyspace::{Keyspace, Marks};
 use holdfast_engine::record::Record;
 use holdfast_engine::script::{Collision, add_library};
 use holdfast_engine::time::{ClockMillis, Date, DateOffset, DbIndex};
@@ -21,10 +19,11 @@ use holdfast_engine::value::{Object, integer_text};
 
 use super::dates::WritersDates;
 use super::fields::{
-    AUX_DATE_OFFSET, AUX_GROUP_LOCKS, AUX_JOB_DEADLINES, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT,
-    AUX_UNCONFIRMED, MAGIC,
+    AUX_DATE_OFFSET, AUX_JOB_DEADLINES, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, AUX_UNCONFIRMED,
+    COMPRESSED_MAGIC, MAGIC, VALKEY_MAGIC,
 };
 use super::input::Input;
+use super::loaded::Loaded;
 
 /// What to do with keys that have expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,98 +89,33 @@ pub enum Pick {
 
 type Picker<'a> = &'a mut dyn FnMut(DbIndex, &Record) -> Pick;
 
-/// The result of reading a file.
-#[derive(Debug, Default)]
-pub struct Loaded {
-    /// Number of keys loaded.
-    pub keys: u64,
-    /// Number of keys omitted because they had expired.
-    pub expired: u64,
-    /// Number of keys that were not picked.
-    pub skipped: u64,
-    /// Number of bytes before the end mark.
-    pub body_len: u64,
-    /// Number of locks and delayed messages omitted, see [`ReadOptions::is_of_source`].
-    pub left_at_source: u64,
-    /// When the last of those locks ends.
-    pub left_locks_end: Option<Date>,
-    /// When the last of those messages is due.
-    pub left_messages_due: Option<Date>,
-    /// Names and values of the AUX fields about the file itself.
-    pub aux: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Descriptions of what could not be loaded.
-    pub lost: Vec<String>,
-    /// Descriptions of wrong counts and ids in values, which were corrected.
-    pub corrected: Vec<String>,
-    /// Whether the writer placed keys in the same shards. Deletion marks are only loaded if it did.
-    pub same_placement: bool,
-}
-
-impl Loaded {
-    /// Whether the file was joined from the snapshots of Raft groups. That is known from its first key on.
-    #[must_use]
-    pub fn is_joined(&self) -> bool {
-        self.aux.iter().any(|(name, _)| name == AUX_GROUP_LOCKS)
-    }
-
-    /// Gives the engine into which a backup of Raft groups was read their leases, as a merge of all would.
-    ///
-    /// # Errors
-    /// If they are damaged.
-    pub fn join_leases(&self, engine: &Engine, now: ClockMillis) -> std::io::Result<()> {
-        let mut groups =
-            self.aux.iter().filter(|(name, _)| name == AUX_GROUP_LOCKS).map(|(_, locks)| locks);
-        let (locks, damaged) = (engine.keyspace().locks(), || {
-            std::io::Error::other("the field holdfast-group-locks is not valid")
-        });
-        let offset = engine.keyspace().date_offset();
-        let token = locks.token();
-        groups
-            .next()
-            .map_or(Some(()), |originals| locks.restore(originals, offset))
-            .ok_or_else(damaged)?;
-        locks.raise_token(token);
-        groups.try_for_each(|dated| {
-            // Between groups, leases have times instead of dates.
-            let copies = Locks::default();
-            copies.restore(dated, offset).ok_or_else(damaged)?;
-            let ended = engine
-                .unpack_keys(&[], &copies.save(DateOffset::NONE), 0, Context::at(now, 0), &Alone)
-                .map_err(|_| damaged())?;
-            // A copy must not bring back an original that has ended.
-            ended.into_iter().for_each(|id| engine.keyspace().locks().remove_lease(id));
-            Ok(())
-        })
-    }
-
-    /// Puts the file's unconfirmed jobs back into their keys, in the engine into which it was read.
-    pub fn return_jobs(&mut self, engine: &Engine, now: ClockMillis) {
-        let effects = &mut Effects::new(EventClass::NONE);
-        self.lost.extend(engine.return_all_jobs(Context::at(now, 0), &Alone, effects));
-    }
-
-    /// Bytes of memory that the file's writer used; 0 if the file does not say.
-    #[must_use]
-    pub fn used_memory(&self) -> u64 {
-        let told = self.aux.iter().find(|(name, _)| name == b"used-mem");
-        told.and_then(|(_, bytes)| std::str::from_utf8(bytes).ok()?.parse().ok()).unwrap_or(0)
-    }
-}
-
 /// Why a file could not be read.
 #[derive(Debug, thiserror::Error)]
-#[error("at byte {offset}{}: {reason}", at_key(.key.as_deref()))]
+#[error("at byte {offset}{}: {reason}", at_key(.key.as_deref(), *.db))]
 pub struct RdbError {
     /// Number of bytes read before the error.
     pub offset: u64,
-    /// The key at which reading failed, if any.
+    /// The key whose value could not be read. It is `None` if the cause is anything else.
     pub key: Option<Vec<u8>>,
+    /// The database of that key.
+    pub db: DbIndex,
     /// What is wrong.
     pub reason: String,
 }
 
-fn at_key(key: Option<&[u8]>) -> String {
-    key.map(|key| format!(", at key '{}'", key.escape_ascii())).unwrap_or_default()
+fn at_key(key: Option<&[u8]>, db: DbIndex) -> String {
+    key.map(|key| format!(", at key {}", named(key, db))).unwrap_or_default()
+}
+
+/// A key for the operator, who may have another of that name in database 0.
+fn named(key: &[u8], db: DbIndex) -> String {
+    /// In a damaged file, any amount of data can pass for a name.
+    const SHOWN_LEN_MAX: usize = 1024;
+    let name = match key.split_at_checked(SHOWN_LEN_MAX) {
+        Some((shown, [_, ..])) => format!("'{}'...", shown.escape_ascii()),
+        _ => format!("'{}'", key.escape_ascii()),
+    };
+    if db.0 == 0 { name } else { format!("{name} in database {}", db.0) }
 }
 
 /// Reads a file into `keyspace`. Calls `progress` periodically with the number of bytes read and
@@ -249,6 +183,7 @@ fn read_any<'a>(
         Err(error) => Err(RdbError {
             offset: reader.source.inner().offset(),
             key: reader.key,
+            db: reader.db,
             reason: match error {
                 Failure::Dump(error) => error.to_string(),
                 Failure::Told(reason) => reason,
@@ -298,7 +233,10 @@ impl<R: Read> Reader<'_, R> {
         let version = self.header()?;
         self.note_writers_offset(DateOffset::NONE);
         let mut expires_at = None;
+        let mut blessed = 0u64;
         loop {
+            // The last key is not to blame for what follows it.
+            self.key = None;
             match self.source.byte()? {
                 opcode::END => break,
                 opcode::SELECT_DB if self.options.stops_at_keys => return Err(Failure::Stopped),
@@ -345,6 +283,7 @@ impl<R: Read> Reader<'_, R> {
                 opcode::HASH_TEMPLATE if self.source.writer() == Writer::Redis => {
                     read_template(&mut self.source)?;
                 }
+                opcode::NO_EVICT if self.source.writer() == Writer::Redis => blessed += 1,
                 kind::MODULE => {
                     expires_at = None;
                     self.skip_key_of_module()?;
@@ -357,6 +296,12 @@ impl<R: Read> Reader<'_, R> {
                     }
                 }
             }
+        }
+        if blessed > 0 {
+            self.loaded.lost.push(format!(
+                "the protection from eviction that BLESS gave to {blessed} of its keys: use \
+                 'evictable-keys' instead"
+            ));
         }
         self.loaded.body_len = self.source.inner().offset() - 1;
         if version >= 5 {
@@ -383,7 +328,7 @@ impl<R: Read> Reader<'_, R> {
     }
 
     fn skip_key_of_module(&mut self) -> Result<(), Failure> {
-        let key = self.key.insert(self.source.string()?).escape_ascii().to_string();
+        let key = named(self.key.insert(self.source.string()?), self.db);
         let name = module_name(self.source.length()?);
         if !self.options.skips_modules {
             return Err(Failure::Told(format!(
@@ -392,7 +337,7 @@ impl<R: Read> Reader<'_, R> {
             )));
         }
         skip_module_data(&mut self.source)?;
-        self.lose(&format!("the key '{key}', of the module type '{name}'"));
+        self.lose(&format!("the key {key}, of the module type '{name}'"));
         Ok(())
     }
 
@@ -438,10 +383,18 @@ impl<R: Read> Reader<'_, R> {
     fn header(&mut self) -> Result<u16, Failure> {
         let header: [u8; 9] = self.source.array()?;
         let number = |digits: &[u8]| std::str::from_utf8(digits).ok()?.parse::<u16>().ok();
-        let (digits, versions, writer) = match (header.strip_prefix(MAGIC), &header) {
+        let (digits, versions, writer) = match (
+            header.strip_prefix(MAGIC),
+            header.strip_prefix(VALKEY_MAGIC),
+        ) {
             (Some(digits), _) => (digits, 1..=RDB_VERSION_VALKEY - 1, Writer::Redis),
-            (None, [b'V', b'A', b'L', b'K', b'E', b'Y', digits @ ..]) => {
-                (&digits[..], RDB_VERSION_VALKEY..=999, Writer::Valkey)
+            (_, Some(digits)) => (digits, RDB_VERSION_VALKEY..=999, Writer::Valkey),
+            _ if header.starts_with(COMPRESSED_MAGIC) => {
+                return Err(Failure::Told(
+                    "Valkey has compressed it with LZ4 or Zstandard, which is not supported. At the \
+                     source, set 'rdbcompression yes', and send SAVE or BGREWRITEAOF"
+                        .to_owned(),
+                ));
             }
             _ => {
                 return Err(Failure::Told(
@@ -540,7 +493,13 @@ impl<R: Read> Reader<'_, R> {
     fn read_key(&mut self, kind: u8, expires_at: Option<ClockMillis>) -> Result<(), Failure> {
         /// Maximum number of corrections listed, because a file may need any number.
         const LISTED_MAX: usize = 1000;
-        known(kind, self.source.writer())?;
+        if let Err(error) = known(kind, self.source.writer()) {
+            // Every type is followed by its key, but a mark can be followed by anything.
+            if let DumpError::UnknownType(_) = error {
+                self.key = self.source.string().ok();
+            }
+            return Err(error.into());
+        }
         let key = self.key.insert(self.source.string()?);
         let fit = match self.beside.next_form() {
             Some(form) => Fit::As(form),
@@ -550,7 +509,7 @@ impl<R: Read> Reader<'_, R> {
         let mut value = match self.extras.decode(kind, &mut self.source, fit) {
             Ok(value) => value,
             Err(DumpError::Empty) => {
-                let what = format!("the key '{}', an empty collection", key.escape_ascii());
+                let what = format!("the key {}, an empty collection", named(key, self.db));
                 self.lose(&what);
                 return Ok(());
             }
@@ -558,7 +517,7 @@ impl<R: Read> Reader<'_, R> {
         };
         for what in self.source.take_corrected() {
             if self.loaded.corrected.len() < LISTED_MAX {
-                self.loaded.corrected.push(format!("the key '{}': {what}", key.escape_ascii()));
+                self.loaded.corrected.push(format!("the key {}: {what}", named(key, self.db)));
             }
         }
         if self.options.is_of_source

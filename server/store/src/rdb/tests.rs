@@ -138,13 +138,16 @@ fn what_is_not_here_is_told() {
         assert!(told.contains(&format!("version is {version}")), "{told}");
     }
     assert!(read(b"NOTREDIS!").expect_err("another file").contains("no RDB file"));
+    let compressed = read(b"VCS\x01\x01\0\x01\x04\x22").expect_err("LZ4");
+    assert!(compressed.contains("set 'rdbcompression yes'"), "{compressed}");
     // The error names an unknown type by its number, even at the end of the file.
     for (body, what) in [
-        (&b"\x21\x01k"[..], "a value of type 33, which is unknown here"),
-        (b"\x21", "a value of type 33"),
+        (&b"\x28\x01k"[..], "a value of type 40, which is unknown here"),
+        (b"\x28", "a value of type 40"),
+        (b"\x21\x01k", "a compressed bitmap of Redis 8.12"),
         (b"\x1c\x01k", "an array of Redis 8.8"),
         (b"\x08", "a value of type 8"),
-        (b"\xf1", "the mark 241, which is unknown here"),
+        (b"\xf0", "the mark 240, which is unknown here"),
     ] {
         let told = read(&file(body)).expect_err("unknown");
         assert!(told.contains(what), "{told}");
@@ -153,6 +156,41 @@ fn what_is_not_here_is_told() {
     assert!(databases.contains("raise 'databases'"), "{databases}");
     let empty = read(&file(b"\x02\x01e\x00")).expect("an empty set is left out");
     assert!(empty.lost[0].contains("empty collection"), "{:?}", empty.lost);
+}
+
+#[test]
+fn only_the_key_that_cannot_be_read_is_named() {
+    const ORDERS: &[u8] = b"\0\x06orders\x01v";
+    let blamed = |magic: &[u8], rest: &[u8]| {
+        let file = [magic, ORDERS, rest].concat();
+        let engine = Engine::new(table(), 16, 7);
+        read(engine.keyspace(), &file[..], options(Expired::Kept), |_, _| {})
+            .expect_err("unreadable")
+    };
+    let (redis, valkey) = (b"REDIS0017", b"VALKEY081");
+    for (magic, kinds) in [(redis, &[6, 7, 8, 28, 33, 36, 99][..]), (valkey, &[23, 24, 34])] {
+        for kind in kinds {
+            let error = blamed(magic, &[*kind, 1, b'k', 0]);
+            assert_eq!(error.key.as_deref(), Some(&b"k"[..]), "{error}");
+        }
+    }
+    for (magic, rest) in [
+        (redis, &b"\xf0\x01k"[..]),
+        (valkey, b"\xf1\x01k"),
+        (valkey, b"\xf2*1\r\n$4\r\nPING\r\n"),
+        (redis, b"\xf5\x03lib"),
+        (redis, b"\xf6"),
+        (redis, b"\xfe\x20"),
+        (redis, b"\x28\x05k"),
+        (redis, b"\0\x05k"),
+        (redis, b"\xffchecksum"),
+        (redis, b""),
+    ] {
+        let error = blamed(magic, rest);
+        assert_eq!(error.key, None, "{error}");
+    }
+    let elsewhere = blamed(redis, b"\xfe\x03\x1c\x06orders").to_string();
+    assert!(elsewhere.contains("at key 'orders' in database 3: "), "{elsewhere}");
 }
 
 fn answer(engine: &Engine, args: Args<'_>) -> String {
