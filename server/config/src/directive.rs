@@ -113,6 +113,8 @@ pub struct Directive {
     pub alias: Option<&'static str>,
     /// Its type.
     pub kind: Kind,
+    /// Words of later servers, each with the word that is read in its place.
+    pub synonyms: &'static [(&'static str, &'static str)],
     /// The default, as written in a configuration file.
     pub default: &'static str,
     /// Who may change it.
@@ -154,6 +156,7 @@ impl Directive {
             name,
             alias: None,
             kind,
+            synonyms: &[],
             default,
             change: Change::Settable,
             class: Class::Active,
@@ -224,6 +227,13 @@ impl Directive {
     #[must_use]
     pub const fn alias(mut self, alias: &'static str) -> Self {
         self.alias = Some(alias);
+        self
+    }
+
+    /// Reads the first word of each pair as the second.
+    #[must_use]
+    pub const fn synonyms(mut self, synonyms: &'static [(&'static str, &'static str)]) -> Self {
+        self.synonyms = synonyms;
         self
     }
 

@@ -17,6 +17,7 @@ impl Directive {
     /// # Errors
     /// The reason, in Redis's exact words.
     pub fn read(&self, words: &[&[u8]], before: &Value, lines: Lines) -> Result<Value, Reason> {
+        let words = &words.iter().map(|word| self.own_word(word)).collect::<Vec<_>>()[..];
         let value = match self.kind {
             Kind::FlagWords(list) => flag_words(list, words)?,
             Kind::SavePoints => special::save_points(words, before, lines)?,
@@ -45,6 +46,13 @@ impl Directive {
             check(&value)?;
         }
         Ok(value)
+    }
+
+    /// The word for which `word` is a synonym, or else itself.
+    fn own_word<'a>(&self, word: &'a [u8]) -> &'a [u8] {
+        let pair =
+            self.synonyms.iter().find(|(theirs, _)| theirs.as_bytes().eq_ignore_ascii_case(word));
+        pair.map_or(word, |(_, ours)| ours.as_bytes())
     }
 
     fn read_word(&self, word: &[u8]) -> Result<Value, Reason> {
@@ -80,6 +88,7 @@ impl Directive {
                 }
                 Ok(Value::Number(n))
             }
+            Kind::Size(-1, _) if word == b"-1" => Ok(Value::Number(-1)),
             Kind::Size(min, max) => {
                 let n = size(word).ok_or("argument must be a memory value")?;
                 Ok(Value::Number(within(n, min, max)?))

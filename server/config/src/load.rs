@@ -236,6 +236,9 @@ impl Draft {
                 let line = Line { place: line.place.clone(), text };
                 Err(line.error("modules cannot be loaded here: remove the line"))
             }
+            (b"role", [_, ..]) => Err(line.without_values().error(
+                "the roles of Valkey 9.2 are not supported: give each user the rules of its roles",
+            )),
             // Obsolete directives that Redis accepts and ignores.
             (
                 b"list-max-ziplist-entries" | b"list-max-ziplist-value" | b"lua-replicate-commands",

@@ -493,8 +493,8 @@ fn the_names_of_redis_are_all_there() {
     assert!(missing.is_empty(), "{missing:?}");
 }
 
-/// The directives of Valkey 8 and 9.1 and of Redis 8.6 that Redis 7.2 does not have. Each is set to a
-/// value other than its default. Then it works, causes a warning, or is refused.
+/// The directives and values of Valkey 9.2 and Redis 8.12 that Redis 7.2 does not have. Each works,
+/// causes a warning, or is refused.
 #[test]
 fn later_directives_work_or_warn_or_are_refused() {
     let names = include_str!("names-later.txt");

@@ -95,6 +95,8 @@ impl EventFlags {
         for &letter in letters {
             bits |= match letter {
                 b'A' => Self::ALL.0,
+                // The compressed bitmaps of Redis 8.12 and the path hashes of Valkey 9.2 do not exist here.
+                b'b' | b'p' => 0,
                 _ => Self::LETTERS.iter().find(|(l, _)| *l == char::from(letter))?.1.0,
             };
         }

@@ -188,7 +188,7 @@ pub(super) const SAVING: &[Directive] = &[
         .protected()
         .check(plain_rdb_name)
         .about("Name of the snapshot within dir. The format is Redis's RDB."),
-    Directive::yes_no("rdbcompression", "yes").about("Compress long strings in snapshots."),
+    Directive::yes_no("rdbcompression", "yes").synonyms(&[("lzf", "yes"), ("lz4", "yes"), ("zstd", "yes")]).about("Compress long strings in snapshots."),
     Directive::yes_no("rdbchecksum", "yes").immutable().about("End snapshots with a checksum."),
     Directive::yes_no("rdb-del-sync-files", "no").inert(NO_REPLICAS),
     Directive::yes_no("rdb-save-incremental-fsync", "yes")

@@ -7,7 +7,8 @@ const NO_BUS: &str = "there is no Redis Cluster bus here";
 
 const CLIENT_MODES: Words = &[("cluster", 0), ("standalone", 1)];
 const OUTAGES: Words = &[("error", 0), ("disconnect", 1)];
-const DISKLESS_LOAD: Words = &[("disabled", 0), ("on-empty-db", 1), ("swapdb", 2)];
+const DISKLESS_LOAD: Words =
+    &[("disabled", 0), ("on-empty-db", 1), ("swapdb", 2), ("flushdb", 3), ("flush-before-load", 4)];
 const ENDPOINTS: Words = &[("ip", 0), ("hostname", 1), ("unknown-endpoint", 2)];
 const ON_ERROR: Words = &[("ignore", 0), ("panic", 1), ("panic-on-replicas", 2)];
 
@@ -262,5 +263,6 @@ pub(super) const CLUSTER: &[Directive] = &[
         .inert(NO_BUS),
     Directive::yes_no("cluster-replica-no-failover", "no")
         .alias("cluster-slave-no-failover")
+        .synonyms(&[("if-empty", "yes")])
         .inert(NO_BUS),
 ];

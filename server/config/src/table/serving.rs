@@ -17,6 +17,9 @@ const LOG_FORMATS: Words = &[("text", 0), ("legacy", 0), ("json", 1), ("logfmt",
 const SUPERVISORS: Words = &[("upstart", 1), ("systemd", 2), ("auto", 3), ("no", 0)];
 const EXPOSURE: Words = &[("no", 0), ("yes", 1), ("local", 2)];
 const SHUTDOWN: Words = &[("default", 0), ("save", 1), ("nosave", 2), ("now", 4), ("force", 8)];
+/// Valkey's words for a node of its cluster. A member hands its leadership over in any case.
+const SHUTDOWN_OF_VALKEY: &[(&str, &str)] = &[("safe", "default"), ("failover", "default")];
+const SLOT_STATS: Words = &[("no", 0), ("yes", 1)];
 const OOM: Words = &[("no", 0), ("yes", 1), ("relative", 1), ("absolute", 2)];
 const TLS_USER: Words = &[("off", 0), ("CN", 1)];
 const PUBSUB_DEFAULT: Words = &[("allchannels", 1), ("resetchannels", 0)];
@@ -98,7 +101,7 @@ pub(super) const NETWORK: &[Directive] = &[
         "Threads that serve clients whatever the load. More are used while these are busy for over \
              half of their time, but never all cores.",
     ),
-    Directive::int("io-threads", "1", 1, 128)
+    Directive::int("io-threads", "1", 1, 256)
         .immutable()
         .inert("every connection is already served by worker-threads threads"),
     Directive::yes_no("io-threads-do-reads", "no")
@@ -136,7 +139,7 @@ pub(super) const GENERAL: &[Directive] = &[
     Directive::yes_no("crash-log-enabled", "yes").inert(NO_CRASH_LOG),
     Directive::yes_no("crash-memcheck-enabled", "yes").inert(NO_CRASH_LOG),
     Directive::int("compat-version", "7", 7, 8).set_by_log().about(
-        "Redis version reported to clients: 7 for 7.2.4, 8 for 8.0.0. With 8, XINFO and the \
+        "Redis version reported to clients: 7 for 7.4.0, 8 for 8.0.0. With 8, XINFO and the \
              coordinates of GEOPOS and related commands also follow Redis 8.",
     ),
     Directive::int("databases", "16", 1, INT)
@@ -165,9 +168,11 @@ pub(super) const GENERAL: &[Directive] = &[
         .inert(NO_PINNING),
     Directive::text("bgsave_cpulist", "").alias("bgsave-cpulist").immutable().inert(NO_PINNING),
     Directive::special("shutdown-on-sigint", Kind::FlagWords(SHUTDOWN), "default")
+        .synonyms(SHUTDOWN_OF_VALKEY)
         .check(save_xor_nosave)
         .about("What SIGINT does. 'default' saves if there are save rules."),
     Directive::special("shutdown-on-sigterm", Kind::FlagWords(SHUTDOWN), "default")
+        .synonyms(SHUTDOWN_OF_VALKEY)
         .check(save_xor_nosave)
         .about("What SIGTERM does. 'default' saves if there are save rules."),
     Directive::int("shutdown-timeout", "10", 0, INT)
@@ -296,20 +301,23 @@ pub(super) const OBSERVING: &[Directive] = &[
         .about("Keep a latency histogram for each command."),
     Directive::special("latency-tracking-info-percentiles", Kind::Percentiles, "50 99 99.9")
         .about("Percentiles that INFO latencystats shows."),
-    Directive::yes_no("cluster-slot-stats-enabled", "no").hidden().about(
-        "Count processor time and network bytes for CLUSTER SLOT-STATS. Each node counts \
+    Directive::special("cluster-slot-stats-enabled", Kind::FlagWords(SLOT_STATS), "no")
+        .synonyms(&[("cpu", "yes"), ("net", "yes"), ("mem", "yes")])
+        .hidden()
+        .about(
+            "Count processor time and network bytes for CLUSTER SLOT-STATS. Each node counts \
              its own clients, which costs a little on every command.",
-    ),
+        ),
     Directive::int("commandlog-large-request-max-len", "128", 0, LONG)
         .hidden()
         .about("Maximum number of large requests in COMMANDLOG."),
     Directive::int("commandlog-large-reply-max-len", "128", 0, LONG)
         .hidden()
         .about("Maximum number of large replies in COMMANDLOG."),
-    Directive::int("commandlog-request-larger-than", "1048576", -1, LONG)
+    Directive::size("commandlog-request-larger-than", "1048576", -1, LONG)
         .hidden()
         .about("Bytes from which COMMANDLOG logs a request. 0 logs all, -1 none."),
-    Directive::int("commandlog-reply-larger-than", "1048576", -1, LONG)
+    Directive::size("commandlog-reply-larger-than", "1048576", -1, LONG)
         .hidden()
         .about("Bytes from which COMMANDLOG logs a reply. 0 logs all, -1 none."),
 ];

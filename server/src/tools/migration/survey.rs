@@ -7,8 +7,9 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_config::directive::Class;
+use holdfast_config::directive::{Class, Kind};
 use holdfast_config::table::{find, rows};
+use holdfast_config::value::{Lines, Value};
 use holdfast_config::words;
 use holdfast_engine::context::PROTOCOL;
 use holdfast_engine::handler::Handler;
@@ -45,7 +46,7 @@ const RISKY_COMMANDS: [&str; 9] = [
     "script|debug",
 ];
 /// The directives without effect on which a program can depend. The others only tune the source.
-const RISKY_DIRECTIVES: [&str; 10] = [
+const RISKY_DIRECTIVES: [&str; 11] = [
     "list-compress-depth",
     "locale-collate",
     "lua-enable-deprecated-api",
@@ -54,6 +55,7 @@ const RISKY_DIRECTIVES: [&str; 10] = [
     "socket-mark-id",
     "stream-idmp-duration",
     "stream-idmp-maxsize",
+    "tls-alt-cert-file",
     "tls-ciphers",
     "unixsocketgroup",
 ];
@@ -210,6 +212,12 @@ fn judge_info(info: &str, found: &mut Survey) {
                     .to_owned(),
             );
         }
+        if let Some(count) = line.strip_prefix("blessed_keys:").filter(|count| *count != "0") {
+            found.left_behind.push(format!(
+                "the protection from eviction that BLESS gave to {count} of its keys is dropped: use \
+                 evictable-keys instead"
+            ));
+        }
         let Some((name, stats)) = line.strip_prefix("cmdstat_").and_then(|s| s.split_once(':'))
         else {
             continue;
@@ -243,6 +251,14 @@ fn judge_config(pairs: &[Reply], found: &mut Survey) {
         };
         // Older names are listed too.
         if row.name != name || value.text() == row.default {
+            continue;
+        }
+        // Only these kinds can have values that came after ours.
+        if matches!(row.kind, Kind::OneOf(_) | Kind::Events)
+            && let Err(reason) =
+                row.read(&[value.text().as_bytes()], &Value::Flag(false), Lines::Replace)
+        {
+            found.problems.push(format!("{name} {}: {reason}", value.text()));
             continue;
         }
         match row.class {
@@ -285,6 +301,18 @@ mod tests {
         let named = found.differences.iter().filter_map(|line| line.split(' ').next());
         assert_eq!(Vec::from_iter(named), [&RISKY_COMMANDS[..], &RISKY_DIRECTIVES].concat());
         assert!(found.differences.iter().all(|line| !line.ends_with(": ")), "{found:?}");
+    }
+
+    #[test]
+    fn what_only_the_newest_servers_have_is_named() {
+        let mut found = Survey::default();
+        judge_info("blessed_keys:0\r\nblessed_keys:2\r\n", &mut found);
+        let answers = ["backupdirname", "backupdir", "tls-auth-clients-user", "URI"];
+        judge_config(&answers.map(|word| Reply::Text(word.to_owned())), &mut found);
+        assert_eq!(found.problems.len(), 1, "{found}");
+        assert!(found.problems[0].starts_with("tls-auth-clients-user URI: "), "{found}");
+        let text = found.to_string();
+        assert!(text.contains("BLESS gave to 2 of") && !text.contains("to 0 of"), "{text}");
     }
 
     #[test]

@@ -41,7 +41,7 @@ const SAMPLE_HEADER: &str = r#"# A sample configuration of Holdfast, with every 
 #   holdfast-server /path/to/holdfast.conf [--directive value ...]
 #   holdfast-server --check /path/to/holdfast.conf
 #
-# The command line overrides this file, and the last value wins. A redis.conf of Redis 7.2 works
+# The command line overrides this file, and the last value wins. A file of Redis or Valkey works
 # too: the log names directives that have no effect here, and the server refuses to start with
 # those that it would be misleading to ignore.
 #
