@@ -43,7 +43,7 @@ fn run(request: Request) -> Result<ExitCode, String> {
         Request::ForceNewCluster(config) => recovery::force_new_cluster(&config)?,
         Request::WriteFolders(plan) => new_cluster::write_folders(&plan)?,
         Request::Print(text) => text,
-        Request::Version => help::version(env!("HOLDFAST_BUILT_FROM")),
+        Request::Version => help::version(command_line::program(), env!("HOLDFAST_BUILT_FROM")),
     };
     let _ = writeln!(io::stdout(), "{text}");
     Ok(ExitCode::SUCCESS)

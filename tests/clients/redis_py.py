@@ -4,6 +4,7 @@ import threading
 import time
 
 import redis
+from redis.cache import CacheConfig
 
 port = int(sys.argv[1])
 TLS = {}
@@ -158,6 +159,19 @@ def server(r):
     check("databases apart", r.get("other"), None)
 
 
+def cache():
+    """The client-side cache connects only to Redis 7.4 or later."""
+    cached, writer = client(protocol=3, cache_config=CacheConfig()), client()
+    writer.set("cached", "old")
+    check("cached", [cached.get("cached"), cached.get("cached"), cached.get_cache().size], ["old", "old", 1])
+    writer.set("cached", "new")
+    deadline = time.monotonic() + 20
+    while cached.get("cached") != "new":
+        check("invalidated in time", time.monotonic() < deadline)
+        time.sleep(0.01)
+
+
+cache()
 for protocol in (2, 3):
     r = client(protocol=protocol)
     r.flushall()

@@ -1,5 +1,10 @@
 //! What `--help` and `--version` print, and the table of options that are not directives.
 
+use std::ffi::OsStr;
+use std::path::Path;
+
+use holdfast_engine::script::REDIS_VERSION;
+
 use super::directive::first_sentence;
 use super::table::rows;
 
@@ -169,13 +174,24 @@ fn two_columns(left: &str, right: &str) -> String {
     format!("{left}{}\n", wrap(right, COLUMNS - left.len()).join(&next_line))
 }
 
-/// `--version`, in the form scripts parse out of `redis-server --version`.
+/// `--version` of the program that was started as `program`.
+///
+/// Tools that start a `redis-server` take the first number here for its version. So under the name of
+/// Redis or Valkey the line has their form, and our own version comes last.
 #[must_use]
-pub fn version(commit: &str) -> String {
+pub fn version(program: &Path, commit: &str) -> String {
+    let (own, bits) = (env!("CARGO_PKG_VERSION"), usize::BITS);
+    let peer = match program.file_name().and_then(OsStr::to_str) {
+        Some("redis-server") => "Redis",
+        Some("valkey-server") => "Valkey",
+        _ => {
+            return format!(
+                "Holdfast server v={own} (speaks as Redis {REDIS_VERSION}) malloc=mimalloc bits={bits} commit={commit}\n"
+            );
+        }
+    };
     format!(
-        "Holdfast server v={} (speaks as Redis 7.2.4) malloc=mimalloc bits={} commit={commit}\n",
-        env!("CARGO_PKG_VERSION"),
-        usize::BITS
+        "{peer} server v={REDIS_VERSION} sha=00000000:0 malloc=mimalloc bits={bits} build=0 holdfast={own}"
     )
 }
 
@@ -188,14 +204,15 @@ Holdfast: a Redis-protocol server. Any Redis client can talk to it.
 Usage: holdfast-server [/path/to/holdfast.conf] [--directive value ...] [-]
 
 Examples:
-       holdfast-server                    port 6379, in memory, nothing else needed
+       holdfast-server                    port 6379, syncs every write to the working directory
+       holdfast-server --save \"\"          a cache in memory, which a restart empties
        holdfast-server /etc/holdfast.conf
        holdfast-server --port 7777 --requirepass secret
        holdfast-server /etc/redis/redis.conf --daemonize no --port 7777
        holdfast-server --new-cluster a b c --out cluster
        echo 'maxmemory 128mb' | holdfast-server -
 
-A file holds one directive per line, and '#' begins a comment; files of Redis 7.2 work.
+A file holds one directive per line, and '#' begins a comment; files of Redis and Valkey work.
 '-' reads directives from standard input. The command line overrides the file, and the last
 value wins. Directives that have no effect here are named in the log at the start.
 

@@ -41,12 +41,10 @@ pub mod words;
 pub use args::{BackupTask, Request, Target};
 pub use config::Config;
 pub use error::{ConfigError, Origin};
+pub use holdfast_engine::script::REDIS_VERSION;
 pub use host_port::HostPort;
 pub use load::{Renaming, UserLine, standard_input};
 pub use settings::Settings;
-
-/// The Redis version that we report as ours in RDB files, and to clients by default.
-pub const REDIS_VERSION: &str = "7.2.4";
 
 /// The version of Redis that the server reports with this `compat-version`.
 #[must_use]

@@ -331,6 +331,7 @@ fn stats(node: &Node, sizes: &Sizes, out: &mut String) {
         "sync_full": syncs.full,
         "sync_partial_ok": syncs.partial,
         "sync_partial_err": syncs.refused,
+        "expired_subkeys": get(Counter::ExpiredFields),
         "expired_keys": get(Counter::ExpiredKeys),
         "expired_stale_perc": format_args!("{:.2}", 100.0 * expired as f64 / expires.max(1) as f64),
         "expired_time_cap_reached_count": get(Counter::ExpireTimeCapReached),
@@ -378,9 +379,6 @@ fn stats(node: &Node, sizes: &Sizes, out: &mut String) {
         "acl_access_denied_key": get(Counter::DeniedKeys),
         "acl_access_denied_channel": get(Counter::DeniedChannels),
     );
-    if node.settings.compat_version() >= 8 {
-        lines!(out, "expired_subkeys": get(Counter::ExpiredFields));
-    }
 }
 
 fn replication(node: &Node, out: &mut String) {
@@ -468,15 +466,14 @@ fn locks(node: &Node, out: &mut String) {
 fn keyspace(node: &Node, own: &Sizes, out: &mut String) {
     let with_groups = node.cluster().filter(|cluster| cluster.home().is_partial());
     let of_all_groups = with_groups.map(|cluster| cluster.gossip.sizes());
-    // Other nodes do not report how many hashes have expiring fields.
-    let local = if node.settings.compat_version() >= 8 { own } else { &[] };
     for &(db, size) in of_all_groups.as_deref().unwrap_or(own) {
         let _ = write!(
             out,
             "db{}:keys={},expires={},avg_ttl={}",
             db.0, size.keys, size.expires, size.avg_ttl_ms
         );
-        if let Some((_, local)) = local.iter().find(|(index, _)| *index == db) {
+        // Other nodes do not report how many hashes have expiring fields.
+        if let Some((_, local)) = own.iter().find(|(index, _)| *index == db) {
             let _ = write!(out, ",subexpiry={}", local.expiring_hashes);
         }
         out.push_str("\r\n");

@@ -85,10 +85,11 @@ pub fn start(config: &Config) -> io::Result<()> {
 
 fn announce(config: &Config) {
     tracing::info!(
-        "Holdfast {} is starting: pid {}, {} worker threads; to clients it is Redis 7.2.4; commit {}",
+        "Holdfast {} is starting: pid {}, {} worker threads; to clients it is Redis {}; commit {}",
         env!("CARGO_PKG_VERSION"),
         std::process::id(),
         config.settings().worker_threads(),
+        holdfast_config::redis_version(config.settings().compat_version()),
         env!("HOLDFAST_BUILT_FROM"),
     );
     match config.path() {

@@ -6,6 +6,7 @@ use std::env;
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::sync::LazyLock;
 
 use holdfast_config::ConfigError;
@@ -44,6 +45,11 @@ pub(crate) fn hide_secrets() -> Result<Vec<OsString>, ConfigError> {
         }
     }
     Ok(GIVEN.clone())
+}
+
+/// The name by which the program was started, which may be that of a link.
+pub(crate) fn program() -> &'static Path {
+    GIVEN.first().map_or(Path::new(""), Path::new)
 }
 
 /// The arguments after the program's name, with their secrets.

@@ -96,7 +96,7 @@ pub(crate) fn line(client: &Client, now_us: u64) -> String {
     let events = if output > 0 { "rw" } else { "r" };
     format!(
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} \
-         ssub={} multi={} qbuf={query} qbuf-free={free} argv-mem=0 \
+         ssub={} multi={} watch={} qbuf={query} qbuf-free={free} argv-mem=0 \
          multi-mem={multi_mem} rbs=0 rbp=0 obl=0 oll={} omem={output} tot-mem={total} \
          events={events} cmd={command} user={} redir={} resp={} lib-name={} lib-ver={}",
         client.id,
@@ -112,6 +112,7 @@ pub(crate) fn line(client: &Client, now_us: u64) -> String {
         shown.psub.load(Relaxed),
         shown.ssub.load(Relaxed),
         shown.multi.load(Relaxed),
+        shown.watches.load(Relaxed),
         usize::from(output > 0),
         text(&client.user()),
         shown.redir.load(Relaxed),

@@ -272,7 +272,16 @@ fn the_release_and_its_commit_are_named_alike_everywhere() {
     let mut program = std::process::Command::new(Kind::Ours.binary().unwrap());
     let printed = String::from_utf8(program.arg("--version").output().unwrap().stdout).unwrap();
     assert!(printed.starts_with(&format!("Holdfast server v={version} ")), "{printed}");
-    assert!(printed.contains("7.2.4") && printed.contains(&format!(" commit={commit}\n")));
+    assert!(printed.contains("7.4.0") && printed.contains(&format!(" commit={commit}\n")));
+    for (name, title) in [("redis-server", "Redis"), ("valkey-server", "Valkey")] {
+        let link = server.dir().join(name);
+        std::os::unix::fs::symlink(Kind::Ours.binary().unwrap(), &link).unwrap();
+        let printed = std::process::Command::new(link).arg("--version").output().unwrap().stdout;
+        let printed = String::from_utf8(printed).unwrap();
+        assert!(printed.starts_with(&format!("{title} server v=7.4.0 sha=")), "{printed}");
+        assert!(printed.ends_with(&format!(" holdfast={version}\n")), "{printed}");
+    }
+    assert_eq!(server.client().info("server", "redis_version"), "7.4.0");
     let log = server.log();
     let first = log.lines().next().unwrap();
     assert!(first.contains(&version) && first.ends_with(&format!("commit {commit}")), "{first}");

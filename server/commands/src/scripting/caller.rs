@@ -188,10 +188,11 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
         if row.flags.has(Flags::NOSCRIPT) {
             return Err(CommandError::known("ERR This Redis command is not allowed from script"));
         }
+        // A script that every member runs must replay as it first ran, when BLOCK was refused.
         if row.flags.has(Flags::BLOCKING)
             && row.group == Group::Stream
             && crate::stream::read::would_wait(args)
-            && !self.view.follows_redis_8()
+            && !self.view.host().is_origin()
         {
             let name = String::from_utf8_lossy(args[0]);
             return Err(CommandError::new(format!(

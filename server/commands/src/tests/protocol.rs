@@ -194,3 +194,10 @@ fn a_stream_whose_last_id_goes_back_before_trimmed_entries_can_be_dumped_and_res
     assert_eq!(bench.run(&[&b"RESTORE"[..], b"copy", b"0", &payload]), Reply::Ok);
     assert_eq!(bench.show("XRANGE copy - +"), bench.show("XRANGE s - +"));
 }
+
+#[test]
+fn scripts_see_the_version_of_redis_that_their_entry_had() {
+    let script = "EVAL return{redis.REDIS_VERSION,redis.REDIS_VERSION_NUM,(pcall(function()return(os.clock())end))} 0";
+    assert_eq!(bench_of(5).show(script), format!("[\"7.2.4\" {} nil]", 0x07_02_04));
+    assert_eq!(bench_of(6).show(script), format!("[\"7.4.0\" {} 1]", 0x07_04_00));
+}

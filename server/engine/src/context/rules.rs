@@ -89,6 +89,8 @@ rules! {
 
     /// Each script of a transaction draws other random numbers. Before, all began with the same seed.
     scripts_have_own_seeds: REDIS_8_12,
+    /// `redis.REDIS_VERSION` is 7.4 instead of 7.2, and `os.clock` needs no `compat-version 8`.
+    scripts_see_redis_7_4: REDIS_8_12,
     /// `math.randomseed` begins the same sequence as in Redis.
     randomseed_follows_redis: REDIS_8_12,
     /// The metatable with which `cjson` marks an array is one that scripts can read, copy and write themselves.

@@ -39,6 +39,7 @@ mod work_tests;
 
 pub use add::{Collision, add_library};
 pub(crate) use lib_error::LibError;
+pub use redis_lib::REDIS_VERSION;
 pub use sha::Sha;
 pub use shebang::Shebang;
 pub use thread::{compile, with_vm, with_vm_for, with_vm_of};

@@ -9,10 +9,10 @@ use crate::script::bridge::builtin::set_functions;
 use crate::script::bridge::maker::Maker;
 use crate::script::bridge::value::Value;
 
-/// The version that scripts see, the same as in INFO.
-const REDIS_VERSION: &str = "7.2.4";
+/// The version of Redis that we report: to scripts, in RDB files, and by default to clients.
+pub const REDIS_VERSION: &str = "7.4.0";
 /// `0x00MMmmpp`
-const REDIS_VERSION_NUM: i32 = 0x0007_0204;
+const REDIS_VERSION_NUM: i32 = 0x0007_0400;
 
 const LEVELS: [(&str, i32); 4] =
     [("LOG_DEBUG", 0), ("LOG_VERBOSE", 1), ("LOG_NOTICE", 2), ("LOG_WARNING", 3)];

@@ -24,6 +24,7 @@ const PRELUDE: &str = include_str!("prelude.lua");
 pub(crate) struct Names {
     pub(crate) has_server: bool,
     pub(crate) has_clock: bool,
+    pub(crate) has_first_version: bool,
 }
 
 /// Creates an interpreter with its sandbox, and the bridge to it.
@@ -43,6 +44,11 @@ pub(crate) fn build(shared: &Rc<Shared>, names: Names) -> mlua::Result<Bridge> {
     math.raw_set("randomseed", bridge.make(|maker| function(maker, &random::RANDOMSEED, None))?)?;
     let ours = lua.create_table()?;
     ours.raw_set("redis", bridge.make(redis_lib::table)?)?;
+    if names.has_first_version {
+        let redis: Table = ours.raw_get("redis")?;
+        redis.raw_set("REDIS_VERSION", "7.2.4")?;
+        redis.raw_set("REDIS_VERSION_NUM", 0x0007_0204)?;
+    }
     ours.raw_set("bit", bridge.make(bit::table)?)?;
     ours.raw_set("cjson", bridge.make(cjson::table)?)?;
     ours.raw_set("cmsgpack", bridge.make(cmsgpack::table)?)?;
@@ -62,7 +68,7 @@ pub(crate) fn build(shared: &Rc<Shared>, names: Names) -> mlua::Result<Bridge> {
     Ok(bridge)
 }
 
-/// The library `os` of Redis 8, which has only `clock`.
+/// The library `os` of Redis 7.4, which has only `clock`.
 fn os_table<'a>(maker: &Maker<'a>) -> Result<Value<'a>, LibError> {
     const FUNCTIONS: &[Builtin] = &[Builtin::new("clock", |args| {
         let now_ns = args.shared.ask(|caller| caller.clock_ns()).unwrap_or(0);

@@ -55,7 +55,8 @@ fn with<T>(
     let runs_alone = rules.scripts_may_have_clock && !counts_allocations;
     let limits = VmLimits {
         // A clock would make the members differ that all run a script.
-        has_clock: runs_alone && limits.compat_version() >= 8,
+        has_clock: runs_alone && (rules.scripts_see_redis_7_4 || limits.compat_version() >= 8),
+        has_first_version: !rules.scripts_see_redis_7_4,
         memory_bytes_max: memory_bytes_max.unwrap_or(UNLIMITED),
         counts_allocations,
         instructions_per_interrupt: INSTRUCTIONS_PER_INTERRUPT,

@@ -36,6 +36,8 @@ pub struct Limits {
     pub has_server: bool,
     /// Whether scripts see `os.clock`.
     pub has_clock: bool,
+    /// Whether `redis.REDIS_VERSION` is 7.2.4, which the scripts of old entries must see again in a replay.
+    pub has_first_version: bool,
 }
 
 impl Default for Limits {
@@ -49,6 +51,7 @@ impl Default for Limits {
             compiled_scripts_max: 10_000,
             has_server: true,
             has_clock: false,
+            has_first_version: false,
         }
     }
 }
@@ -103,7 +106,11 @@ impl Vm {
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         let shared = Rc::new(Shared::default());
-        let names = sandbox::Names { has_server: limits.has_server, has_clock: limits.has_clock };
+        let names = sandbox::Names {
+            has_server: limits.has_server,
+            has_clock: limits.has_clock,
+            has_first_version: limits.has_first_version,
+        };
         let bridge = match sandbox::build(&shared, names) {
             Ok(built) => built,
             // All inputs are constants of this module, so only a lack of memory can cause this.

@@ -102,7 +102,7 @@ pub(crate) fn survey(address: &str) -> Result<Survey, MigrationError> {
     let mut found = Survey::default();
     judge_info(server.query(&["INFO", "all"])?.text(), &mut found);
     judge_replication(&mut server, &mut found)?;
-    found.left_behind = left_behind::lines(&mut server, Target::Holdfast)?;
+    found.left_behind.extend(left_behind::lines(&mut server, Target::Holdfast)?);
     found.settings = Values::read(&mut server)?.lines_for(&Values::defaults());
     for module in server.ask(&["MODULE", "LIST"])?.items() {
         let name = module.field("name").text();

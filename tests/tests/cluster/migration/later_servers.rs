@@ -25,7 +25,7 @@ const PACKED_VALUES: &[u8] = b"\x0e\x0e\0\0\0\x03\0\x07\x01\x81x\x02\x05\x01\xff
 const PLAIN_VALUES: &[u8] = b"\x01x\xc0\x05";
 const LIBRARY: &str = "#!lua name=l\nredis.register_function('f',function()return 1 end)";
 
-fn payload(body: &[u8], version: u16) -> Vec<u8> {
+pub(super) fn payload(body: &[u8], version: u16) -> Vec<u8> {
     let covered = [body, &version.to_le_bytes()].concat();
     [&covered[..], &crc64(0, &covered).to_le_bytes()].concat()
 }
@@ -105,9 +105,12 @@ fn members_of_both_releases_stay_alike() {
 fn what_cannot_be_read_is_named() {
     let mut server = Server::start(Kind::Ours, &[]);
     let client = &mut server.client();
-    for (kind, version, name) in
-        [(23, 81, "a path hash"), (28, 14, "an array"), (40, 17, "a value of type 40")]
-    {
+    for (kind, version, name) in [
+        (23, 81, "a path hash"),
+        (28, 14, "an array"),
+        (33, 17, "a compressed bitmap"),
+        (40, 17, "a value of type 40"),
+    ] {
         let reply = restore(client, "k", &payload(&[kind, 0], version));
         assert!(reply.is_error(&format!("ERR Bad data format: it holds {name}")), "{reply:?}");
     }
@@ -171,9 +174,7 @@ fn info_counts_the_expiring_fields_of_hashes() {
     let cluster = Cluster::new(2, &[]);
     for client in &mut [server.client(), cluster.nodes[1].client()] {
         run(client, "HSETEX h EX 999 FIELDS 3 a 1 b 2 c 3;COPY h copy;LOCK.ACQUIRE lock me 999000");
-        assert!(!client.info("keyspace", "db0").contains("subexpiry"));
-        assert!(client.line("EVAL return(os.clock()) 0").is_any_error());
-        run(client, "CONFIG SET compat-version 8;DBSIZE;EVAL_RO return(os.clock()) 0");
+        run(client, "DBSIZE;EVAL_RO return(os.clock()) 0");
         assert!(client.info("keyspace", "db0").ends_with(",subexpiry=2"));
         run(
             client,
