@@ -300,8 +300,15 @@ const TIME_MS: &str = "Returns when members expire, in Unix milliseconds.";
 pub const ROWS: &[Command] = &[
     sets(Command::write("sexpire", -6, Group::Set, expire::<Set>), SECONDS),
     sets(Command::write("spexpire", -6, Group::Set, pexpire::<Set>), MILLIS),
-    sets(Command::write("sexpireat", -6, Group::Set, expireat::<Set>), AT_SECOND),
-    sets(Command::write("spexpireat", -6, Group::Set, pexpireat::<Set>), AT_MILLI),
+    sets(
+        Command::write("sexpireat", -6, Group::Set, expireat::<Set>).deadline(ExpiryForm::AtSecond),
+        AT_SECOND,
+    ),
+    sets(
+        Command::write("spexpireat", -6, Group::Set, pexpireat::<Set>)
+            .deadline(ExpiryForm::AtMilli),
+        AT_MILLI,
+    ),
     removes(Command::write("spersist", -5, Group::Set, persist::<Set>)),
     tells(Command::read("sttl", -5, Group::Set, ttl::<Set>), LEFT_S),
     tells(Command::read("spttl", -5, Group::Set, pttl::<Set>), LEFT_MS),

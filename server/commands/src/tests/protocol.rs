@@ -154,6 +154,7 @@ fn a_transaction_of_a_source_with_a_stream_runs_as_late_as_its_expiries_allow() 
     assert_eq!(time_of(2, "INCR n"), START);
     assert_eq!(time_of(2, &format!("ZADD z {0} {0}", START - 7)), START);
     assert_eq!(time_of(2, &format!("PEXPIREAT k {}", START - 7)), START - 8);
+    assert_eq!(time_of(2, &format!("SPEXPIREAT k {} MEMBERS 1 m", START - 7)), START - 8);
     assert_eq!(time_of(2, &format!("SET k v PXAT {}", START - 7)), START - 8);
     assert_eq!(time_of(2, "SET k v PXAT 5"), START);
     assert_eq!(time_of(2, "HINCRBY h f 1"), START - 501);
