@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 use holdfast_engine::handler::{Command, CommandTable, Renamed};
 
 use crate::{
-    conditions, feed, functions, geo, hash, hyperloglog, keys, list, lock, members, scripting,
-    server, set, sorted_set, stream, string,
+    conditions, feed, functions, general, geo, hash, hyperloglog, keys, list, lock, members,
+    scripting, set, sorted_set, stream, string,
 };
 
 /// Every row of the engine, family by family.
@@ -37,9 +37,9 @@ pub const FAMILIES: &[&[Command]] = &[
     keys::sort::ROWS,
     scripting::ROWS,
     functions::ROWS,
-    server::basic::ROWS,
-    server::databases::ROWS,
-    server::publish::ROWS,
+    general::basic::ROWS,
+    general::databases::ROWS,
+    general::publish::ROWS,
     hash::fields::ROWS,
     hash::whole::ROWS,
     hash::counter::ROWS,

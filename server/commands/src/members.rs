@@ -12,7 +12,7 @@ use holdfast_engine::value::set::Set;
 use holdfast_engine::value::sorted_set::SortedSet;
 
 use super::hash::expire::{Condition, parse_instant, seconds, split_fields, unknown_argument};
-use super::living::{Collection, edit, find, remove_emptied};
+use super::live_members::{Collection, edit, find, remove_emptied};
 
 /// The member does not exist.
 const NO_MEMBER: i64 = -2;

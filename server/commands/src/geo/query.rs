@@ -9,7 +9,7 @@ use holdfast_engine::value::sorted_set::SortedSet;
 use super::area::{Area, Shape};
 use super::place::GeoPlace;
 use super::{place_of, unit};
-use crate::living::Living;
+use crate::live_members::Living;
 
 /// The command whose arguments are parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use super::place::GeoPlace;
 use super::query::{Form, Order, Query};
 use super::sieve::Sieve;
 use super::{distance_reply, place_reply};
-use crate::living::Living;
+use crate::live_members::Living;
 use crate::sorted_set::{living_sorted_set_at, store_counted};
 
 /// A member that was found.

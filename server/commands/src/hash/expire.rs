@@ -15,7 +15,7 @@ use holdfast_engine::value::set::Set;
 use holdfast_engine::value::sorted_set::SortedSet;
 
 use super::{change, find};
-use crate::living::sweep;
+use crate::live_members::sweep;
 
 /// The field does not exist.
 const NO_FIELD: i64 = -2;

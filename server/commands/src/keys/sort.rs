@@ -19,7 +19,7 @@ use holdfast_engine::value::list::{End, List, NodeLimit};
 use holdfast_engine::value::listpack::Entry;
 use holdfast_engine::value::number::parse_f64;
 
-use crate::living::living_object;
+use crate::live_members::living_object;
 use crate::lock::spare_lock;
 use crate::overwrite::OldType;
 use crate::string::basic::string_bytes;

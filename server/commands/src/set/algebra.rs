@@ -16,7 +16,7 @@ use holdfast_engine::value::mortal::Perishable;
 use holdfast_engine::value::set::Set;
 
 use super::{living_set_at, remove_emptied};
-use crate::living::Living;
+use crate::live_members::Living;
 use crate::lock::spare_lock;
 use crate::overwrite::OldType;
 

@@ -12,7 +12,7 @@ use holdfast_engine::value::mortal::Perishable;
 use holdfast_engine::value::set::{Entry, Set};
 
 use super::{edit_set, living_set_at, remove_emptied, set_at, set_of};
-use crate::living::Living;
+use crate::live_members::Living;
 use crate::stepwise;
 
 /// Adds members to the set at `key`, which is created if it does not exist. Returns the number of

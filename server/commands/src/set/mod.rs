@@ -15,8 +15,8 @@ use holdfast_engine::record::{Record, Value};
 use holdfast_engine::value::Object;
 use holdfast_engine::value::set::Set;
 
-pub(crate) use crate::living::remove_emptied;
-use crate::living::{self, Living};
+pub(crate) use crate::live_members::remove_emptied;
+use crate::live_members::{self, Living};
 
 /// The set in a record.
 ///
@@ -36,7 +36,7 @@ fn set_of(record: &Record) -> Result<&Set, CommandError> {
 /// `WRONGTYPE`
 #[inline]
 pub(crate) fn set_at<'v>(view: &'v View<'_>, key: &[u8]) -> Result<Option<&'v Set>, CommandError> {
-    living::find(view, key)
+    live_members::find(view, key)
 }
 
 /// [`set_at`] without the members that have expired.
@@ -63,5 +63,5 @@ fn edit_set<T>(
     effects: &mut Effects,
     work: impl FnOnce(&mut Set) -> Edit<T>,
 ) -> Result<Option<T>, CommandError> {
-    living::edit(view, key, effects, |set| Ok(work(set)))
+    live_members::edit(view, key, effects, |set| Ok(work(set)))
 }

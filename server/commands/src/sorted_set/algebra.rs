@@ -17,7 +17,7 @@ use holdfast_engine::value::set::Set;
 use holdfast_engine::value::sorted_set::{self, Element, SortedSet};
 
 use super::store;
-use crate::living::{Living, living};
+use crate::live_members::{Living, living};
 use crate::set::algebra::limit_value;
 
 /// A result of unknown length begins with room for so many elements.

@@ -22,7 +22,7 @@ use holdfast_engine::value::Object;
 use holdfast_engine::value::listpack::Entry;
 use holdfast_engine::value::sorted_set::{Direction, SortedSet};
 
-use crate::living::{self, Living};
+use crate::live_members::{self, Living};
 use crate::overwrite::OldType;
 
 /// The sorted set at `key`, if the key exists. A large one may have members that have expired.
@@ -34,7 +34,7 @@ fn sorted_set_at<'v>(
     view: &'v View<'_>,
     key: &[u8],
 ) -> Result<Option<&'v SortedSet>, CommandError> {
-    living::find(view, key)
+    live_members::find(view, key)
 }
 
 /// [`sorted_set_at`] without the members that have expired.
@@ -61,7 +61,7 @@ pub(crate) fn edit_sorted_set<T>(
     effects: &mut Effects,
     work: impl FnOnce(&mut SortedSet) -> Result<Edit<T>, CommandError>,
 ) -> Result<Option<T>, CommandError> {
-    living::edit(view, key, effects, work)
+    live_members::edit(view, key, effects, work)
 }
 
 /// Stores a result at `key`, whatever it was before. An empty result deletes the key.

@@ -12,7 +12,7 @@ use holdfast_engine::value::sorted_set::{Direction, SortedSet};
 
 use super::bounds::{LexRange, ScoreRange};
 use super::{Run, living_sorted_set_at, store};
-use crate::living::Living;
+use crate::live_members::Living;
 
 /// What the bounds of a range refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
