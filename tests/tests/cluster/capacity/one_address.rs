@@ -112,9 +112,7 @@ fn config_rewrite_saves_the_limit_on_all_members_and_touches_no_other_file() {
     fs::remove_file(&file).unwrap();
     fs::create_dir(&file).unwrap();
     run(&mut client, "CONFIG SET maxmemory 32mb");
-    let error = client.line("CONFIG REWRITE").text();
-    assert!(
-        error.starts_with("ERR Rewriting config file") && error.contains("(node 2 at"),
-        "{error}"
-    );
+    let reply = client.line("CONFIG REWRITE");
+    assert!(reply.is_error("ERR Rewriting config file"), "{reply:?}");
+    assert!(reply.text().contains("(node 2 at"), "{reply:?}");
 }
