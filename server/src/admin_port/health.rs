@@ -52,12 +52,21 @@ fn not_ready(reason: &str) -> Response<Page> {
 
 /// Why the node cannot serve clients now, if it cannot.
 pub(crate) fn unready(node: &Node) -> Option<String> {
+    // It comes first, because all other symptoms would suggest that the cluster is in trouble.
+    if is_removed(node) {
+        return Some("it was removed from its cluster; stop it, or let it join anew".to_owned());
+    }
     match (obstacle(node), node.presence.waits_for()) {
         (Some(obstacle), Some(what)) => Some(format!("{obstacle}; it waits for {what}")),
         (obstacle, what) => {
             obstacle.map(str::to_owned).or(what.map(|what| format!("it waits for {what}")))
         }
     }
+}
+
+/// Whether the leader has told this node that it is no member.
+pub(super) fn is_removed(node: &Node) -> bool {
+    node.mode().raft().is_some_and(|raft| raft.peers().removal().is_known())
 }
 
 fn obstacle(node: &Node) -> Option<&'static str> {

@@ -1,11 +1,12 @@
 //! `/status`: the state of the node and of its cluster as JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use holdfast_cluster::{Cluster, LocalGroup, Route};
+use holdfast_engine::error::CommandError;
 use holdfast_raft::types::NodeId;
 use holdfast_store::durations::{Counts, Durations};
 use serde_json::{Value, json};
@@ -14,7 +15,8 @@ use super::health;
 use crate::backup;
 use crate::commands::info::jobs::JobStats;
 use crate::commands::raft::autopilot;
-use crate::member::peers::{self, agreement};
+use crate::member::peers::{self, agreement, condition};
+use crate::node::mode::Mode;
 use crate::node::source::Stage;
 use crate::node::{Node, groups, lost_locks};
 use crate::observe::panics;
@@ -22,12 +24,12 @@ use crate::replicaof::cluster::shown_link;
 
 /// Seconds of a day: the console shows the elections of the last one.
 const DAY_S: u64 = 86_400;
-/// The status matters most while a member hangs, so it waits only briefly for that member's count of clients.
-const COUNT_TIMEOUT: Duration = Duration::from_millis(250);
+/// The status matters most while a member hangs, so it waits only briefly for that member's answers.
+const MEMBER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Everything that `/status` shows.
 pub(super) async fn of(node: &Node) -> Value {
-    let clients = client_counts(node).await;
+    let (clients, write_error) = join(client_counts(node), write_error(node)).await;
     let unready = health::unready(node);
     let disk = rustix::fs::statvfs(node.settings.dir()).ok();
     json!({
@@ -42,7 +44,7 @@ pub(super) async fn of(node: &Node) -> Value {
         "replica_of": node.source.link().map(|link| link.address.to_string()),
         "replica_link": shown_link(node).map(|link| json!({ "up": link.stage == Stage::Up, "failure": link.failure })),
         "read_only": node.persist.is_read_only(),
-        "write_error": node.persist.refusal().map(|error| error.text().to_owned()),
+        "write_error": write_error,
         "clients": node.clients.len(),
         "ops_per_s": node.observe.stats.instantaneous().ops_per_s,
         "memory": {
@@ -75,10 +77,35 @@ async fn client_counts(node: &Node) -> BTreeMap<NodeId, usize> {
     let status = raft.monitor.status();
     let others = status.members.iter().filter(|member| member.id != status.id && !member.is_lost);
     let calls = others.map(|member| async move {
-        Some((member.id, peers::ask_for_client_count(raft, member.id, COUNT_TIMEOUT).await?))
+        Some((member.id, peers::ask_for_client_count(raft, member.id, MEMBER_TIMEOUT).await?))
     });
     let answers = join_all(calls).await;
     answers.into_iter().flatten().chain([(status.id, peers::client_count(node))]).collect()
+}
+
+/// Why the writes of this node's clients are refused, whether by itself or by a leader.
+async fn write_error(node: &Node) -> Option<String> {
+    if let Some(error) = node.persist.refusal() {
+        return Some(error.text().to_owned());
+    }
+    if node.mode().raft().is_some_and(|raft| raft.disks().majority_lacks_room()) {
+        return Some("MISCONF No space left on the disks of a majority".to_owned());
+    }
+    let is_full = condition::is_out_of_memory(node) || is_a_leader_out_of_memory(node).await;
+    is_full.then(|| CommandError::OUT_OF_MEMORY.text().to_owned())
+}
+
+/// Whether another member that leads a group is out of memory. Only it knows whether it can still evict.
+async fn is_a_leader_out_of_memory(node: &Node) -> bool {
+    let (Mode::Member(raft, own), Some(cluster)) = (node.mode(), node.groups.get()) else {
+        return false;
+    };
+    let mut leaders: BTreeSet<NodeId> =
+        cluster.groups.look().routes().iter().map(|route| route.view.leader).collect();
+    // A group without a leader has 0.
+    leaders.retain(|id| ![0, own.id].contains(id));
+    let calls = leaders.iter().map(|id| condition::ask_if_out_of_memory(raft, *id, MEMBER_TIMEOUT));
+    join_all(calls).await.contains(&true)
 }
 
 /// Error replies by code.
@@ -175,6 +202,7 @@ fn raft(node: &Node, raft: &LocalGroup, clients: &BTreeMap<NodeId, usize>) -> Va
     let shown = elections.iter().rev().take(20).map(|election| {
         json!({
             "unix_s": election.unix_s,
+            "is_dated": election.is_dated,
             "leader": election.leader,
             "took_ms": election.took_ms,
             "is_lower_bound": election.is_lower_bound,
@@ -190,6 +218,7 @@ fn raft(node: &Node, raft: &LocalGroup, clients: &BTreeMap<NodeId, usize>) -> Va
         "leader": status.leader.as_ref().map(|(id, _)| id),
         "leader_addr": status.leader.as_ref().map(|(_, member)| &member.client_addr),
         "quorum": status.quorum,
+        "removed": health::is_removed(node),
         "last_index": status.last_index,
         "commit_index": status.commit_index,
         "applied_index": status.applied_index,

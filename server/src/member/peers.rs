@@ -5,6 +5,7 @@
 
 pub mod agreement;
 pub mod census;
+pub mod condition;
 pub mod forwarded;
 pub mod members;
 pub mod redirect;
@@ -58,6 +59,12 @@ pub(crate) async fn serve(node: &Arc<Node>, args: &[Vec<u8>]) -> Option<Response
         PORTS => Some(Ports::of(&node.settings).into_response()),
         BACKUP => Some(node.backup.report().into_response()),
         CLIENT_COUNT => Some(Response::Reply(Reply::count(client_count(node)))),
+        condition::TENURE => {
+            Some(Response::Reply(condition::tenure(node, &args[1..]).unwrap_or(Reply::Nil)))
+        }
+        condition::OUT_OF_MEMORY => {
+            Some(Response::Reply(Reply::flag(condition::is_out_of_memory(node))))
+        }
         HOLD_WRITES => {
             hold_writes(node).await;
             Some(Response::Reply(Reply::Ok))

@@ -156,12 +156,20 @@ async fn follow_elections(node: Arc<Node>, raft: Arc<LocalGroup>) {
                 let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
                 let unix_s = node.clock.date().unix_s();
                 // A node that finds the same leader again, in the same term, has seen no election.
-                let elected = Some((id, raft.known().leadership().term));
+                let term = raft.known().leadership().term;
+                let elected = Some((id, term));
                 if elected != counted {
                     counted = elected;
-                    let is_lower_bound = silence.is_none();
-                    let election = Election { unix_s, leader: id, took_ms, is_lower_bound };
+                    let election = Election {
+                        unix_s,
+                        is_dated: false,
+                        leader: id,
+                        term,
+                        took_ms,
+                        is_lower_bound: silence.is_none(),
+                    };
                     node.observe.elections.note(election);
+                    task::spawn(date_election(Arc::clone(&node), Arc::clone(&raft), election));
                 }
                 let threshold_ms = node.settings.latency_monitor_threshold_ms();
                 node.observe.latency.record(threshold_ms, "election", unix_s, took_ms);
@@ -172,6 +180,21 @@ async fn follow_elections(node: Arc<Node>, raft: Arc<LocalGroup>) {
         if leader.changed().await.is_err() {
             return;
         }
+    }
+}
+
+/// Asks a new leader when it was elected. A node that was down, suspended or cut off hears of it much later.
+async fn date_election(node: Arc<Node>, raft: Arc<LocalGroup>, election: Election) {
+    /// A node that has just started may have no connection yet.
+    const ATTEMPTS_MAX: usize = 10;
+    let (seen_at, limit) = (Instant::now(), peers::patience(&node));
+    for _ in 0..ATTEMPTS_MAX {
+        let tenure = peers::condition::ask_for_tenure(&raft, election.leader, election.term, limit);
+        if let Some(tenure) = tenure.await {
+            let delay = tenure.saturating_sub(seen_at.elapsed());
+            return node.observe.elections.date(election.term, delay);
+        }
+        tokio::time::sleep(limit).await;
     }
 }
 

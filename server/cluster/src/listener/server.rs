@@ -19,6 +19,7 @@ use super::{answers, receiving, requests};
 use crate::cluster::Cluster;
 use crate::error::OperationError;
 use crate::node::pulse::hear_pulses;
+use crate::peers::removal;
 
 /// Maximum number of connections with an unfinished handshake. Further ones are closed at once.
 const HANDSHAKES_MAX: usize = 64;
@@ -212,11 +213,7 @@ fn judge(cluster: &Cluster, hello: &Hello) -> Result<(), String> {
         return Err(format!("this is node {}, not node {}", running.id, hello.to));
     }
     if node.monitor.has_removed(hello.from) {
-        return Err(format!(
-            "node {} was removed from this cluster: stop it, or delete its Raft directory and let it \
-             join anew",
-            hello.from
-        ));
+        return Err(removal::refusal(hello.from));
     }
 
     if cluster.groups.replica(hello.group).is_none() {

@@ -211,6 +211,9 @@ impl Monitor {
         if self.replica.is_home() {
             self.note_full_disks();
             self.log_lost_members();
+            if self.peers.removal().is_known() && self.sees_quorum() {
+                self.peers.removal().note_membership();
+            }
         }
     }
 

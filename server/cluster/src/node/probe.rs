@@ -148,13 +148,14 @@ impl Prober {
     async fn open(&self, relay_addr: Option<&str>) -> io::Result<Connection> {
         let (options, hello) = (self.peers.options(), self.peers.hello(Purpose::Control, self.id));
         let (secret, encryption) = (&options.secret, &options.encryption);
-        let mut connection = match relay_addr {
-            Some(addr) => relay::open(addr, &hello, (secret, encryption)).await?,
+        let opened = match relay_addr {
+            Some(addr) => relay::open(addr, &hello, (secret, encryption)).await,
             None => {
-                Connection::open(&self.peers.address_of(self.id)?, &hello, secret, encryption)
-                    .await?
+                Connection::open(&self.peers.address_of(self.id)?, &hello, secret, encryption).await
             }
         };
+        let mut connection =
+            opened.inspect_err(|error| self.peers.removal().note_failure(hello.from, error))?;
         timeout(HANDSHAKE_TIMEOUT, self.probe(&mut connection)).await??;
         Ok(connection)
     }

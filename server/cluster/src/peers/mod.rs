@@ -5,6 +5,7 @@ pub(crate) mod forwarded;
 pub(crate) mod link;
 pub(crate) mod links;
 pub mod outages;
+pub(crate) mod removal;
 pub(crate) mod stuck;
 pub(crate) mod timers;
 pub(crate) mod workers;
@@ -34,6 +35,7 @@ use self::forwarded::Forwarded;
 use self::link::Link;
 use self::links::{Links, Target};
 use self::outages::Outages;
+use self::removal::Removal;
 use self::workers::Workers;
 use crate::error::OperationError;
 use crate::protocol::message::{Request, Response};
@@ -60,6 +62,7 @@ pub struct Peers {
     links: Links,
     forwarded: Forwarded,
     outages: Outages,
+    removal: Removal,
     failures: Failures,
     workers: Workers,
     /// See [`Self::postponed`].
@@ -89,6 +92,7 @@ impl Peers {
             links,
             forwarded,
             outages: Outages::new(),
+            removal: Removal::default(),
             failures: Failures::default(),
             workers: Workers::default(),
             postponed_until: Mutex::default(),
@@ -138,6 +142,12 @@ impl Peers {
     #[must_use]
     pub fn outages(&self) -> &Outages {
         &self.outages
+    }
+
+    /// Whether this node was removed from its cluster.
+    #[must_use]
+    pub fn removal(&self) -> &Removal {
+        &self.removal
     }
 
     pub(crate) fn failures(&self) -> &Failures {

@@ -25,7 +25,8 @@ impl Disks<'_> {
     }
 
     /// Whether every majority that is in reach has a full disk.
-    pub(crate) fn majority_lacks_room(&self) -> bool {
+    #[must_use]
+    pub fn majority_lacks_room(&self) -> bool {
         let full = &self.peers.reach().full_disks;
         let Some(running) = self.running.filter(|_| full.any() || self.is_own_full()) else {
             return false;

@@ -214,6 +214,13 @@ impl Replica {
         self.applied.role.led_for()
     }
 
+    /// The time since this replica was elected, if it leads in `term`.
+    #[must_use]
+    pub fn tenure(&self, term: u64) -> Option<Duration> {
+        let led_for = self.led_for();
+        self.leads_in(term).then_some(led_for)
+    }
+
     /// Whether this node has caught up and applies the log, so that its own data may be read.
     pub(crate) fn has_recovered(&self) -> bool {
         self.recovered.get().is_some() && self.role() != Role::Held

@@ -232,6 +232,8 @@ fn a_cluster_whose_disks_are_full_answers_and_goes_on_once_there_is_room() {
     assert!(told.contains("MISCONF the Raft log cannot be written: No space left"), "{told}");
     assert!(told.contains("goes on by itself"), "{told}");
     assert!(began.elapsed() < Duration::from_secs(2), "refused at once");
+    let status = crate::autopilot::page(admin, "/status");
+    assert!(status.contains(r#""write_error":"MISCONF No space left"#), "{status}");
     mount(&["-o", "remount,size=2g"], disk.0.path()).unwrap();
     wait_until("the node writes again", || cluster.nodes[0].client().succeeds("SET k v"));
     cluster.nodes[0].kill();

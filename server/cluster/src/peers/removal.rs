@@ -1,0 +1,39 @@
+//! How a node learns that it was removed from its cluster: the leader refuses its handshakes, and says why.
+
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use holdfast_raft::types::NodeId;
+
+/// The leader's refusal of a node that is no member. It is frozen, because a handshake carries only the text.
+pub(crate) fn refusal(id: NodeId) -> String {
+    format!(
+        "node {id} was removed from this cluster: stop it, or delete its Raft directory and let it \
+         join anew"
+    )
+}
+
+/// Whether a leader has told this node that it was removed.
+#[derive(Debug, Default)]
+pub struct Removal(AtomicBool);
+
+impl Removal {
+    /// Whether it has, since this node last saw a majority.
+    #[must_use]
+    pub fn is_known(&self) -> bool {
+        self.0.load(Relaxed)
+    }
+
+    /// Notes why a connection of this node, which has the id `own`, could not be opened.
+    pub(crate) fn note_failure(&self, own: NodeId, error: &io::Error) {
+        if error.kind() == io::ErrorKind::PermissionDenied && error.to_string() == refusal(own) {
+            self.0.store(true, Relaxed);
+        }
+    }
+
+    /// Notes that the leader counts this node as a member. One that joins is refused alike until it is added.
+    pub(crate) fn note_membership(&self) {
+        self.0.store(false, Relaxed);
+    }
+}
