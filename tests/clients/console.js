@@ -56,8 +56,12 @@ async function manyLocksByKeyboard() {
   await tab.shows("#plot-waiters b", String(WAITERS));
   await tab.assertFits("many-locks");
 
-  await page.fill("#search", "lock:9999");
-  await tab.shows("#locks-summary", /^1 lock,/);
+  await page.fill("#search", " lock:9999 ");
+  await tab.shows("#locks-summary", /^1 lock, 0 waiting/);
+  await page.fill("#search", `Waiter-${WAITERS - 1}`);
+  await tab.shows("#locks-summary", `1 lock, ${WAITERS} waiting`);
+  await tab.shows("tr.queue ol", new RegExp(`^waiter-${WAITERS - 1}, client \\d+, for [^,]*$`));
+  await tab.assertFits("waiter");
   await page.fill("#search", "");
   await tab.shows(first, "hot");
 
@@ -93,7 +97,9 @@ async function leasesFeedsAndRefusals() {
   await r.mset("watched:1", "a", "watched:2", "b");
   await r.config("SET", "maxmemory", "1");
   await assert.rejects(r.set("refused", "1"), /OOM/);
+  await tab.shows("#verdict.bad", "Failing: this node refuses writes (OOM");
   await r.config("SET", "maxmemory", "0");
+  await tab.shows("#verdict", "Healthy");
 
   await tab.shows("#leases li", /leased:\d, leased:\d, leased:\d/);
   assert.deepEqual(await widths(), before, "a long key has taken space from other columns");
@@ -111,4 +117,28 @@ async function leasesFeedsAndRefusals() {
   await tab.close();
 }
 
-runTests([manyLocksByKeyboard, leasesFeedsAndRefusals]);
+async function holdersAndDelays() {
+  const node = await Node.start();
+  const r = node.client;
+  await r.call("LOCK.ACQUIRE", "delayed", "d1", 50 * 60_000, "DELAY", 2 * 3_600_000);
+  for (let i = 1; i <= 8; i++) await r.call("LOCK.ACQUIRE", "pool", `<b>worker-with-a-long-name-${i}`, TTL_MS, "PERMITS", i, "LIMIT", 40);
+  for (let i = 1; i <= 12; i++) await r.call("LOCK.ACQUIRE", "report", `reader-${i}`, TTL_MS, "SHARED");
+  const tab = await node.signIn();
+  await tab.shows("#lock-rows [data-label='Time left']", /^4\d min \d+ sthen a delay of 2 h 0 min$/);
+  await tab.shows("#lock-rows td", "pool36 of 40 permits in use");
+  for (let i = 1; i <= 8; i++) await tab.shows("#lock-rows [data-label=Owner]", `<b>worker-with-a-long-name-${i}${i} permit`);
+  await tab.shows("#lock-rows td", "reportshared by 12 readers");
+  await tab.shows("#locks", /SET NX is an ordinary\s+key, and is not listed/);
+  await tab.assertFits("holders");
+
+  // Of many holders, the last ones appear by a search or by a button.
+  await tab.page.fill("#search", "reader-12");
+  await tab.shows("#lock-rows .holder", /^holder 12 of 12reader-12/);
+  await tab.page.fill("#search", "");
+  assert.equal(await tab.page.getByText("reader-11").count(), 0);
+  await tab.button("Show all holders of report").click();
+  await tab.shows("#lock-rows .holder", /^holder 11 of 12reader-11/);
+  await tab.close();
+}
+
+runTests([manyLocksByKeyboard, leasesFeedsAndRefusals, holdersAndDelays]);

@@ -85,6 +85,8 @@ async function inAnotherDatabase() {
   await tab.page.fill("#db", "1");
   await tab.button("Break job").click();
   await tab.shows("#confirm-text", /^job in database 1\s+Held by owner-in-1/);
+  // A space that comes with a pasted word is ignored.
+  await tab.page.keyboard.type(" ");
   await tab.confirm();
   await tab.shows("#notice", "job was broken");
   assert.equal(await r.exists("job"), 0);
@@ -101,6 +103,7 @@ async function awkwardNamesOnAPhone() {
     ["cafe\u0301", "cafe\u0301"],
     ["замок", "замок"],
     ["two\nlines", "two\\nlines"],
+    ["back\\slash", "back\\\\slash"],
     ["space ", "space\\u{20}"],
     [Buffer.from([0xff, 0]), "\\xff\\x00"],
     ["<b>bold</b>", "<b>bold</b>"],
@@ -111,6 +114,11 @@ async function awkwardNamesOnAPhone() {
   // A search for the composed accent finds the decomposed one.
   await tab.page.fill("#search", "caf\u00e9");
   await tab.shows("#locks-summary", /^1 lock,/);
+  // A name is found as it is, and as it is shown.
+  for (const text of ["back\\slash", "back\\\\slash"]) {
+    await tab.page.fill("#search", text);
+    await tab.shows("#lock-rows tr:only-child", "back\\\\slash");
+  }
   await tab.page.fill("#search", "");
   for (const [key, shown] of keys) {
     await tab.button(`Break ${shown}`).click();

@@ -1,10 +1,12 @@
 // The console of a cluster: its members and groups, the actions on them, and the popped jobs.
 // Usage: node console_members.js SERVER_BINARY BROWSER [TEST…]
 const assert = require("node:assert/strict");
-const { runTests, startCluster } = require("./console_nodes.js");
+const { NO_ANSWER, runTests, startCluster, until } = require("./console_nodes.js");
 
 /** Pixels. */
 const LOCKS_TOP_MAX = 300;
+/** By how much two nodes may differ in the time of an election, which each rounds to seconds. */
+const ROUNDING_MS = 2000;
 
 /**
  * The row of a table that begins with this id.
@@ -69,6 +71,46 @@ async function membersAndTheirClients() {
   nodes[0].client.disconnect();
   await page.locator("#follower-clients").waitFor({ state: "hidden" });
   await tab.close();
+  await assertRemoved(nodes[2]);
+}
+
+/**
+ * Checks that the console of a node says that it was removed, and blames no other member.
+ * @param {import("./console_nodes.js").Node} node
+ */
+async function assertRemoved(node) {
+  const tab = await node.signIn();
+  await tab.shows("#verdict.bad", /^Failing: this node was removed from its cluster\. Stop it/);
+  await tab.shows("#locks .age", "cannot be read: this node was removed");
+  await tab.page.click("#facts-section summary");
+  await tab.shows("#facts div", /^Readyno: it was removed/);
+  assert.doesNotMatch(await tab.page.innerText("body"), /majority|lost/);
+  await tab.assertFits("removed");
+  await tab.close(NO_ANSWER);
+}
+
+async function membersThatLeadOrAreDownWhenRemoved() {
+  const [first, second, third] = await startCluster();
+  await third.stop();
+  for (const id of [3, 1]) await second.client.call("RAFT.NODE", "REMOVE", id);
+  await third.spawn();
+  for (const node of [first, third]) await assertRemoved(node);
+}
+
+async function anElectionBeforeARestart() {
+  const [leader, follower] = await startCluster();
+  const electedAt = async (node) => {
+    const tab = await node.signIn();
+    const line = await (await tab.shows("#elections li:last-child", /^[\d :-]+: node 1 leads/)).textContent();
+    await tab.close(NO_ANSWER);
+    return Date.parse(line.split(": ")[0]);
+  };
+  const began = await electedAt(leader);
+  await follower.stop();
+  await until("a restart is clearly later", () => Date.now() > began + 2 * ROUNDING_MS);
+  await follower.spawn();
+  const shown = await electedAt(follower);
+  assert.ok(Math.abs(shown - began) <= ROUNDING_MS, `it is ${shown - began} ms late`);
 }
 
 async function jobsAndGroups() {
@@ -132,4 +174,4 @@ async function jobsAndGroups() {
   await tab.close();
 }
 
-runTests([membersAndTheirClients, jobsAndGroups]);
+runTests([membersAndTheirClients, membersThatLeadOrAreDownWhenRemoved, anElectionBeforeARestart, jobsAndGroups]);

@@ -8,7 +8,7 @@ const os = require("node:os");
 const path = require("node:path");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Redis } = require("ioredis");
-const { Console, launch } = require("./console_page.js");
+const { Console, launch, newProfile } = require("./console_page.js");
 
 const [binary, browserPath, ...chosen] = process.argv.slice(2);
 const TOKEN = "token";
@@ -107,8 +107,8 @@ class Node {
    * @param {"http" | "https"} [scheme]
    * @returns {Promise<Console>}
    */
-  open(scheme = "http") {
-    return Console.open(browser, `${scheme}://127.0.0.1:${this.adminPort}`);
+  async open(scheme = "http") {
+    return Console.open(await newProfile(browser), `${scheme}://127.0.0.1:${this.adminPort}`);
   }
 
   /**

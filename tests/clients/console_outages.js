@@ -2,7 +2,7 @@
 // Usage: node console_outages.js SERVER_BINARY BROWSER [TEST…]
 const assert = require("node:assert/strict");
 const fs = require("node:fs");
-const { ELECTION_TIMEOUT_MS, NO_ANSWER, Node, runTests, startCluster, until } = require("./console_nodes.js");
+const { ELECTION_TIMEOUT_MS, NO_ANSWER, Node, TOKEN, runTests, startCluster, until } = require("./console_nodes.js");
 
 const TTL_MS = 600_000;
 
@@ -25,13 +25,16 @@ async function aLeaderThatHangs() {
 
   const verdict = await frozen.shows("#verdict.bad", "this node does not answer");
   await frozen.shows("#connection", "no connection");
+  await frozen.shows("#locks.outdated .age", /this node does not answer\. This is the last known state, from \d/);
   await frozen.typeConfirmation();
   await frozen.shows("#notice", "Breaking job was not attempted");
   await scrollDown(frozen);
   await frozen.assertInView(verdict);
   await frozen.assertFits("frozen");
 
+  await follower.client.call("LOCK.ACQUIRE", "meanwhile", "worker", TTL_MS);
   leader.child.kill("SIGCONT");
+  await frozen.shows("#locks:not(.outdated)", "meanwhile");
   await frozen.shows("#verdict", /^Healthy: all 3 nodes answer, and node [23] leads/);
   await frozen.shows("#connection", "live");
   // It has slept through the election, and cannot know how long that took.
@@ -54,8 +57,10 @@ async function aClusterWithoutAMajority() {
 
   await Promise.all([leader.stop(), third.stop()]);
   await tab.shows("#verdict.bad", "Failing");
-  await tab.shows("#locks-summary", /cannot be read: CLUSTERDOWN.* last known state/);
-  await tab.shows("#feeds", "The feeds cannot be read: CLUSTERDOWN");
+  await tab.shows("#locks.outdated .age", /cannot be read: this node knows no leader.* last known state/);
+  await tab.shows("#feeds-section.outdated .age", "The feeds cannot be read: this node knows no leader");
+  const asked = { method: "POST", headers: { Authorization: `Bearer ${TOKEN}`, "Content-Type": "application/json" }, body: '[["LOCK.LIST", 0]]' };
+  assert.match(await (await fetch(`http://127.0.0.1:${follower.adminPort}/command`, asked)).text(), /CLUSTERDOWN/);
   await tab.page.click("#facts-section summary");
   await tab.shows("#facts div", /^Leadernone with a majority$/);
   await tab.button("Break job").click();
@@ -77,6 +82,19 @@ async function aClusterWithoutAMajority() {
   assert.deepEqual(await tab.page.locator("#events li").allTextContents(), events);
   await tab.page.locator("#notice").waitFor({ state: "hidden", timeout: 15_000 });
   await tab.close(NO_ANSWER);
+}
+
+async function aLeaderWhoseMemoryIsFull() {
+  const [leader, follower] = await startCluster();
+  const tabs = await Promise.all([leader.signIn(), follower.signIn()]);
+  await leader.client.config("SET", "maxmemory-policy", "volatile-lru", "maxmemory", "1");
+  await until("writes are refused", () => follower.client.set("key", "value").then(() => false, (error) => /^OOM/.test(error.message)));
+  for (const tab of tabs) await tab.shows("#verdict.bad", "Failing: this node refuses writes (OOM");
+  await leader.client.config("SET", "maxmemory-policy", "noeviction", "maxmemory", "0");
+  for (const tab of tabs) {
+    await tab.shows("#verdict", "Healthy");
+    await tab.close();
+  }
 }
 
 async function aSingleServer() {
@@ -158,4 +176,4 @@ async function replicasThatLoseTheirSource() {
   }
 }
 
-runTests([aLeaderThatHangs, aClusterWithoutAMajority, aSingleServer, aBackupThatFails, replicasThatLoseTheirSource]);
+runTests([aLeaderThatHangs, aClusterWithoutAMajority, aLeaderWhoseMemoryIsFull, aSingleServer, aBackupThatFails, replicasThatLoseTheirSource]);

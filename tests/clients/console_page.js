@@ -1,6 +1,7 @@
 // The console in Chromium, as its tests and the manual's picture use it.
 const assert = require("node:assert/strict");
 const { chromium } = require("playwright-core");
+const { faintTexts } = require("./console_contrast.js");
 
 /** @typedef {import("playwright-core").Browser} Browser */
 /** @typedef {import("playwright-core").Locator} Locator */
@@ -20,13 +21,12 @@ class Console {
   }
 
   /**
-   * @param {Browser} browser
+   * @param {import("playwright-core").BrowserContext} profile
    * @param {string} origin
    * @returns {Promise<Console>}
    */
-  static async open(browser, origin) {
-    // The test of HTTPS signs its own certificate.
-    const page = await browser.newPage({ viewport: DESKTOP, ignoreHTTPSErrors: true });
+  static async open(profile, origin) {
+    const page = await profile.newPage();
     page.setDefaultTimeout(TIMEOUT_MS);
     const tab = new Console(page);
     page.on("console", (line) => {
@@ -38,6 +38,14 @@ class Console {
     });
     await page.goto(`${origin}/console`);
     return tab;
+  }
+
+  /**
+   * Opens the same console in a further tab of the same browser.
+   * @returns {Promise<Console>}
+   */
+  another() {
+    return Console.open(this.page.context(), new URL(this.page.url()).origin);
   }
 
   /**
@@ -105,10 +113,23 @@ class Console {
   }
 
   /**
-   * Checks that nothing scrolls sideways, on a desktop and on a phone.
+   * Checks the contrast of all text, in both themes.
+   * @param {string} name Of the screenshots.
+   */
+  async assertLegible(name) {
+    for (const colorScheme of ["dark", "light"]) {
+      await this.page.emulateMedia({ colorScheme });
+      if (colorScheme === "dark") await this.screenshot(`${name}-dark`);
+      assert.deepEqual(await this.page.evaluate(faintTexts), [], `${name} has faint text in the ${colorScheme} theme`);
+    }
+  }
+
+  /**
+   * Checks that the page is legible, and that nothing scrolls sideways, on a desktop and on a phone.
    * @param {string} name Of the screenshots.
    */
   async assertFits(name) {
+    await this.assertLegible(name);
     const before = this.page.viewportSize();
     for (const size of [DESKTOP, PHONE]) {
       await this.page.setViewportSize(size);
@@ -133,4 +154,10 @@ class Console {
 /** @type {(executablePath: string) => Promise<Browser>} */
 const launch = (executablePath) => chromium.launch({ executablePath });
 
-module.exports = { Console, PHONE, launch };
+/**
+ * What the tabs of one user share, such as connections. The test of HTTPS signs its own certificate.
+ * @type {(browser: Browser) => Promise<import("playwright-core").BrowserContext>}
+ */
+const newProfile = (browser) => browser.newContext({ viewport: DESKTOP, ignoreHTTPSErrors: true });
+
+module.exports = { Console, PHONE, launch, newProfile };

@@ -5,7 +5,7 @@
 const path = require("node:path");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Redis } = require("ioredis");
-const { Console, launch } = require("./console_page.js");
+const { Console, launch, newProfile } = require("./console_page.js");
 
 const [port, adminPort, token, browserPath] = process.argv.slice(2);
 const PICTURE = path.join(__dirname, "../../docs/console.png");
@@ -20,7 +20,7 @@ const connect = (index) => new Redis({ port: Number(port), connectionName: `api-
 /** @returns {Promise<void>} */
 async function main() {
   const browser = await launch(browserPath);
-  const tab = await Console.open(browser, `http://127.0.0.1:${adminPort}`);
+  const tab = await Console.open(await newProfile(browser), `http://127.0.0.1:${adminPort}`);
   const { page } = tab;
   await tab.signIn(token);
   await page.setViewportSize({ width: 1280, height: 620 });

@@ -14,14 +14,16 @@ async function withAPasswordAlone() {
   await node.client.acl("SETUSER", "team:анна", "on", ">a:b", "~*", "+@all");
   const tab = await node.signIn("неверный");
   await tab.shows("#sign-in-error", "The server does not accept this.");
+  await tab.signIn("опять неверный");
+  await tab.shows("#sign-in-error", "Attempt 2: The server does not accept this.");
   await tab.assertFits("sign-in");
-  for (const [secret, user] of [[password, ""], ["жетон", ""], ["a:b", "team:анна"]]) {
+  for (const [secret, user] of [[password, ""], ["жетон", ""], ["a:b", "team:анна "]]) {
     await tab.signIn(secret, user);
     await tab.shows("#verdict", "Healthy");
     await tab.button("Sign out").click();
   }
   await tab.shows("#sign-in");
-  assert.equal(await node.info("acl_access_denied_auth"), "1", "only the wrong password is a failed login");
+  assert.equal(await node.info("acl_access_denied_auth"), "2", "only the wrong passwords are failed logins");
   await tab.close();
 }
 
@@ -45,7 +47,7 @@ async function withFewRights() {
 
   // The locks of database 0 must not pass for those of another.
   await tab.page.fill("#db", "1");
-  await tab.shows("#locks-summary", /cannot be read: NOPERM .*'select'/);
+  await tab.shows("#locks .age", /cannot be read: NOPERM .*'select'/);
   assert.equal(await tab.page.locator("#lock-rows tr").count(), 0);
   await tab.close();
 }

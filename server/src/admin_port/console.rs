@@ -18,12 +18,14 @@ const SCRIPTS: &[(&str, &str)] = files![
     "console-cluster.js",
     "console-elements.js",
     "console-lists.js",
+    "console-lock-rows.js",
     "console-locks.js",
     "console-node.js",
     "console-overview.js",
     "console-text.js",
     "console-user.js",
     "console-verdict.js",
+    "console-watch.js",
 ];
 
 /// The file at this path, if there is one.

@@ -2,6 +2,9 @@
 //! only the locks whose keys it may read.
 //!
 //! The stream ends as soon as its credentials are no longer valid, or its user has other permissions.
+//!
+//! `/lock-events` has the last events in one answer. The console asks for that, because a browser has only six
+//! connections to a server for all its tabs, and each stream would keep one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +16,18 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::access::{self, Access};
-use super::page::{Page, answer};
+use super::page::{self, Page, answer};
 use super::peer::Peer;
 use super::{local_client, status};
 use crate::acl::User;
 use crate::node::{Node, Shutdown};
+use crate::observe::lock_events::LockEvent;
 use crate::task;
 
 /// The path of the events.
 pub(super) const PATH: &str = "/events";
+/// The path of the last events of locks.
+pub(super) const LAST_PATH: &str = "/lock-events";
 /// How often the status is sent.
 const EVERY: Duration = Duration::from_secs(1);
 /// The stream ends after this many events, so that a forgotten reader does not stay for ever.
@@ -73,25 +79,36 @@ async fn send(node: Arc<Node>, reader: Reader, sender: mpsc::Sender<Bytes>) {
             return;
         }
         let mut text = event("status", &status::of(&node).await);
-        let mut events = node.observe.lock_events.after(seen);
+        let events = node.observe.lock_events.after(seen);
         seen = events.last().map_or(seen, |last| last.number);
-        events.retain(|event| reader.user.may_read_key(DbIndex(event.db), &event.key));
-        if !events.is_empty() {
-            let events = events.iter().map(|event| {
-                json!({
-                    "number": event.number,
-                    "unix_ms": event.unix_ms,
-                    "db": event.db,
-                    "key": local_client::bytes(&event.key),
-                    "event": event.name,
-                })
-            });
-            text.push_str(&self::event("locks", &Value::Array(events.collect())));
+        let shown = visible_to(&reader.user, &events);
+        if !shown.is_empty() {
+            text.push_str(&event("locks", &Value::Array(shown)));
         }
         if sender.send(text.into()).await.is_err() {
             return;
         }
     }
+}
+
+/// Answers with all events of locks that the node keeps, oldest first.
+pub(super) fn last(node: &Node, user: &User) -> Response<Page> {
+    let shown = visible_to(user, &node.observe.lock_events.after(0));
+    page::json(StatusCode::OK, &Value::Array(shown))
+}
+
+fn visible_to(user: &User, events: &[LockEvent]) -> Vec<Value> {
+    let visible = events.iter().filter(|event| user.may_read_key(DbIndex(event.db), &event.key));
+    let shown = visible.map(|event| {
+        json!({
+            "number": event.number,
+            "unix_ms": event.unix_ms,
+            "db": event.db,
+            "key": local_client::bytes(&event.key),
+            "event": event.name,
+        })
+    });
+    shown.collect()
 }
 
 fn event(name: &str, data: &Value) -> String {

@@ -87,7 +87,12 @@ async fn respond(
         // The users that may see the other pages are not known yet.
         _ if node.is_starting() => health::ready(node),
         sign_in::PATH => sign_in::page(node, peer, request.headers()),
-        metrics::PATH | "/status" | events::PATH | commands::PATH | break_lock::PATH => {
+        metrics::PATH
+        | "/status"
+        | events::PATH
+        | events::LAST_PATH
+        | commands::PATH
+        | break_lock::PATH => {
             return match access::of(node, peer, request.headers()) {
                 Err(denied) => refuse(denied),
                 Ok(Access::Metrics(denied)) if !only_monitors(&path, denied) => refuse(denied),
@@ -141,6 +146,7 @@ async fn respond_to(
         _ if !crate::commands::info::is_open_to(&user) => refuse(Denied::Forbidden),
         metrics::PATH => metrics::page(node),
         events::PATH => events::open(node, peer, request.headers(), user),
+        events::LAST_PATH => events::last(node, &user),
         _ => json(StatusCode::OK, &status::of(node).await),
     }
 }

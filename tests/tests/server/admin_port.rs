@@ -89,7 +89,7 @@ fn only_those_who_know_a_secret_see_data() {
     let mut client = server.client();
     assert!(client.line("ACL SETUSER ann on >pw +info").is_ok());
     assert!(client.line("ACL SETUSER bob on >pw +get ~*").is_ok());
-    for path in ["/metrics", "/status", "/events"] {
+    for path in ["/metrics", "/status", "/events", "/lock-events"] {
         assert_eq!(admin.get(path, &[]).0, 401, "{path}");
         assert_eq!(admin.get(path, &["Authorization: Bearer wrong"]).0, 401, "{path}");
         assert_eq!(admin.get(path, &["Authorization: Basic ???"]).0, 401, "{path}");
@@ -101,7 +101,7 @@ fn only_those_who_know_a_secret_see_data() {
         let user = format!("Authorization: Basic {user}");
         assert_eq!(admin.run(&[&user], r#"[["FLUSHALL"]]"#).0, 401, "{user}");
     }
-    for path in ["/metrics", "/status"] {
+    for path in ["/metrics", "/status", "/lock-events"] {
         assert_eq!(admin.get(path, &[BEARER]).0, 200, "{path}");
         // ann:pw, bob:pw, ann:no
         assert_eq!(admin.get(path, &["Authorization: Basic YW5uOnB3"]).0, 200, "{path}");
@@ -126,7 +126,7 @@ fn the_metrics_token_only_reads_metrics() {
     let (_server, admin) = Admin::start(&args);
     let scraper = ["Authorization: Bearer scraper"];
     assert_eq!(admin.get("/metrics", &scraper).0, 200);
-    for path in ["/status", "/events"] {
+    for path in ["/status", "/events", "/lock-events"] {
         assert_eq!(admin.get(path, &scraper).0, 403, "{path}");
     }
     assert_eq!(admin.run(&scraper, r#"[["CONFIG", "GET", "requirepass"]]"#).0, 403);
@@ -211,6 +211,8 @@ fn a_user_sees_only_the_locks_of_its_own_keys() {
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
     let events = lines.find(|line| line.contains("lock.granted")).unwrap();
     assert!(events.contains("app:mine") && !events.contains("secret"), "{events}");
+    let (_, last) = admin.get("/lock-events", &[ann]);
+    assert!(last.contains("app:mine") && !last.contains("secret"), "{last}");
     // The stream ends with the user, not after its 600 events.
     assert_eq!(client.line("ACL DELUSER ann").int(), 1);
     assert!(lines.filter(|line| line == "event: status").nth(60).is_none());

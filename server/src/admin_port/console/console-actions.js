@@ -54,8 +54,10 @@ export function confirmed({ title, text, word }) {
   const yes = /** @type {HTMLButtonElement} */ (byId("confirm-yes"));
   input.value = "";
   yes.disabled = true;
+  // Pasting, and the keyboard of a phone, add spaces. No word has one at either end.
+  const isTyped = () => input.value.trim() === word;
   input.oninput = () => {
-    yes.disabled = input.value !== word;
+    yes.disabled = !isTyped();
   };
   // Enter must not press the first button, which is Cancel.
   input.onkeydown = (event) => {
@@ -67,7 +69,7 @@ export function confirmed({ title, text, word }) {
   dialog.showModal();
   input.focus();
   return new Promise((done) => {
-    dialog.onclose = () => done(dialog.returnValue === "yes" && input.value === word);
+    dialog.onclose = () => done(dialog.returnValue === "yes" && isTyped());
   });
 }
 

@@ -1,9 +1,11 @@
 // The console's requests to the admin port. Each has a time limit, so that a node that hangs cannot look alive.
+// None is a stream, because a browser has only six connections to a server for all its tabs.
 
 /** @import { Access, BreakOutcome, Bytes, LockEvent, Status } from "./types" */
+/** @typedef {(Bytes | number)[]} Command */
 
-/** The node sends its status every second. After this long without it, it counts as silent. */
-const SILENCE_MS = 4000;
+/** A node that has not told its state within this time counts as silent. */
+export const SILENCE_MS = 4000;
 /** A little longer than the server waits for commands. */
 const COMMAND_TIMEOUT_MS = 35_000;
 const STORAGE_KEY = "holdfast-authorization";
@@ -34,10 +36,21 @@ async function request(path, { signal, authorization = storedAuthorization(), bo
 
 /**
  * @param {string} path
- * @param {unknown} body
+ * @param {string} [authorization] The stored one by default.
  * @returns {Promise<any>}
  */
-const post = async (path, body) => (await request(path, { body, signal: AbortSignal.timeout(COMMAND_TIMEOUT_MS) })).json();
+const get = async (path, authorization) => (await request(path, { authorization, signal: AbortSignal.timeout(SILENCE_MS) })).json();
+
+/**
+ * @param {string} path
+ * @param {unknown} body
+ * @param {AbortSignal[]} signals Each ends the request, as its time limit does.
+ * @returns {Promise<any>}
+ */
+async function post(path, body, ...signals) {
+  const signal = AbortSignal.any([AbortSignal.timeout(COMMAND_TIMEOUT_MS), ...signals]);
+  return (await request(path, { body, signal })).json();
+}
 
 /**
  * Returns a reply, or throws it if it is an error.
@@ -63,23 +76,41 @@ export function explain(error) {
  * @param {string} [authorization] The stored one by default.
  * @returns {Promise<Access>}
  */
-export const readAccess = async (authorization) =>
-  (await request("access", { authorization, signal: AbortSignal.timeout(SILENCE_MS) })).json();
+export const readAccess = (authorization) => get("access", authorization);
+
+/** @returns {Promise<Status>} */
+export const readStatus = () => get("status");
+
+/** @returns {Promise<LockEvent[]>} */
+export const readLockEvents = () => get("lock-events");
 
 /**
- * Runs commands on one connection, and returns their replies. Throws the first error.
- * @param {...(Bytes | number)[]} commands
+ * Runs a command, and returns its reply or throws its error.
+ * @param {Command} command
+ * @returns {Promise<any>}
+ */
+export const run = async (command) => checked((await post("command", [command]))[0]);
+
+/**
+ * Runs reads on one connection, and returns their replies. Throws the first error.
+ * @param {Command[]} commands
+ * @param {AbortSignal} signal
  * @returns {Promise<any[]>}
  */
-export const run = async (...commands) => (await post("command", commands)).map(checked);
+export async function read(commands, signal) {
+  const replies = await post("command", commands, signal);
+  signal.throwIfAborted();
+  return replies.map(checked);
+}
 
 /**
  * Runs a read in a database. Many users may not run SELECT, which database 0 does not need.
  * @param {number} db
- * @param {(Bytes | number)[]} command
+ * @param {Command} command
+ * @param {AbortSignal} signal
  * @returns {Promise<any>}
  */
-export const readIn = async (db, command) => (await run(...(db ? [["SELECT", db]] : []), command)).at(-1);
+export const readIn = async (db, command, signal) => (await read([...(db ? [["SELECT", db]] : []), command], signal)).at(-1);
 
 /**
  * Has the server remove what the page has shown of a lock, and nothing else.
@@ -89,39 +120,18 @@ export const readIn = async (db, command) => (await run(...(db ? [["SELECT", db]
 export const breakShown = async (shown) => checked(await post("break", shown)).outcome;
 
 /**
- * Passes on the server's events until their stream ends. Throws if the node falls silent.
- * @param {{status: (status: Status) => void, locks: (events: LockEvent[]) => void}} listeners
- * @returns {Promise<void>}
- */
-export async function follow(listeners) {
-  const silence = new AbortController();
-  const watch = () => setTimeout(() => silence.abort(), SILENCE_MS);
-  let timer = watch();
-  let hasStatus = false;
-  try {
-    const answer = await request("events", { signal: silence.signal });
-    const reader = /** @type {ReadableStream} */ (answer.body).pipeThrough(new TextDecoderStream()).getReader();
-    let text = "";
-    for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
-      clearTimeout(timer);
-      timer = watch();
-      const events = (text + piece.value).split("\n\n");
-      text = events.pop() ?? "";
-      for (const event of events) {
-        const [, name, data] = /^event: (\w+)\ndata: (.*)$/s.exec(event) ?? [];
-        if (name === "status" || name === "locks") listeners[name](JSON.parse(data));
-        hasStatus ||= name === "status";
-      }
-    }
-  } finally {
-    clearTimeout(timer);
-    silence.abort();
-  }
-  if (!hasStatus) throw new Error("this node sends no status");
-}
-
-/**
+ * Waits, but only until the signal or until the tab comes into view: a browser slows the timers of hidden tabs.
  * @param {number} ms
+ * @param {AbortSignal} [signal]
  * @returns {Promise<void>}
  */
-export const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
+export async function pause(ms, signal) {
+  if (signal?.aborted) return;
+  const listening = new AbortController();
+  await new Promise((done) => {
+    setTimeout(done, ms);
+    signal?.addEventListener("abort", done, { signal: listening.signal });
+    document.addEventListener("visibilitychange", () => document.hidden || done(undefined), { signal: listening.signal });
+  });
+  listening.abort();
+}

@@ -131,7 +131,8 @@ function groupRow(group, members) {
  * @param {Election} election
  * @returns {string}
  */
-function describeElection({ unix_s, leader, took_ms, is_lower_bound }) {
+function describeElection({ unix_s, is_dated, leader, took_ms, is_lower_bound }) {
+  if (!is_dated) return `At an unknown time: node ${leader} leads`;
   const news = `${time(unix_s * 1000)}: node ${leader} leads`;
   // A lower bound below a second says nothing, and would suggest that nobody had to wait.
   if (is_lower_bound && took_ms < 1000) return news;

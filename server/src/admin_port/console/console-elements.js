@@ -36,9 +36,12 @@ export function children(parent, tag, count) {
 /**
  * @param {Element} list
  * @param {string[]} lines
+ * @returns {HTMLLIElement[]}
  */
 export function showList(list, lines) {
-  children(list, "li", lines.length).forEach((item, at) => setText(item, lines[at]));
+  const items = children(list, "li", lines.length);
+  items.forEach((item, at) => setText(item, lines[at]));
+  return items;
 }
 
 /** @typedef {[name: string, text: string, isGood?: boolean]} Fact */
@@ -95,9 +98,24 @@ export class Rows {
 }
 
 /**
- * @typedef {{label: string, text: string, isBad?: boolean, isHidden?: boolean}} Cell
+ * @typedef {{label: string, text: string, note?: string, isBad?: boolean, isHidden?: boolean}} Cell
  * @typedef {{text: string, label: string, press: () => void, isDangerous?: boolean, isDisabled?: boolean}} Button
  */
+
+/**
+ * @param {HTMLTableCellElement} place
+ * @param {Cell} cell
+ */
+function fillCell(place, { label, text, note = "", isBad, isHidden = false }) {
+  const shown = shortened(text);
+  if (!place.children.length) place.append(document.createElement("span"), document.createElement("small"));
+  setText(place.children[0], shown);
+  setText(place.children[1], note);
+  place.dataset.label = label;
+  place.title = shown === text ? "" : text;
+  place.className = isBad ? "bad" : "";
+  place.hidden = isHidden;
+}
 
 /**
  * Fills a row with cells, and a last cell with buttons. Returns the buttons.
@@ -109,14 +127,7 @@ export class Rows {
  */
 export function fillRow(row, cells, buttons, buttonsLabel) {
   const places = children(row, "td", cells.length + 1);
-  cells.forEach(({ label, text, isBad, isHidden = false }, at) => {
-    const shown = shortened(text);
-    setText(places[at], shown);
-    places[at].dataset.label = label;
-    places[at].title = shown === text ? "" : text;
-    places[at].className = isBad ? "bad" : "";
-    places[at].hidden = isHidden;
-  });
+  cells.forEach((cell, at) => fillCell(places[at], cell));
   const actions = places[cells.length];
   actions.className = "actions";
   if (buttonsLabel) actions.dataset.label = buttonsLabel;

@@ -1,12 +1,14 @@
 // The table of locks, with their queues and leases, and the breaking of a lock.
 import { act, confirmed } from "./console-actions.js";
-import { breakShown, explain, readIn, run, sleep } from "./console-api.js";
-import { Rows, byId, children, fillRow, inputById, setText, showList } from "./console-elements.js";
-import { duration, number, plain, shortened } from "./console-text.js";
+import { breakShown, explain, read, readIn } from "./console-api.js";
+import { Rows, byId, inputById, setText, showList } from "./console-elements.js";
+import { rowsOfLock } from "./console-lock-rows.js";
+import { contains, counted, duration, number, plain, shortened } from "./console-text.js";
 import { denial, may } from "./console-user.js";
+import { Watch } from "./console-watch.js";
 
 /** @import { Notice } from "./console-actions.js" */
-/** @import { BreakOutcome, Bytes, Holder, Lock } from "./types" */
+/** @import { BreakOutcome, Bytes, Holder, Lock, Waiter } from "./types" */
 
 /** Rows to begin with, so that the rest of the page stays in reach. */
 const ROWS_FIRST = 10;
@@ -20,22 +22,22 @@ const LEASES_MAX = 64;
 const LEASE_KEYS_MAX = 20;
 /** The shortest pause between two readings of all locks. */
 const PAUSE_MS = 2000;
-/** With many locks a reading takes long. The pause is this many times longer, to spare the server. */
-const PAUSE_FACTOR = 4;
 /** A name that every keyboard can type. For any other, the operator confirms with the word "break". */
 const TYPABLE = /^[ -~]{1,60}$/;
 
 const rows = new Rows(byId("lock-rows"));
 /** The locks by their names as shown. @type {Map<string, Lock>} */
 let locks = new Map();
-/** The names of the locks whose queue is shown. @type {Set<string>} */
-const opened = new Set();
+/** Whether the queue of a lock is shown, where the operator has chosen that. @type {Map<string, boolean>} */
+const queueChoices = new Map();
+/** The names of the locks of which the operator wants all holders. @type {Set<string>} */
+const withAllHolders = new Set();
 let rowsShown = ROWS_FIRST;
-/** Why the table is not current, if it is not. */
-let problem = "Reading the locks…";
+/** Whether all locks have been read. Until then, their number is unknown. */
+let isComplete = false;
 let serverAheadMs = 0;
-/** Begins the next reading at once. @type {(value?: unknown) => void} */
-let endPause = () => {};
+
+export const lockWatch = new Watch({ name: "locks", sections: ["locks", "leases-section"], pauseMs: PAUSE_MS, read: readAll, clear });
 
 /** @returns {number} */
 const chosenDb = () => Number(inputById("db").value);
@@ -50,65 +52,50 @@ export function noteServerTime(unixMs) {
 /**
  * @param {string} name
  * @param {Lock} lock
- * @returns {HTMLTableRowElement}
+ * @param {(one: Holder | Waiter) => boolean} isSought
+ * @returns {HTMLTableRowElement[]}
  */
-function lockRow(name, lock) {
-  /** @type {(describe: (holder: Holder) => string) => string} */
-  const all = (describe) => lock.holders.map(describe).join(", ");
-  const mode = lock.mode === "exclusive" ? "" : ` (${lock.mode}${lock.limit ? ` of ${lock.limit}` : ""})`;
-  const cells = [
-    { label: "Key", text: name + mode },
-    { label: "Waiting", text: number(lock.waiters.length) },
-    { label: "Owner", text: all(({ owner, data }) => plain(owner) + (data ? ` [${plain(data)}]` : "")) || "nobody: lock-delay" },
-    { label: "Client", text: all((holder) => (holder.addr ? `${holder.addr} ${plain(holder.name)}`.trim() : "?")) },
-    { label: "Held for", text: all(({ since }) => (since ? duration(Math.max(0, Date.now() + serverAheadMs - since)) : "?")) },
-    { label: "Time left", text: duration(lock.remaining) },
-    { label: "Token", text: all(({ token }) => String(token)) },
-  ];
+function lockRows(name, lock, isSought) {
+  const hasQueue = queueChoices.get(name) ?? lock.waiters.some(isSought);
   const toggleQueue = () => {
-    if (!opened.delete(name)) opened.add(name);
+    queueChoices.set(name, !hasQueue);
     showLocks();
   };
-  const row = rows.get(`lock ${name}`);
-  const [queueButton] = fillRow(row, cells, [
+  const showAllHolders = () => {
+    withAllHolders.add(name);
+    showLocks();
+  };
+  const buttons = [
     { text: "Queue", label: `Queue of ${name}`, press: toggleQueue },
     { text: "Break", label: `Break ${name}`, press: () => breakLock(name, lock), isDangerous: true, isDisabled: !may("DEL") },
-  ]);
-  queueButton.setAttribute("aria-expanded", String(opened.has(name)));
-  return row;
+  ];
+  return rowsOfLock(rows, { name, lock, isSought, hasQueue, hasAllHolders: withAllHolders.has(name), buttons, showAllHolders });
 }
 
 /**
- * @param {string} name
- * @param {Lock} lock
- * @returns {HTMLTableRowElement}
+ * The sum comes from the list and not from the status, so that it agrees with the table.
+ * @param {Lock[]} found
+ * @returns {string}
  */
-function queueRow(name, { waiters }) {
-  const row = rows.get(`queue ${name}`);
-  row.className = "queue";
-  const [cell] = children(row, "td", 1);
-  cell.colSpan = 8;
-  const [list] = children(cell, "ol", 1);
-  list.tabIndex = 0;
-  list.setAttribute("aria-label", `Clients that wait for ${name}`);
-  const lines = waiters.map(({ owner, client, waited }) => `${plain(owner)}, client ${client}, for ${duration(waited)}`);
-  showList(list, lines.length ? lines : ["Nobody waits."]);
-  return row;
+function summarize(found) {
+  if (!may("LOCK.LIST")) return denial("LOCK.LIST");
+  if (!isComplete) return "";
+  const waiting = found.reduce((sum, lock) => sum + lock.waiters.length, 0);
+  const order = `Longest queue first${found.length > rowsShown ? `; the first ${rowsShown} are shown` : ""}.`;
+  return `${counted(found.length, "lock")}, ${number(waiting)} waiting. ${order}`;
 }
 
 function showLocks() {
-  const wanted = inputById("search").value.normalize().toLowerCase();
-  /** @type {(text: string) => boolean} */
-  const matches = (text) => text.normalize().toLowerCase().includes(wanted);
-  const found = [...locks].filter(([name, lock]) => !wanted || matches(name) || lock.holders.some(({ owner }) => matches(plain(owner))));
+  const wanted = inputById("search").value.trim();
+  const hasWanted = contains(wanted);
+  /** @type {(one: Holder | Waiter) => boolean} */
+  const ownerHasWanted = ({ owner }) => hasWanted(owner);
+  /** @type {(lock: Lock) => boolean} */
+  const isFoundByKey = ({ key }) => !wanted || hasWanted(key);
+  const found = [...locks].filter(([, lock]) => isFoundByKey(lock) || lock.holders.some(ownerHasWanted) || lock.waiters.some(ownerHasWanted));
   found.sort(([a, x], [b, y]) => y.waiters.length - x.waiters.length || (a < b ? -1 : 1));
-  rows.arrange(found.slice(0, rowsShown).flatMap(([name, lock]) => [lockRow(name, lock), ...(opened.has(name) ? [queueRow(name, lock)] : [])]));
-  // The sum comes from the list and not from the status, so that it agrees with the table.
-  const waiting = found.reduce((sum, [, lock]) => sum + lock.waiters.length, 0);
-  const counts = `${number(found.length)} ${found.length === 1 ? "lock" : "locks"}, ${number(waiting)} waiting.`;
-  const order = `Longest queue first${found.length > rowsShown ? `; the first ${rowsShown} are shown` : ""}.`;
-  setText(byId("locks-summary"), problem || `${counts} ${order}`);
-  byId("lock-table").classList.toggle("outdated", Boolean(problem));
+  rows.arrange(found.slice(0, rowsShown).flatMap(([name, lock]) => lockRows(name, lock, isFoundByKey(lock) ? () => false : ownerHasWanted)));
+  setText(byId("locks-summary"), summarize(found.map(([, lock]) => lock)));
   byId("more").hidden = found.length <= rowsShown;
 }
 
@@ -147,7 +134,7 @@ async function breakLock(name, { db, key, holders, waiters, delayed = 0, readAt 
     // With many keys the next reading takes long. A lock with waiters has passed to one of them.
     if (["broken", "free"].includes(outcome) && !waiters.length && db === chosenDb()) locks.delete(name);
     showLocks();
-    endPause();
+    lockWatch.hurry();
     return describeBreak(shortened(name), outcome);
   });
 }
@@ -155,15 +142,17 @@ async function breakLock(name, { db, key, holders, waiters, delayed = 0, readAt 
 // ---- Reading ----
 
 /**
- * Shows the leases of the locks that were read, with all locks and keys that end with them.
+ * Reads the leases of the locks that were read, with all locks and keys that end with them.
  * @param {number} db
+ * @param {AbortSignal} signal
+ * @returns {Promise<string[]>}
  */
-async function readLeases(db) {
-  if (!may("LEASE.INFO")) return showList(byId("leases"), [denial("LEASE.INFO")]);
+async function leaseLines(db, signal) {
+  if (!may("LEASE.INFO")) return [denial("LEASE.INFO")];
   const all = [...new Set([...locks.values()].flatMap((lock) => lock.holders.flatMap(({ lease }) => lease ?? [])))];
   const ids = all.slice(0, LEASES_MAX);
   /** @type {({pttl: number, keys: [number, Bytes][]} | null)[]} */
-  const leases = ids.length ? await run(...ids.map((id) => ["LEASE.INFO", id])) : [];
+  const leases = ids.length ? await read(ids.map((id) => ["LEASE.INFO", id]), signal) : [];
   const lines = leases.map((lease, at) => {
     if (!lease) return `${ids[at]}: ended`;
     const more = lease.keys.length - LEASE_KEYS_MAX;
@@ -171,80 +160,68 @@ async function readLeases(db) {
     return `${ids[at]}, ${duration(lease.pttl)} left: ${keys.join(", ")}${more > 0 ? ` and ${number(more)} more` : ""}`;
   });
   if (all.length > ids.length) lines.push(`and ${number(all.length - ids.length)} more`);
-  showList(byId("leases"), lines.length ? lines : ["No lock depends on a lease."]);
+  return lines.length ? lines : ["No lock depends on a lease."];
 }
 
 /**
- * Reads all locks of a database, unless the operator chooses another meanwhile.
  * @param {number} db
+ * @param {AbortSignal} signal
  */
-async function readLocks(db) {
+async function readLocks(db, signal) {
   const seen = new Map();
   let cursor = "0";
   do {
-    const [next, found] = await readIn(db, ["LOCK.LIST", cursor, "COUNT", LIST_COUNT]);
-    if (db !== chosenDb()) return;
+    const [next, found] = await readIn(db, ["LOCK.LIST", cursor, "COUNT", LIST_COUNT], signal);
     cursor = next;
     for (const listed of found) {
-      const lock = { ...listed, db, readAt: performance.now() };
+      const lock = { ...listed, db, readAt: performance.now(), serverTimeMs: Date.now() + serverAheadMs };
       seen.set(plain(lock.key), lock);
       // Of many locks, each appears as soon as it is found.
       locks.set(plain(lock.key), lock);
     }
     if (cursor === "0") {
       locks = seen;
-      problem = "";
+      isComplete = true;
     }
     showLocks();
   } while (cursor !== "0");
 }
 
-/** @param {string} reason */
-function clearLocks(reason) {
+function clear() {
   locks = new Map();
-  opened.clear();
-  problem = reason;
+  isComplete = false;
+  queueChoices.clear();
+  withAllHolders.clear();
   showLocks();
-  showList(byId("leases"), [reason]);
+  showList(byId("leases"), []);
 }
 
-async function refresh() {
-  if (!may("LOCK.LIST")) return clearLocks(denial("LOCK.LIST"));
+/**
+ * Reads the locks of the chosen database, and then their leases.
+ * @param {AbortSignal} signal
+ */
+async function readAll(signal) {
+  if (!may("LOCK.LIST")) {
+    clear();
+    showList(byId("leases"), [denial("LOCK.LIST")]);
+    return;
+  }
   const db = chosenDb();
-  try {
-    await readLocks(db);
-  } catch (error) {
-    if (db !== chosenDb()) return;
-    const reason = `The locks cannot be read: ${explain(error)}`;
-    if (reason.includes("NOPERM")) return clearLocks(reason);
-    problem = locks.size ? `${reason}. The table shows their last known state.` : reason;
-    showLocks();
-    return showList(byId("leases"), [reason]);
-  }
-  await readLeases(db).catch((error) => showList(byId("leases"), [`The leases cannot be read: ${explain(error)}`]));
+  await readLocks(db, signal);
+  const lines = await leaseLines(db, signal).catch((error) => [`The leases cannot be read: ${explain(error)}`]);
+  signal.throwIfAborted();
+  showList(byId("leases"), lines);
 }
 
-/** Keeps the table current for as long as the page is open. */
-export async function watchLocks() {
-  byId("filter").onsubmit = (event) => event.preventDefault();
-  byId("db").oninput = () => {
-    clearLocks("Reading the locks…");
-    endPause();
-  };
-  byId("search").oninput = () => {
-    rowsShown = ROWS_FIRST;
-    showLocks();
-  };
-  byId("more").onclick = () => {
-    rowsShown += ROWS_STEP;
-    showLocks();
-  };
+byId("filter").onsubmit = (event) => event.preventDefault();
+byId("db").oninput = () => lockWatch.restart();
+byId("search").oninput = () => {
+  rowsShown = ROWS_FIRST;
+  // A queue that was closed must not hide a waiter that is sought.
+  for (const [name, isOpen] of queueChoices) if (!isOpen) queueChoices.delete(name);
   showLocks();
-  for (;;) {
-    const began = performance.now();
-    const needed = new Promise((done) => (endPause = done));
-    await refresh();
-    // A reading that has failed was slow because it waited, which has cost the server nothing.
-    await Promise.race([needed, sleep(Math.max(PAUSE_MS, problem ? 0 : PAUSE_FACTOR * (performance.now() - began)))]);
-  }
-}
+};
+byId("more").onclick = () => {
+  rowsShown += ROWS_STEP;
+  showLocks();
+};

@@ -17,6 +17,7 @@ const AUTOPILOT_HINTS = {
  * @returns {Fact[]}
  */
 function raftFacts(raft) {
+  if (raft.removed) return [["Role", "removed", false]];
   /** @type {Fact[]} */
   const facts = [];
   const groups = severalGroups(raft);

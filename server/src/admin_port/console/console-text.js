@@ -21,12 +21,27 @@ export function plain(value) {
   return value.replace(/[\\\p{Cc}\p{Cf}]|[^\S ]|^ | $| (?= )/gu, (one) => ESCAPES[one] ?? `\\u{${one.codePointAt(0)?.toString(16)}}`);
 }
 
+/**
+ * A test of whether a key or an owner has this text, as it is or as it is shown, in any case and composition.
+ * @param {string} text
+ * @returns {(value: Bytes) => boolean}
+ */
+export function contains(text) {
+  /** @type {(text: string) => string} */
+  const folded = (any) => any.normalize().toLowerCase();
+  const wanted = folded(text);
+  return (value) => folded(plain(value)).includes(wanted) || (typeof value === "string" && folded(value).includes(wanted));
+}
+
 /** @type {(text: string) => string} */
 export const shortened = (text) =>
   (text.length > SHOWN_LEN_MAX ? `${text.slice(0, SHOWN_LEN_MAX - TAIL_LEN - 1)}…${text.slice(-TAIL_LEN)}` : text);
 
 /** @type {(value: ?number) => string} */
 export const number = (value) => value?.toLocaleString("en") ?? "?";
+
+/** @type {(count: number, noun: string) => string} */
+export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 
 /** @type {(unixMs: number) => string} */
 export const time = (unixMs) => new Date(unixMs).toLocaleString("sv");

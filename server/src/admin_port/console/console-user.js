@@ -55,8 +55,22 @@ export function signOut(reason = "") {
  * @returns {string}
  */
 function typedAuthorization() {
-  const bytes = new TextEncoder().encode(`${inputById("user").value}:${inputById("secret").value}`);
+  const bytes = new TextEncoder().encode(`${inputById("user").value.trim()}:${inputById("secret").value}`);
   return `Basic ${btoa(String.fromCharCode(...bytes))}`;
+}
+
+/**
+ * Why the server does not accept this; empty if it does.
+ * @param {string} authorization
+ * @returns {Promise<string>}
+ */
+async function objectionTo(authorization) {
+  try {
+    const access = await readAccess(authorization);
+    return access.signed_in ? "" : access.reason ?? "The server does not accept this.";
+  } catch (failure) {
+    return `Signing in failed: ${explain(failure)}`;
+  }
 }
 
 /**
@@ -71,17 +85,16 @@ export async function signIn(refused) {
   sessionStorage.removeItem(REASON_KEY);
   form.hidden = false;
   byId("secret").focus();
+  let attempts = 0;
   const accepted = await new Promise((done) => {
     form.onsubmit = async (event) => {
       event.preventDefault();
       const authorization = typedAuthorization();
-      try {
-        const access = await readAccess(authorization);
-        if (access.signed_in) done(authorization);
-        else setText(error, access.reason ?? "The server does not accept this.");
-      } catch (failure) {
-        setText(error, `Signing in failed: ${explain(failure)}`);
-      }
+      const objection = await objectionTo(authorization);
+      if (!objection) return done(authorization);
+      // The number makes the same answer a change, for the eye and for a screen reader.
+      attempts += 1;
+      setText(error, attempts > 1 ? `Attempt ${attempts}: ${objection}` : objection);
     };
   });
   storeAuthorization(accepted);

@@ -5,6 +5,7 @@ import { named } from "./console-text.js";
 
 /** The verdict warns if less than this share of the disk or of maxmemory is free. */
 const FREE_MIN = 0.05;
+const REMOVED = "this node was removed from its cluster";
 
 /**
  * The groups of a cluster that has several; otherwise none.
@@ -92,11 +93,23 @@ function judgeHealth(status) {
 }
 
 /**
+ * Why a read of the data would wait in vain; empty if it would not.
+ * @param {Status} status
+ * @returns {string}
+ */
+export function obstacleToReads({ raft }) {
+  if (raft?.removed) return REMOVED;
+  return raft && !raft.quorum ? "this node knows no leader with a majority" : "";
+}
+
+/**
  * A replica may be healthy and still refuse every write, so the verdict says that first.
  * @param {Status} status
  * @returns {Verdict}
  */
 export function judge(status) {
+  // All else that it knows of the cluster is out of date.
+  if (status.raft?.removed) return { level: "bad", text: `Failing: ${REMOVED}. Stop it, or let it join anew, and open the console of a member.` };
   const health = judgeHealth(status);
   if (!status.replica_of) return health;
   const kind = status.read_only ? "read-only replica" : "replica";

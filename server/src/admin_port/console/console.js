@@ -1,20 +1,21 @@
 // The console's start: signs in, follows the node's status, and says when the page is no longer current.
 import { outdateNotice } from "./console-actions.js";
-import { explain, follow, readAccess, sleep } from "./console-api.js";
+import { explain, pause, readAccess, readLockEvents, readStatus } from "./console-api.js";
 import { showCluster } from "./console-cluster.js";
 import { byId, setText } from "./console-elements.js";
-import { listEvents, watchFeeds, watchSlowLog } from "./console-lists.js";
-import { noteServerTime, watchLocks } from "./console-locks.js";
+import { feedWatch, showEvents, slowLogWatch } from "./console-lists.js";
+import { lockWatch, noteServerTime } from "./console-locks.js";
 import { showNode } from "./console-node.js";
 import { showOverview } from "./console-overview.js";
 import { time } from "./console-text.js";
 import { denial, may, showUser, signIn, signOut } from "./console-user.js";
-import { judge } from "./console-verdict.js";
+import { judge, obstacleToReads } from "./console-verdict.js";
 
 /** @import { Status, Verdict } from "./types" */
 
-/** The pause before the node is asked again, after a failure or for a user who gets no status. */
-const RETRY_MS = 1000;
+/** The pause before the node is asked for its state again. */
+const PAUSE_MS = 1000;
+const WATCHES = [lockWatch, feedWatch, slowLogWatch];
 const LEVELS = ["good", "warn", "bad"];
 
 /** When the node last answered, in Unix milliseconds; 0 until a user has signed in. */
@@ -37,12 +38,18 @@ function showVerdict({ level, text }) {
   setText(place, text);
 }
 
-/** @param {Verdict} verdict */
-function showLive(verdict) {
+/**
+ * @param {Verdict} verdict
+ * @param {string} [obstacle] Why no leader can be asked, if none can.
+ */
+function showLive(verdict, obstacle = "") {
   answeredAt = Date.now();
   document.body.classList.remove("stale");
   showConnection("live", "good");
   showVerdict(verdict);
+  lockWatch.setObstacle(obstacle);
+  feedWatch.setObstacle(obstacle);
+  slowLogWatch.setObstacle("");
 }
 
 /** @param {unknown} error */
@@ -51,22 +58,23 @@ function showStale(error) {
   showConnection("no connection", "bad");
   const last = answeredAt ? ` The page shows its last state, from ${time(answeredAt)}.` : "";
   showVerdict({ level: "bad", text: `Unknown: ${explain(error)}.${last}` });
+  for (const watch of WATCHES) watch.setObstacle(explain(error));
 }
 
 /** @param {Status} status */
 function showStatus(status) {
-  showLive(judge(status));
+  showLive(judge(status), obstacleToReads(status));
+  document.body.classList.toggle("removed", Boolean(status.raft?.removed));
   noteServerTime(status.time_ms);
   showOverview(status);
   showNode(status);
   showCluster(status.raft);
 }
 
-/** Shows the node until its stream of events ends, which it also does when the user's password or rights change. */
-async function followNode() {
-  if (may("INFO")) return follow({ status: showStatus, locks: listEvents() });
-  showLive({ level: "warn", text: denial("INFO") });
-  await sleep(RETRY_MS);
+async function readNode() {
+  if (!may("INFO")) return showLive({ level: "warn", text: denial("INFO") });
+  showStatus(await readStatus());
+  showEvents(await readLockEvents());
 }
 
 async function main() {
@@ -86,15 +94,13 @@ async function main() {
       if (!hasUser) {
         hasUser = true;
         byId("main").hidden = false;
-        watchLocks();
-        watchSlowLog();
-        watchFeeds();
+        for (const watch of WATCHES) watch.run();
       }
-      await followNode();
+      await readNode();
     } catch (error) {
       showStale(error);
-      await sleep(RETRY_MS);
     }
+    await pause(PAUSE_MS);
   }
 }
 

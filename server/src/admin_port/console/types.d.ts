@@ -55,7 +55,9 @@ export interface Syncs {
 }
 
 export interface Election {
+  /** When it took place, if `is_dated`. */
   unix_s: number;
+  is_dated: boolean;
   leader: number;
   took_ms: number;
   is_lower_bound: boolean;
@@ -73,6 +75,7 @@ export interface Raft extends Replica {
   leader: number | null;
   leader_addr: string | null;
   quorum: boolean;
+  removed: boolean;
   members: Member[];
   groups: Group[] | null;
   crossings: [string, number][];
@@ -135,11 +138,20 @@ export interface Status {
 export interface Holder {
   owner: Bytes;
   token: number;
+  pttl: number;
+  permits: number;
+  delay?: number;
   lease?: number;
   data?: Bytes;
   addr?: string;
   name?: Bytes;
   since?: number;
+}
+
+export interface Waiter {
+  owner: Bytes;
+  client: number;
+  waited: number;
 }
 
 /** An element of LOCK.LIST, with where and when the page has read it. */
@@ -150,10 +162,12 @@ export interface Lock {
   holders: Holder[];
   remaining: number;
   delayed?: number;
-  waiters: { owner: Bytes; client: number; waited: number }[];
+  waiters: Waiter[];
   db: number;
   /** By `performance.now()`. */
   readAt: number;
+  /** The same moment in the server's Unix time. */
+  serverTimeMs: number;
 }
 
 export type BreakOutcome = "broken" | "partly" | "free" | "taken" | "delayed";
