@@ -12,7 +12,7 @@ const ROUNDING_MS = 2000;
  * The row of a table that begins with this id.
  * @type {(table: string, id: number) => string}
  */
-const row = (table, id) => `#${table} tr:has(td:first-child:text-is("${id}"))`;
+const row = (table, id) => `#${table} tr:has(td:first-child :text-is("${id}"))`;
 
 async function membersAndTheirClients() {
   const nodes = await startCluster();

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use holdfast_raft::peers::removal;
 use holdfast_raft::runtime::{notices, tasks};
 use holdfast_raft::transport::channel::{Channel, Trunk};
 use holdfast_raft::transport::frame::Connection;
@@ -19,7 +20,6 @@ use super::{answers, receiving, requests};
 use crate::cluster::Cluster;
 use crate::error::OperationError;
 use crate::node::pulse::hear_pulses;
-use crate::peers::removal;
 
 /// Maximum number of connections with an unfinished handshake. Further ones are closed at once.
 const HANDSHAKES_MAX: usize = 64;

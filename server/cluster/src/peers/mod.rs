@@ -5,7 +5,6 @@ pub(crate) mod forwarded;
 pub(crate) mod link;
 pub(crate) mod links;
 pub mod outages;
-pub(crate) mod removal;
 pub(crate) mod stuck;
 pub(crate) mod timers;
 pub(crate) mod workers;
@@ -23,6 +22,7 @@ use holdfast_raft::peers::addresses::Addresses;
 use holdfast_raft::peers::doubt::Doubt;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::reach::Reach;
+use holdfast_raft::peers::removal::Removal;
 use holdfast_raft::peers::versions::{OURS, Spoken, Versions};
 use holdfast_raft::transport::handshake::{Hello, Purpose, Secret};
 use holdfast_raft::transport::trunks::{Traffic, Trunks};
@@ -35,7 +35,6 @@ use self::forwarded::Forwarded;
 use self::link::Link;
 use self::links::{Links, Target};
 use self::outages::Outages;
-use self::removal::Removal;
 use self::workers::Workers;
 use crate::error::OperationError;
 use crate::protocol::message::{Request, Response};
@@ -62,7 +61,6 @@ pub struct Peers {
     links: Links,
     forwarded: Forwarded,
     outages: Outages,
-    removal: Removal,
     failures: Failures,
     workers: Workers,
     /// See [`Self::postponed`].
@@ -92,7 +90,6 @@ impl Peers {
             links,
             forwarded,
             outages: Outages::new(),
-            removal: Removal::default(),
             failures: Failures::default(),
             workers: Workers::default(),
             postponed_until: Mutex::default(),
@@ -147,7 +144,7 @@ impl Peers {
     /// Whether this node was removed from its cluster.
     #[must_use]
     pub fn removal(&self) -> &Removal {
-        &self.removal
+        &self.reach.removal
     }
 
     pub(crate) fn failures(&self) -> &Failures {

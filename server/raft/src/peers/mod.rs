@@ -11,6 +11,7 @@ pub mod identity;
 pub mod promises;
 pub mod pulses;
 pub mod reach;
+pub mod removal;
 pub mod seat;
 pub mod stalls;
 pub mod versions;

@@ -19,6 +19,7 @@ use super::aborts::Aborts;
 use super::backoff::Backoff;
 use super::breaker::Breaker;
 use super::full_disks::FullDisks;
+use super::removal::Removal;
 use super::seat::Seat;
 use super::stalls::Stalls;
 use super::vitals::{Mark, Vitals};
@@ -92,6 +93,8 @@ pub struct Reach {
     pub aborts: Aborts,
     /// The nodes whose disks are full.
     pub full_disks: FullDisks,
+    /// Whether their leader has removed this node.
+    pub removal: Removal,
     /// Whether this process may connect to them as its member.
     pub seat: Seat,
     /// Which of them this node's entries do not reach.

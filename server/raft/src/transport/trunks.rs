@@ -148,7 +148,8 @@ impl Trunks {
         {
             self.reach.end_backoff(hello.to);
         }
-        let mut connection = opened?;
+        let mut connection =
+            opened.inspect_err(|error| self.reach.removal.note_failure(hello.from, error))?;
         connection.end_with(breaker);
         Ok(connection)
     }

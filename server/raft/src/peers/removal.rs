@@ -4,10 +4,11 @@ use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_raft::types::NodeId;
+use crate::types::NodeId;
 
 /// The leader's refusal of a node that is no member. It is frozen, because a handshake carries only the text.
-pub(crate) fn refusal(id: NodeId) -> String {
+#[must_use]
+pub fn refusal(id: NodeId) -> String {
     format!(
         "node {id} was removed from this cluster: stop it, or delete its Raft directory and let it \
          join anew"
@@ -26,14 +27,14 @@ impl Removal {
     }
 
     /// Notes why a connection of this node, which has the id `own`, could not be opened.
-    pub(crate) fn note_failure(&self, own: NodeId, error: &io::Error) {
+    pub fn note_failure(&self, own: NodeId, error: &io::Error) {
         if error.kind() == io::ErrorKind::PermissionDenied && error.to_string() == refusal(own) {
             self.0.store(true, Relaxed);
         }
     }
 
     /// Notes that the leader counts this node as a member. One that joins is refused alike until it is added.
-    pub(crate) fn note_membership(&self) {
+    pub fn note_membership(&self) {
         self.0.store(false, Relaxed);
     }
 }
