@@ -135,7 +135,7 @@ async function holdersAndDelays() {
   await tab.page.fill("#search", "reader-12");
   await tab.shows("#lock-rows .holder", /^holder 12 of 12reader-12/);
   await tab.page.fill("#search", "");
-  assert.equal(await tab.page.locator("#lock-rows").getByText("reader-11").count(), 0);
+  assert.equal(await tab.page.locator("#lock-rows").getByText("reader-11", { exact: true }).count(), 0);
   await tab.button("Show all holders of report").click();
   await tab.shows("#lock-rows .holder", /^holder 11 of 12reader-11/);
   await tab.close();

@@ -64,7 +64,7 @@ pub(crate) fn unready(node: &Node) -> Option<String> {
     }
 }
 
-/// Whether the leader has told this node that it is no member.
+/// Whether this node knows that it was removed from its cluster.
 pub(super) fn is_removed(node: &Node) -> bool {
     node.mode().raft().is_some_and(|raft| raft.peers().removal().is_known())
 }

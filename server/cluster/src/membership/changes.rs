@@ -137,6 +137,9 @@ impl MemberChanges {
             }
             self.change(Change::Remove(id)).await?;
             tracing::warn!("node {id} was removed from the cluster");
+            if self.replica.is_home() && id == self.replica.peers().id() {
+                self.replica.peers().removal().note();
+            }
             Ok(())
         })
     }

@@ -201,6 +201,9 @@ impl Monitor {
             // that an idle node does.
             self.replica.contacts().note(Vec::new());
         } else if let Some(reports) = self.ask_for_reports().await {
+            if self.replica.is_home() && reports.iter().all(|report| report.id != self.peers.id()) {
+                self.peers.removal().note();
+            }
             self.replica.contacts().note(reports);
         }
         let own =
@@ -211,7 +214,8 @@ impl Monitor {
         if self.replica.is_home() {
             self.note_full_disks();
             self.log_lost_members();
-            if self.peers.removal().is_known() && self.sees_quorum() {
+            // A leader that has removed itself is still answered for a moment.
+            if self.peers.removal().is_known() && !self.replica.leads() && self.sees_quorum() {
                 self.peers.removal().note_membership();
             }
         }

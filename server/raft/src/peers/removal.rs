@@ -1,4 +1,5 @@
-//! How a node learns that it was removed from its cluster: the leader refuses its handshakes, and says why.
+//! Whether this node was removed from its cluster. It learns that from the leader, which refuses its handshakes and
+//! leaves it out of its reports, or it has removed itself as the leader.
 
 use std::io;
 use std::sync::atomic::AtomicBool;
@@ -15,21 +16,26 @@ pub fn refusal(id: NodeId) -> String {
     )
 }
 
-/// Whether a leader has told this node that it was removed.
+/// What this node has learnt of its removal.
 #[derive(Debug, Default)]
 pub struct Removal(AtomicBool);
 
 impl Removal {
-    /// Whether it has, since this node last saw a majority.
+    /// Whether it was removed.
     #[must_use]
     pub fn is_known(&self) -> bool {
         self.0.load(Relaxed)
     }
 
+    /// Notes that it was removed.
+    pub fn note(&self) {
+        self.0.store(true, Relaxed);
+    }
+
     /// Notes why a connection of this node, which has the id `own`, could not be opened.
     pub fn note_failure(&self, own: NodeId, error: &io::Error) {
         if error.kind() == io::ErrorKind::PermissionDenied && error.to_string() == refusal(own) {
-            self.0.store(true, Relaxed);
+            self.note();
         }
     }
 
