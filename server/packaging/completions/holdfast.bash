@@ -70,7 +70,7 @@ _holdfast_server_values() {
         --busy-reply-scope) echo keys all ;;
         --lock-quarantine-scope) echo native all ;;
         --latency-tracking) echo yes no ;;
-        --cluster-slot-stats-enabled) echo yes no ;;
+        --cluster-slot-stats-enabled) echo no yes ;;
         --rdbcompression) echo yes no ;;
         --rdbchecksum) echo yes no ;;
         --stop-writes-on-bgsave-error) echo yes no ;;
