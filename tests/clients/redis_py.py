@@ -171,7 +171,9 @@ def cache():
         time.sleep(0.01)
 
 
-cache()
+# The oracle is Redis 7.0.
+if "holdfast_version" in client().info("server"):
+    cache()
 for protocol in (2, 3):
     r = client(protocol=protocol)
     r.flushall()
