@@ -158,7 +158,7 @@ impl Leader {
         let Self { env, applied, tenure, .. } = self;
         let now = applied.clock.stamp(env.monotonic_us()).ok_or(Refusal::NotLeader)?;
         let number = ticket.map(|ticket| ticket.number);
-        let batch = tenure.begin(now, number).ok_or(Refusal::NotLeader)?;
+        let batch = tenure.begin(now, applied.protocol(), number).ok_or(Refusal::NotLeader)?;
         // After the batch has begun, so that a revocation either is seen here or waits for it.
         if ticket.is_some_and(|ticket| {
             ticket.term != tenure.leader.term || self.access.is_revoked(ticket)

@@ -256,7 +256,7 @@ impl<'a> SpeculativeExecution<'a> {
         let (node, applied, tenure) = (self.node, self.log.applied, self.log.tenure);
         let mut now_us = node.stopwatch_us();
         let seed = tenure.seed;
-        let protocol = applied.protocol();
+        let protocol = self.log.batch.protocol;
         let mut work = LongWork::new(now_us);
         let mut ticked_us = now_us;
         let mut rejected = rejected.iter().peekable();
@@ -444,7 +444,7 @@ impl<'a> SpeculativeExecution<'a> {
         work: impl FnOnce(Context, &dyn Host, &mut Effects) -> T,
     ) -> T {
         let tenure = self.log.tenure;
-        let protocol = self.log.applied.protocol();
+        let protocol = self.log.batch.protocol;
         let context = Context { touch: Touch::No, protocol, ..Context::in_db(db, tenure.now()) };
         let (header, log) = (Header::at(context.now), (tenure, &self.log as _));
         let result = Run::ahead(self.node, header, log, &mut self.effects)

@@ -272,7 +272,7 @@ impl Proposer {
         // The seed also identifies the entry, in case openraft loses track of it.
         let open = self.tickets.open_random();
         let header = Header {
-            protocol: self.applied.protocol(),
+            protocol: cut.as_ref().and_then(|cut| cut.protocol).unwrap_or(self.applied.protocol()),
             stamp: cut.as_ref().map_or(stamp, |cut| cut.stamp),
             lag_ms: self.applied.clock.lag_ms(self.node.monotonic_us()),
             seed: open.number,

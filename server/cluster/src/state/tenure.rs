@@ -56,6 +56,8 @@ pub(crate) struct Size {
 pub(crate) struct Cut {
     pub(crate) mark: RecordRange,
     pub(crate) records: Vec<Vec<u8>>,
+    /// The version by which they have run; `None` without records. Followers must apply them by the same rules.
+    pub(crate) protocol: Option<u8>,
     /// No record so far has a later time.
     pub(crate) stamp: ClockMillis,
 }
@@ -66,6 +68,8 @@ pub(crate) struct Running {
     id: u64,
     /// None of its commands has an earlier time.
     began: ClockMillis,
+    /// The version by which all its commands run, even if a newer one begins meanwhile.
+    pub(crate) protocol: u8,
     ticket: Option<u64>,
     /// The thread that runs it, if it has a ticket.
     thread: Option<ThreadId>,
@@ -86,6 +90,7 @@ impl Drop for Claim<'_> {
 /// The place of a record. It is taken while the shards are locked, and filled once the reply is known.
 struct Slot {
     began: ClockMillis,
+    protocol: u8,
     record: Option<Vec<u8>>,
     held: Option<Box<DeferredEffects>>,
 }
@@ -228,14 +233,20 @@ impl Tenure {
     }
 
     /// Admits a batch at the time `now`; `None` if the tenure is closed.
-    pub(crate) fn begin(&self, now: ClockMillis, ticket: Option<u64>) -> Option<Running> {
+    pub(crate) fn begin(
+        &self,
+        now: ClockMillis,
+        protocol: u8,
+        ticket: Option<u64>,
+    ) -> Option<Running> {
         let thread = ticket.map(|_| thread::current().id());
         let mut outbox = self.outbox();
         if !self.is_open() {
             return None;
         }
         outbox.batches += 1;
-        let running = Running { id: outbox.batches, began: self.advance(now), ticket, thread };
+        let running =
+            Running { id: outbox.batches, began: self.advance(now), protocol, ticket, thread };
         outbox.running.push(running);
         Some(running)
     }
@@ -266,7 +277,8 @@ impl Tenure {
     /// Takes the place of the next record, and returns its number.
     pub(crate) fn reserve(&self, batch: Running) -> u64 {
         let outbox = &mut *self.outbox();
-        outbox.slots.push_back(Slot { began: batch.began, record: None, held: None });
+        let Running { began, protocol, .. } = batch;
+        outbox.slots.push_back(Slot { began, protocol, record: None, held: None });
         outbox.slots_charge.fit(Buffer::RaftInFlight, &mut outbox.slots);
         let number = outbox.cut + outbox.slots.len() as u64;
         self.appended.store(number, Release);
@@ -305,8 +317,10 @@ impl Tenure {
         let count_max = if self.has_diverged() { 0 } else { outbox.ready.count.min(most.count) };
         let (first, mut len) = (outbox.cut, 0);
         let mut records = Vec::with_capacity(count_max);
+        let protocol = outbox.slots.front().filter(|_| count_max > 0).map(|slot| slot.protocol);
         while records.len() < count_max
-            && let Some(Slot { record: Some(next), .. }) = outbox.slots.front()
+            && let Some(Slot { record: Some(next), protocol: own, .. }) = outbox.slots.front()
+            && Some(*own) == protocol
             && (records.is_empty() || len + next.len() <= most.len)
             && let Some(Slot { record: Some(record), held, .. }) = outbox.slots.pop_front()
         {
@@ -327,7 +341,12 @@ impl Tenure {
         let later = outbox.slots.iter().map(|slot| slot.began);
         let later = later.chain(outbox.running.iter().map(|batch| batch.began));
         let (floor, count) = (later.fold(stamp, Ord::min), records.len() as u32);
-        Cut { mark: RecordRange { term: self.leader.term, first, floor, count }, records, stamp }
+        Cut {
+            mark: RecordRange { term: self.leader.term, first, floor, count },
+            records,
+            protocol,
+            stamp,
+        }
     }
 
     /// Takes what has waited for the commit of the records up to `number`.
@@ -408,7 +427,7 @@ mod tests {
     #[test]
     fn records_leave_in_the_order_of_their_places() {
         let tenure = tenure();
-        let batch = tenure.begin(ClockMillis(100), None).unwrap();
+        let batch = tenure.begin(ClockMillis(100), 6, None).unwrap();
         let (first, second) = (tenure.reserve(batch), tenure.reserve(batch));
         assert!(!tenure.fill(second, vec![2], None));
         assert!(tenure.cut(ClockMillis(100), ALL).records.is_empty());
@@ -422,9 +441,22 @@ mod tests {
     }
 
     #[test]
+    fn an_entry_has_only_records_that_have_run_by_its_version() {
+        let (tenure, now) = (tenure(), ClockMillis(100));
+        let [old, new] = [5, 6].map(|protocol| tenure.begin(now, protocol, None).unwrap());
+        for batch in [old, old, new, old] {
+            tenure.fill(tenure.reserve(batch), vec![0], None);
+        }
+        for expected in [(Some(5), 2), (Some(6), 1), (Some(5), 1), (None, 0)] {
+            let cut = tenure.cut(now, ALL);
+            assert_eq!((cut.protocol, cut.records.len()), expected);
+        }
+    }
+
+    #[test]
     fn the_floor_stays_at_the_oldest_command_that_is_in_no_entry() {
         let tenure = tenure();
-        let long = tenure.begin(ClockMillis(110), None).unwrap();
+        let long = tenure.begin(ClockMillis(110), 6, None).unwrap();
         let cut = tenure.cut(ClockMillis(500), ALL);
         assert_eq!((cut.mark.floor, cut.stamp), (ClockMillis(110), ClockMillis(500)));
         for _ in 0..2 {
