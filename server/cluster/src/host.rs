@@ -115,9 +115,6 @@ pub trait Host: Send + Sync {
         now: ClockMillis,
     ) -> (Outcome, Lookups);
 
-    /// Whether a command that has run for this long is worth [`Self::note_slow`].
-    fn is_slow(&self, took_us: u64) -> bool;
-
     /// Logs a slow command that this node has run for a client of the member `from`.
     fn note_slow(&self, from: NodeId, row: &Command, args: &[&[u8]], took_us: u64);
 

@@ -92,6 +92,12 @@ impl Settings {
         self.0.raft_outage() == Outage::Disconnect
     }
 
+    /// Whether SLOWLOG or LATENCY wants a command that has run for this long.
+    #[inline]
+    pub(crate) fn is_slow(&self, took_us: u64) -> bool {
+        self.0.is_slow(took_us)
+    }
+
     /// Whether this node asks for a lease while it leads.
     pub(crate) fn lease_reads(&self) -> bool {
         self.0.raft_lease_reads()

@@ -82,10 +82,6 @@ impl<T: StubHost> Host for T {
         (read.reply.into(), read.lookups)
     }
 
-    fn is_slow(&self, _: u64) -> bool {
-        false
-    }
-
     fn note_slow(&self, _: NodeId, _: &Command, _: &[&[u8]], _: u64) {}
 
     fn evict(&self, _: EvictionGoal, _: &mut dyn FnMut(&Candidate) -> bool) -> bool {

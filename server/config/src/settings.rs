@@ -530,6 +530,21 @@ impl Lists {
 }
 
 impl Settings {
+    /// Whether a command that has run for this long belongs in SLOWLOG.
+    #[inline]
+    #[must_use]
+    pub fn is_for_slowlog(&self, took_us: u64) -> bool {
+        u64::try_from(self.slowlog_log_slower_than_us()).is_ok_and(|least_us| took_us >= least_us)
+    }
+
+    /// Whether it belongs in SLOWLOG or LATENCY.
+    #[inline]
+    #[must_use]
+    pub fn is_slow(&self, took_us: u64) -> bool {
+        let threshold_ms = self.latency_monitor_threshold_ms();
+        self.is_for_slowlog(took_us) || threshold_ms > 0 && took_us >= threshold_ms * 1000
+    }
+
     /// Number of threads that serve connections: as configured, else the number of cores minus one,
     /// but at least 2. A slow command must leave a thread for the others, and on two cores a single
     /// thread would lose its share of the processor to a busy client.

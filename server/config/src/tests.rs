@@ -542,6 +542,17 @@ proptest! {
 }
 
 #[test]
+fn the_threshold_of_the_slowlog_is_inclusive_and_negative_is_never() {
+    let config = Config::default();
+    for (threshold, took_us, is_slow) in
+        [("0", 0, true), ("10", 10, true), ("10", 9, false), ("-1", u64::MAX, false)]
+    {
+        set_text(&config, &["slowlog-log-slower-than", threshold]);
+        assert_eq!(config.settings().is_for_slowlog(took_us), is_slow, "{threshold}");
+    }
+}
+
+#[test]
 fn durations_take_units() {
     for (name, typed, count) in [
         ("backup-retention", "7d", "604800"),

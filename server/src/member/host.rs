@@ -245,10 +245,6 @@ impl holdfast_cluster::host::Host for ReplicaHost {
         read
     }
 
-    fn is_slow(&self, took_us: u64) -> bool {
-        tally::is_slow(&self.node, took_us)
-    }
-
     fn note_slow(&self, from: NodeId, row: &Command, args: &[&[u8]], took_us: u64) {
         let members = self.node.mode().raft().map(|raft| raft.monitor.status().members);
         let member = members.iter().flatten().find(|member| member.id == from);

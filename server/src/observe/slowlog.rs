@@ -48,7 +48,7 @@ struct Inner {
 
 impl SlowLog {
     /// Logs a command and keeps the newest `len_max` entries. The caller decides whether it was
-    /// slow (see [`is_slow`]) and replaces secrets in `args`.
+    /// slow, and replaces secrets in `args`.
     pub fn record(
         &self,
         len_max: usize,
@@ -138,14 +138,6 @@ impl SlowLog {
             .into(),
         )
     }
-}
-
-/// Whether a command is slow under `slowlog-log-slower-than`. A negative threshold logs nothing, 0
-/// logs everything.
-#[inline]
-#[must_use]
-pub fn is_slow(threshold_us: i64, duration_us: u64) -> bool {
-    u64::try_from(threshold_us).is_ok_and(|threshold| duration_us >= threshold)
 }
 
 fn trimmed(args: &[&[u8]]) -> Vec<Blob> {
@@ -239,11 +231,5 @@ mod tests {
         assert_eq!(cut.len(), 32);
         assert_eq!(&*cut[31], b"... (2 more arguments)");
         assert_eq!(trimmed(&many[..32]).len(), 32);
-    }
-
-    #[test]
-    fn the_threshold_is_inclusive_and_negative_is_never() {
-        assert!(is_slow(0, 0) && is_slow(10, 10));
-        assert!(!is_slow(10, 9) && !is_slow(-1, u64::MAX));
     }
 }

@@ -10,7 +10,7 @@ use super::table::{CommandEntry, table};
 use crate::node::Node;
 use crate::observe::command_stats::Tracking;
 use crate::observe::redact::without_passwords;
-use crate::observe::slowlog::{self, Sender};
+use crate::observe::slowlog::Sender;
 use crate::observe::{CallResult, CommandId, Counter};
 use crate::session::Client;
 
@@ -210,19 +210,10 @@ fn tracking_of(node: &Node) -> Tracking {
     if node.settings.latency_tracking() { Tracking::On } else { Tracking::Off }
 }
 
-/// Whether SLOWLOG or LATENCY wants a command that has taken this long.
-#[inline]
-#[must_use]
-pub fn is_slow(node: &Node, elapsed_us: u64) -> bool {
-    let slow = slowlog::is_slow(node.settings.slowlog_log_slower_than_us(), elapsed_us);
-    let threshold_ms = node.settings.latency_monitor_threshold_ms();
-    slow || (threshold_ms > 0 && elapsed_us >= threshold_ms * 1000)
-}
-
 /// Enters a slow command in SLOWLOG and LATENCY.
 #[inline]
 pub fn note_duration(node: &Node, client: &Client, row: &Command, args: Args<'_>, elapsed_us: u64) {
-    if is_slow(node, elapsed_us) {
+    if node.settings.is_slow(elapsed_us) {
         note_slow_of_client(node, client, row, args, elapsed_us);
     }
 }
@@ -240,11 +231,9 @@ fn note_slow_of_client(
     note_slow(node, sender, row, args, elapsed_us);
 }
 
-/// Enters a command that [`is_slow`] in SLOWLOG and LATENCY.
+/// Enters a slow command of any sender in SLOWLOG and LATENCY.
 pub fn note_slow(node: &Node, sender: Sender<'_>, row: &Command, args: Args<'_>, elapsed_us: u64) {
-    if !row.flags.has(Flags::SKIP_SLOWLOG)
-        && slowlog::is_slow(node.settings.slowlog_log_slower_than_us(), elapsed_us)
-    {
+    if !row.flags.has(Flags::SKIP_SLOWLOG) && node.settings.is_for_slowlog(elapsed_us) {
         let len_max = node.settings.slowlog_max_len();
         let unix_s = node.clock.date().unix_s();
         let shown = without_passwords(row, args);

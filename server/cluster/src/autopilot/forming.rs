@@ -32,9 +32,6 @@ pub enum Contents {
 
 /// The server, as forming sees it.
 pub trait Site: Send + Sync {
-    /// What this node tells its peers.
-    fn presence(&self) -> &Presence;
-
     /// Asks each of `raft-peers` for its card, this node too.
     fn survey(&self) -> BoxFuture<'_, Vec<Peer>>;
 
@@ -65,9 +62,9 @@ pub enum Restart {
 }
 
 /// Waits until every group has a majority without this node, whose Raft must not run. Its files may go then.
-pub async fn wait_until_dispensable(site: &dyn Site) {
+pub async fn wait_until_dispensable(site: &dyn Site, presence: &Presence) {
     // Twice, because at first the others may still count this node as one that answers.
-    let (own, mut seen) = (site.presence().card(None), 0);
+    let (own, mut seen) = (presence.card(None), 0);
     loop {
         let peers = site.survey().await;
         let obstacle = match verdict::existing(&own, &peers) {
@@ -77,7 +74,7 @@ pub async fn wait_until_dispensable(site: &dyn Site) {
             Err(text) => Some(text),
         };
         seen = if obstacle.is_none() { seen + 1 } else { 0 };
-        site.presence().note(obstacle);
+        presence.note(obstacle);
         if seen == 2 {
             return;
         }
@@ -99,13 +96,15 @@ pub struct Former<'a> {
     pub gossip: &'a Gossip,
     /// Its server.
     pub site: &'a dyn Site,
+    /// What it tells its peers.
+    pub presence: &'a Presence,
 }
 
 impl Former<'_> {
     /// Runs for as long as the node need not start again.
     pub fn run(&self) -> BoxFuture<'_, Restart> {
         Box::pin(async move {
-            let (home, presence) = (self.gossip.groups().home(), self.site.presence());
+            let (home, presence) = (self.gossip.groups().home(), self.presence);
             let (dir, is_empty) = (&home.peers().options().dir, || {
                 home.engine().keyspace().is_pristine(home.clock())
             });
@@ -152,9 +151,7 @@ impl Former<'_> {
         }
         let failed = |what: &str, text: &str| format!("{what}: {text}");
         if let Verdict::Join(cluster, majority) = verdict {
-            self.site
-                .presence()
-                .note(Some(format!("the data of the leader at {}", majority.leader)));
+            self.presence.note(Some(format!("the data of the leader at {}", majority.leader)));
             return match self.site.join(cluster, &majority.leader, own_addr).await {
                 Err(OperationError::NewSeed) => {
                     Ok(Some(Restart::AsItIs("it has taken over the cluster's hash seed".into())))
@@ -165,10 +162,10 @@ impl Former<'_> {
             };
         }
         // Invariant: it says so before it looks again. Of two that would found a cluster, one sees the other.
-        self.site.presence().set(Standing::Founding);
+        self.presence.set(Standing::Founding);
         let again = self.site.survey().await;
         if verdict::of(own, &again) != Ok(verdict) {
-            self.site.presence().set(own.standing.clone());
+            self.presence.set(own.standing.clone());
             return Err("its peers, of which one has just changed".into());
         }
         marks::begin_founding(&home.peers().options().dir)
@@ -191,7 +188,7 @@ impl Former<'_> {
     /// As a founder, lets writes in once each of them will be on two nodes.
     async fn wait_for_voters(&self) {
         let (gossip, home) = (self.gossip, self.gossip.groups().home());
-        let copies = self.site.presence().card(None).expect.min(2) as usize;
+        let copies = self.presence.card(None).expect.min(2) as usize;
         while home.operations.is_forming.load(Relaxed) {
             let map = gossip.groups().look();
             let least = |group| {
@@ -207,7 +204,7 @@ impl Former<'_> {
             {
                 break;
             }
-            self.site.presence().note(Some("its peers to join".into()));
+            self.presence.note(Some("its peers to join".into()));
             sleep(ASK_EVERY / 10).await;
         }
         home.operations.is_forming.store(false, Relaxed);
@@ -215,7 +212,7 @@ impl Former<'_> {
 
     /// Asks the peers whenever this member hears no leader. `heard` is when it last did.
     async fn watch(&self, running: &Running, mut heard: Option<Instant>) -> Restart {
-        let (home, presence) = (self.gossip.groups().home(), self.site.presence());
+        let (home, presence) = (self.gossip.groups().home(), self.presence);
         presence.note(None);
         loop {
             if home.monitor.sees_quorum() {

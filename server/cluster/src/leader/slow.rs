@@ -19,7 +19,12 @@ fn took_us(outcome: &Outcome) -> Option<u64> {
 /// Looks at the `outcomes` of the proposals `items`, which the member `from` has sent.
 #[inline]
 pub(crate) fn report(env: &Environment, from: NodeId, items: &[u8], outcomes: &[Outcome]) {
-    if outcomes.iter().filter_map(took_us).max().is_some_and(|longest| env.is_slow(longest)) {
+    if outcomes
+        .iter()
+        .filter_map(took_us)
+        .max()
+        .is_some_and(|longest| env.settings.is_slow(longest))
+    {
         report_each(env, from, items, outcomes);
     }
 }
@@ -32,7 +37,7 @@ fn report_each(env: &Environment, from: NodeId, items: &[u8], outcomes: &[Outcom
         let steps = item.steps(env.engine.table());
         // The commands of a transaction are timed together, and each counts an equal share, as at its own node.
         let share_us = took_us / steps.clone().count().max(1) as u64;
-        if env.is_slow(share_us) {
+        if env.settings.is_slow(share_us) {
             steps.for_each(|step| env.note_slow(from, step.row, step.args, share_us));
         }
     }
@@ -40,7 +45,7 @@ fn report_each(env: &Environment, from: NodeId, items: &[u8], outcomes: &[Outcom
 
 /// Looks at a command that has waited here for its keys, and then run.
 pub(super) fn report_waiter(env: &Environment, command: &Delegate, took_us: u64) {
-    if !env.is_slow(took_us) {
+    if !env.settings.is_slow(took_us) {
         return;
     }
     let args: Vec<&[u8]> = command.args.iter().map(|arg| &arg[..]).collect();

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use holdfast_cluster::autopilot::{
-    Contents, Former, Peer, Presence, Restart, Site, wait_until_dispensable,
-};
+use holdfast_cluster::autopilot::{Contents, Former, Peer, Restart, Site, wait_until_dispensable};
 use holdfast_cluster::membership::addresses::is_loopback;
 use holdfast_cluster::{LocalGroup, OperationError, marks};
 use holdfast_config::Settings;
@@ -102,10 +100,6 @@ impl<'a> Peers<'a> {
 }
 
 impl Site for Peers<'_> {
-    fn presence(&self) -> &Presence {
-        &self.node.presence
-    }
-
     fn survey(&self) -> BoxFuture<'_, Vec<Peer>> {
         Box::pin(async {
             self.contacts.lock().clear();
@@ -172,9 +166,13 @@ pub fn start(node: &Arc<Node>) {
     }
     let (node, cluster) = (Arc::clone(node), Arc::clone(cluster));
     task::spawn(async move {
-        let (why, files) = match (Former { gossip: &cluster.gossip, site: &Peers::of(&node) })
-            .run()
-            .await
+        let (why, files) = match (Former {
+            gossip: &cluster.gossip,
+            site: &Peers::of(&node),
+            presence: &node.presence,
+        })
+        .run()
+        .await
         {
             Restart::AsItIs(why) => (why, Files::Kept),
             Restart::Replaced => ("the cluster has gone on without it".to_owned(), Files::SetAside),
@@ -200,7 +198,7 @@ pub(crate) fn dispensable(node: &Arc<Node>) -> BoxFuture<'_, ()> {
         if node.settings.raft_peers().is_empty() {
             std::future::pending::<()>().await;
         }
-        wait_until_dispensable(&Peers::of(node)).await;
+        wait_until_dispensable(&Peers::of(node), &node.presence).await;
     })
 }
 
@@ -213,7 +211,8 @@ pub fn set_aside_if_due(node: &Arc<Node>) -> Result<(), String> {
     if restart::files() == Files::Kept || node.settings.raft_peers().is_empty() {
         return Ok(());
     }
-    tokio::runtime::Handle::current().block_on(wait_until_dispensable(&Peers::of(node)));
+    tokio::runtime::Handle::current()
+        .block_on(wait_until_dispensable(&Peers::of(node), &node.presence));
     let dir = node.settings.raft_dir();
     let place = marks::set_aside(&dir)
         .map_err(|error| format!("the files in {} cannot be set aside: {error}", dir.display()))?;

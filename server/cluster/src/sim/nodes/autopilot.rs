@@ -37,10 +37,6 @@ struct Host {
 }
 
 impl Site for Host {
-    fn presence(&self) -> &Presence {
-        &self.presence
-    }
-
     fn survey(&self) -> BoxFuture<'_, Vec<Peer>> {
         let ask = move |at| async move {
             sleep_below(30).await;
@@ -95,7 +91,9 @@ impl World {
         drop(on(at, async move {
             panic!(
                 "node {at} must restart: {:?}",
-                Former { gossip: &host.node.gossip, site: &host }.run().await
+                Former { gossip: &host.node.gossip, site: &host, presence: &host.presence }
+                    .run()
+                    .await
             )
         }));
     }

@@ -138,7 +138,7 @@ impl Connection {
         let Self { node, session, scratch, .. } = self;
         let Sent { entry, ref command, db, .. } = *sent;
         scratch.tally.record(node, entry.id, took_us * 1000, reply.is_error());
-        if tally::is_slow(node, took_us) {
+        if node.settings.is_slow(took_us) {
             tally::note_duration(node, &session.client, entry.row, &command.args(), took_us);
         }
         let is_missed = matches!(reply, Reply::Integer(0)) && entry.row.is(&RELEASE);
