@@ -66,7 +66,7 @@ pub const FAMILIES: &[&[Command]] = &[
     sorted_set::range::ROWS,
     sorted_set::remove::ROWS,
     sorted_set::pop::ROWS,
-    sorted_set::moves::ROWS,
+    sorted_set::moves::rows::ROWS,
     sorted_set::algebra::ROWS,
     sorted_set::random::ROWS,
     sorted_set::scan::ROWS,

@@ -11,8 +11,11 @@ use openraft::{EntryPayload, RaftTypeConfig};
 /// A member's id, assigned by the cluster and never reused.
 pub type NodeId = u64;
 
-/// The id of a Raft group, never reused. Every node is a member of group 0.
+/// The id of a Raft group, never reused.
 pub type GroupId = u32;
+
+/// The group that every node holds. A cluster begins with it.
+pub const HOME_GROUP: GroupId = 0;
 /// A term and the node that leads it, or stands for it.
 pub type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
 /// The index of an entry, and the leader that has made it.

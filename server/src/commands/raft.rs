@@ -14,9 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::membership::status::Status;
-use holdfast_cluster::{
-    Cluster, GROUPS_MAX, HOME_GROUP, LocalGroup, OperationError, Refusal, held,
-};
+use holdfast_cluster::{Cluster, GROUPS_MAX, LocalGroup, OperationError, Refusal, held};
 use holdfast_config::HostPort;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
@@ -24,7 +22,7 @@ use holdfast_engine::handler::options::is;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::types::Member;
+use holdfast_raft::types::{HOME_GROUP, Member};
 
 use crate::member::slots::host_and_port;
 use crate::member::{forming, logins};

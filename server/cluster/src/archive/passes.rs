@@ -9,13 +9,12 @@ use std::sync::Arc;
 
 use holdfast_engine::slots::{SLOTS, SlotRange};
 use holdfast_engine::time::Date;
-use holdfast_raft::types::GroupId;
+use holdfast_raft::types::{GroupId, HOME_GROUP};
 
 use super::format::{Indexes, Progress};
 use super::replay::{Lineage, NewGroup, Replay};
 use crate::entry::codec::Wire;
 use crate::host::Environment;
-use crate::replica::HOME_GROUP;
 use crate::state::multi::ledger::Decided;
 
 /// What one pass leaves to the next.

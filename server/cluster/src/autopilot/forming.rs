@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::versions::OURS;
+use holdfast_raft::types::HOME_GROUP;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep};
 
@@ -13,7 +14,6 @@ use super::card::{Card, Peer, Presence, Standing};
 use super::verdict::{self, Verdict};
 use crate::error::OperationError;
 use crate::groups::gossip::Gossip;
-use crate::replica::HOME_GROUP;
 use crate::replica::running::Running;
 use crate::state::marks;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::types::{GroupId, NodeId};
+use holdfast_raft::types::{GroupId, HOME_GROUP, NodeId};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -23,7 +23,6 @@ use crate::groups::map::Route;
 use crate::groups::table::Groups;
 use crate::host::{Changes, Missed};
 use crate::protocol::message::Publication;
-use crate::replica::HOME_GROUP;
 use crate::request::read::index::ReadLocation;
 
 /// Messages wait this long for the log entries that their client wrote before.

@@ -5,11 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_raft::types::{GroupId, NodeId};
+use holdfast_raft::types::{GroupId, HOME_GROUP, NodeId};
 
 use crate::groups::map::GroupView;
 use crate::groups::orders::Order;
-use crate::replica::HOME_GROUP;
 
 /// Nodes with their zones. One without a zone shares it with no other.
 pub(crate) type Zones = BTreeMap<NodeId, String>;

@@ -8,12 +8,12 @@
 use std::collections::BTreeSet;
 
 use holdfast_engine::slots::{SLOTS, SlotRange};
-use holdfast_raft::types::{GroupId, LogId, NodeId};
+use holdfast_raft::types::{GroupId, HOME_GROUP, LogId, NodeId};
 use holdfast_raft::wire::{Malformed, Reader};
 
 use super::local::Group;
 use crate::entry::codec::Wire;
-use crate::replica::{HOME_GROUP, Replica};
+use crate::replica::Replica;
 
 /// Maximum number of groups in a cluster.
 pub const GROUPS_MAX: usize = 64;

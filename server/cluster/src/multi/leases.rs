@@ -15,6 +15,7 @@ use holdfast_engine::keyspace::locks::Terms;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::integer_text;
+use holdfast_raft::types::HOME_GROUP;
 use tokio::time::Instant;
 
 use crate::entry::action::{Action, Answer};
@@ -29,7 +30,6 @@ use crate::groups::map::{Map, Route};
 use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::multi::retry::pause;
-use crate::replica::HOME_GROUP;
 use crate::request::job::{Call, Form, Job, run_on_nothing};
 use crate::request::read::index::ReadLocation;
 use crate::request::retry::ROUTING_TIMEOUT;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_raft::types::HOME_GROUP;
 use tokio::time::Instant;
 
 use super::events::Streams;
@@ -15,7 +16,6 @@ use crate::groups::map::GroupView;
 use crate::groups::orders::Orders;
 use crate::groups::table::Groups;
 use crate::multi::dispatch::Dispatcher;
-use crate::replica::HOME_GROUP;
 
 /// How often a leader looks for work that others have left undone.
 const INTERVAL: Duration = Duration::from_millis(500);

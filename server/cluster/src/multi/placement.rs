@@ -15,7 +15,7 @@ use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::vitals::Reading;
 use holdfast_raft::runtime::threads::run_long;
 use holdfast_raft::runtime::{notices, tasks, workers};
-use holdfast_raft::types::{GroupId, LogId, Vote};
+use holdfast_raft::types::{GroupId, HOME_GROUP, LogId, Vote};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
@@ -28,8 +28,8 @@ use crate::groups::table::Groups;
 use crate::host::Environment;
 use crate::machine::held::Guard;
 use crate::node::rollback::RollbackRepair;
+use crate::replica::Replica;
 use crate::replica::running::Running;
-use crate::replica::{HOME_GROUP, Replica};
 use crate::state::applied::Applied;
 use crate::state::multi::directory::{FIRST_ENTRY, Half, Place, Places, Stage};
 use crate::state::multi::ledger::Ledger;

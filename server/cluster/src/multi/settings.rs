@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::keyspace::Keyspace;
-use holdfast_raft::types::GroupId;
+use holdfast_raft::types::{GroupId, HOME_GROUP};
 
 use crate::entry::action::{Action, Answer};
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
 use crate::groups::table::Groups;
 use crate::multi::dispatch::Dispatcher;
-use crate::replica::{HOME_GROUP, Replica};
+use crate::replica::Replica;
 use crate::request::read::index::ReadLocation;
 
 /// These follow `maxmemory-policy` and its like, which each node has for itself.

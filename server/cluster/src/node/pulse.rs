@@ -20,7 +20,7 @@ use holdfast_raft::transport::frame::Connection;
 use holdfast_raft::transport::handshake::Purpose;
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::transport::trunks::Traffic;
-use holdfast_raft::types::{GroupId, LeaderId, NodeId};
+use holdfast_raft::types::{GroupId, HOME_GROUP, LeaderId, NodeId};
 use holdfast_raft::wire::{Malformed, Reader};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
@@ -29,8 +29,8 @@ use tokio::time::{Instant, timeout};
 use super::stuck::review_stalls;
 use crate::entry::codec::Wire;
 use crate::groups::table::Groups;
+use crate::replica::Replica;
 use crate::replica::running::Running;
-use crate::replica::{HOME_GROUP, Replica};
 use crate::state::role::Role;
 
 /// What a node tells one that follows it.

@@ -30,7 +30,7 @@ use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::pulses::Pulses;
 use holdfast_raft::peers::vitals::Reading;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::types::{GroupId, NodeId};
+use holdfast_raft::types::{GroupId, HOME_GROUP, NodeId};
 use holdfast_store::durations::Durations;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
@@ -51,9 +51,6 @@ use crate::protocol::requests::Replication;
 use crate::protocol::rpc::{Rpc, RpcError, RpcReply};
 use crate::state::applied::Applied;
 use crate::state::role::Role;
-
-/// The group that every node holds. A cluster begins with it.
-pub const HOME_GROUP: GroupId = 0;
 
 /// A node's copy of one group. That of group 0 exists before its Raft runs: until the node founds or joins a cluster.
 pub struct Replica {

@@ -12,14 +12,13 @@ use holdfast_engine::time::ClockMillis;
 use holdfast_raft::peers::voters::Voters;
 use holdfast_raft::transport::confirmations::Confirmations;
 use holdfast_raft::transport::peer::Network;
-use holdfast_raft::types::Vote;
+use holdfast_raft::types::{HOME_GROUP, Vote};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{RaftMetrics, ReadPolicy, ServerState};
 
-use super::HOME_GROUP;
 use super::proposer::Proposals;
 use crate::entry::batch::Items;
 use crate::entry::config::TypeConfig;

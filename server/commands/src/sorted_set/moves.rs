@@ -1,13 +1,12 @@
 //! ZMOVE, BZMOVE and ZMOVEMEMBER: move members from one sorted set to another, with their scores and expiries.
 
 mod across;
+pub mod rows;
 
-use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
-use holdfast_engine::context::rules;
+use holdfast_engine::command::Args;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::is;
-use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::ClockMillis;
@@ -328,40 +327,6 @@ fn tell_moved(view: &View<'_>, args: Args<'_>, reply: &Reply, told: &mut Told) {
     add.extend(moved.iter().flat_map(|(member, score)| [score.as_bytes(), *member]));
     told.push(view.db(), &add);
 }
-
-/// What the rows of this file share.
-const fn moving(row: Command, syntax: &'static str, summary: &'static str) -> Command {
-    const KEYS: &[KeySpec] = &[KeySpec::one(1, Access::Take), KeySpec::one(2, Access::Modify)];
-    const COMPLEXITY: &str = "O(M*log(N)) with M being the number of members moved, and N the number of members in the larger sorted set.";
-    row.keys(KEYS)
-        .flags(Flags::DENYOOM)
-        .retold(Retold::With(tell_moved))
-        .since_protocol(rules::REDIS_8_12)
-        .doc("8.12.0", COMPLEXITY, syntax, summary)
-        .differs("As Redis 8.12. A member keeps its expiry.")
-}
-
-/// The rows of this file.
-pub const ROWS: &[Command] = &[
-    moving(
-        Command::write("zmove", -4, Group::SortedSet, zmove).stepwise(across::zmove),
-        "source destination <MIN | MAX | BYSCORE min max> [COUNT count]",
-        "Moves the members at one end of a sorted set, or within a range of scores, to another sorted set.",
-    ),
-    moving(
-        Command::write("bzmove", -5, Group::SortedSet, bzmove)
-            .stepwise(across::bzmove)
-            .flags(Flags::BLOCKING),
-        "source destination <MIN | MAX> timeout [COUNT count]",
-        "Moves the members at one end of a sorted set to another sorted set. Blocks until there is one.",
-    ),
-    moving(
-        Command::write("zmovemember", -6, Group::SortedSet, zmovemember)
-            .stepwise(across::zmovemember),
-        "source destination [NX | XX] MEMBERS nummembers member [member ...]",
-        "Moves the named members of a sorted set to another sorted set.",
-    ),
-];
 
 #[cfg(test)]
 mod tests {

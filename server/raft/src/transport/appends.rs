@@ -22,7 +22,7 @@ use super::message as msg;
 use super::peer::{Peer, broken, unexpected, unreachable};
 use super::trunks::Traffic;
 use super::watch::Watch;
-use crate::types::{LogId, Types};
+use crate::types::{HOME_GROUP, LogId, Types};
 use crate::{extra_time, wire};
 
 /// An append without an answer or progress for this long ends the stream. A slow disk answers within this time.
@@ -223,7 +223,7 @@ where
         // learner may have discarded its replica since.
         if matches!(answer, Err(AppendError::Conflict { .. }))
             && *traffic == Traffic::Urgent
-            && network.group == 0
+            && network.group == HOME_GROUP
         {
             network.reach.note_forgetful(*target);
         }

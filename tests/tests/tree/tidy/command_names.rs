@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::{all_commands, files, none};
 
 /// Handlers may spell the names of commands, but not compare a row's name.
-const HANDLERS: &[&str] = &["commands/", "src/admin/"];
+const HANDLERS: &[&str] = &["commands/", "src/commands/"];
 
 /// These files recognise commands by name.
 const RECOGNISE: &[&str] = &[
@@ -27,9 +27,9 @@ const RECOGNISE: &[&str] = &[
     // Releases of locks, in input that has not been admitted yet.
     "src/net/connection/releases.rs",
     // The command whose arguments no error may show.
-    "src/migration/remote.rs",
+    "src/tools/migration/remote.rs",
     // Commands whose reply depends only on the session.
-    "src/route/cluster.rs",
+    "src/member/classify.rs",
     // PING, whose reply to a subscriber has another form.
     "src/route/exec.rs",
     // A source's commands about its own cluster, which have no row here.
@@ -54,21 +54,22 @@ const BUILD: &[&str] = &[
     "engine/src/retell.rs",
     "src/admin_port/break_lock.rs",
     "src/admin_port/sign_in.rs",
-    "src/forming/locate.rs",
-    "src/forming/logins.rs",
-    "src/lifecycle/import.rs",
-    "src/migration/checks.rs",
-    "src/migration/copy.rs",
-    "src/migration/cut_over.rs",
-    "src/migration/history.rs",
-    "src/migration/login.rs",
-    "src/migration/settings.rs",
-    "src/migration/survey.rs",
-    "src/migration/undo.rs",
+    "src/member/forming/locate.rs",
+    "src/member/forming/logins.rs",
+    "src/member/import.rs",
     "src/net/connection/cluster/queue.rs",
     "src/replicaof/cluster.rs",
     "src/replicaof/handshake.rs",
     "src/replicaof/push.rs",
+    "src/tools/migration/checks.rs",
+    "src/tools/migration/copy.rs",
+    "src/tools/migration/cut_over.rs",
+    "src/tools/migration/history.rs",
+    "src/tools/migration/left_behind.rs",
+    "src/tools/migration/login.rs",
+    "src/tools/migration/settings.rs",
+    "src/tools/migration/survey.rs",
+    "src/tools/migration/undo.rs",
 ];
 
 /// Options, rules, spans, files and variables that are spelled like a command.

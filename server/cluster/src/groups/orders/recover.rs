@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use futures_util::future::{BoxFuture, join_all};
-use holdfast_raft::types::{GroupId, LeaderId, LogId, NodeId, Vote};
+use holdfast_raft::types::{GroupId, HOME_GROUP, LeaderId, LogId, NodeId, Vote};
 use openraft::raft::AppendEntriesRequest;
 
 use super::Orders;
@@ -16,7 +16,6 @@ use crate::error::{OperationError, refused};
 use crate::groups::map::Map;
 use crate::membership::disaster;
 use crate::protocol::rpc::{EncodedReply, numbered_requests};
-use crate::replica::HOME_GROUP;
 use crate::request::retry::ROUTING_TIMEOUT;
 use crate::state::applied::ERA_TERMS;
 

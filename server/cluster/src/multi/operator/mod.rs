@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use holdfast_engine::slots::SLOTS;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::types::{GroupId, NodeId};
+use holdfast_raft::types::{GroupId, HOME_GROUP, NodeId};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
@@ -29,7 +29,6 @@ use crate::groups::map::{GROUPS_MAX, GroupView, Map};
 use crate::groups::orders::{Order, Orders, STEP, check_voter};
 use crate::groups::table::Groups;
 use crate::multi::dispatch::Dispatcher;
-use crate::replica::HOME_GROUP;
 use crate::request::read::answer_of;
 use crate::request::retry::ROUTING_TIMEOUT;
 

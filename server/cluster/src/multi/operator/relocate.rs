@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::types::GroupId;
+use holdfast_raft::types::{GroupId, HOME_GROUP};
 use tokio::time::{Instant, sleep};
 
 use super::{Done, Operator};
@@ -15,7 +15,6 @@ use crate::entry::outcome::{Outcome, Refusal};
 use crate::error::{OperationError, refused};
 use crate::groups::map::Map;
 use crate::multi::program::queue::IfStalled;
-use crate::replica::HOME_GROUP;
 use crate::request::retry::ROUTING_TIMEOUT;
 
 /// Each shift visits all keys of the upper group, so a merge has no more shifts than this, if they fit.

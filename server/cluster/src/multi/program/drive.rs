@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::types::GroupId;
+use holdfast_raft::types::{GroupId, HOME_GROUP};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -23,7 +23,6 @@ use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::multi::retry::pause;
 use crate::protocol::rpc::numbered_requests;
-use crate::replica::HOME_GROUP;
 use crate::request::retry::ROUTING_TIMEOUT;
 
 /// Delay before a step is sent again to a group that does not serve.

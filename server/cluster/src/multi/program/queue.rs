@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::types::NodeId;
+use holdfast_raft::types::{HOME_GROUP, NodeId};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -22,7 +22,6 @@ use crate::groups::table::Groups;
 use crate::multi::dispatch::{Dispatcher, JobResult};
 use crate::multi::transactions::has_programs;
 use crate::protocol::requests::Executed;
-use crate::replica::HOME_GROUP;
 use crate::request::job::Job;
 use crate::request::retry::ROUTING_TIMEOUT;
 use crate::state::multi::programs::Programs;
