@@ -168,8 +168,9 @@ fn scripts_may_read_but_not_wait() {
     };
     let read = eval(&mut bench, "return redis.call('xread', 'streams', KEYS[1], '0')");
     assert_eq!(read, "[[\"s\" [[\"1-1\" [\"f\" \"v\"]]]]]");
+    let error = "xread command is not allowed with BLOCK option from scripts";
     let blocked = "return redis.call('xread', 'BLOCK', 0, 'STREAMS', KEYS[1], '$')";
-    assert_eq!(eval(&mut bench, blocked), crate::testing::show(&Reply::Nil));
+    assert!(eval(&mut bench, blocked).contains(error));
 }
 
 #[test]
