@@ -94,9 +94,9 @@ pub(super) fn is_asked_by(name: &[u8]) -> bool {
 struct Options {
     #[arg(long, num_args = 1.., value_parser = word, conflicts_with = "add_machine")]
     new_cluster: Vec<String>,
-    #[arg(long, num_args = 1.., value_parser = word, conflicts_with_all = ["client_names", "ClusterOptions"])]
+    #[arg(long, num_args = 1.., value_parser = word, conflicts_with = "client_names", conflicts_with_all = OF_NEW_CLUSTER)]
     add_machine: Vec<String>,
-    #[arg(long, conflicts_with_all = ["new_cluster", "add_machine", "zones", "ClusterOptions"])]
+    #[arg(long, conflicts_with_all = ["new_cluster", "add_machine", "zones"], conflicts_with_all = OF_NEW_CLUSTER)]
     renew_certificates: bool,
     #[arg(long, value_name = "DIR", value_parser = value)]
     out: String,
@@ -107,6 +107,16 @@ struct Options {
     #[command(flatten)]
     cluster: ClusterOptions,
 }
+
+/// The fields of [`ClusterOptions`]. A conflict with their group would name them all, and not the one that was given.
+const OF_NEW_CLUSTER: [&str; 6] = [
+    "preferred_zone",
+    "maxmemory",
+    "redeliver_keys",
+    "backup_url",
+    "backup_endpoint",
+    "backup_region",
+];
 
 /// The options that only `--new-cluster` takes.
 #[derive(Args)]
@@ -189,6 +199,10 @@ fn word(text: &str) -> Result<String, &'static str> {
 
 /// The only value of an option.
 fn value(text: &str) -> Result<String, &'static str> {
+    // Only a value after `=` can begin so, because all others are escaped.
+    if text.starts_with('~') {
+        return Err("the shell does not expand ~ after =: write a space instead");
+    }
     word(text).ok().filter(|text| items(text).next().is_some()).ok_or("it is empty")
 }
 

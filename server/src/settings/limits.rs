@@ -51,7 +51,7 @@ pub(crate) fn keep(node: &Arc<Node>) {
         Ok(())
     });
     if !node.mode().is_single() {
-        // A founder proposes its values later; see `shared_settings`.
+        // A founder proposes its values later; see `member::forming::enter`.
         node.config.use_defaults(|row| row.is_reset_on_members);
     }
     fit_cache_to(node.settings.maxmemory());
