@@ -4,7 +4,6 @@
 //! majority, and its file counts again at its next start, unless CONFIG REWRITE has followed.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -14,15 +13,16 @@ use holdfast_cluster::protocol::requests::RunCommand;
 use holdfast_config::agreement::directive;
 use holdfast_config::commands;
 use holdfast_config::directive::Directive;
+use holdfast_config::rewrite::rewrite_spread;
 use holdfast_config::settings::Origin;
 use holdfast_engine::{CommandError, CommandResult, Reply};
+use holdfast_raft::runtime::threads::run_long;
 use holdfast_raft::types::NodeId;
 
 use super::agreement;
 use super::members::ANNOUNCE_EVERY;
 use crate::node::Node;
 use crate::node::memory_limits::{MemoryLimit, room_of_this_machine};
-use crate::persistence::config_file;
 use crate::route::memory;
 
 /// Asks for a [`Capacity`].
@@ -76,15 +76,6 @@ impl Capacity {
     }
 }
 
-/// Which members hold a key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Placement {
-    /// Every member has all data, so the lowest limit holds for all.
-    Everywhere,
-    /// Each has the keys of its own groups, and a limit to match.
-    ByGroup,
-}
-
 /// What a new `maxmemory` does to another member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
@@ -94,15 +85,11 @@ enum Verdict {
     Blocks,
 }
 
-fn judge(limit: u64, own: Capacity, other: Capacity, placement: Placement) -> Verdict {
-    if limit <= other.limit {
-        // With several groups, a lower limit could evict keys that the member would otherwise keep.
-        return if placement == Placement::Everywhere { Verdict::Takes } else { Verdict::Keeps };
-    }
+fn judge(limit: u64, own: Capacity, other: Capacity) -> Verdict {
     // An operator who exceeds even this machine wants no protection.
-    if limit <= other.room || limit > own.room {
+    if limit <= other.limit || limit <= other.room || limit > own.room {
         Verdict::Takes
-    } else if other.refuses_writes && placement == Placement::Everywhere {
+    } else if other.refuses_writes {
         Verdict::Blocks
     } else {
         Verdict::Keeps
@@ -188,13 +175,13 @@ async fn keeps_limit(
     other: &Other,
     limit: u64,
 ) -> Result<bool, CommandError> {
+    // With several groups, each member has other keys, and a limit to match.
+    if !node.replica.engine.keyspace().group_rules().members_share_maxmemory {
+        return Ok(true);
+    }
     let told = other.ask(raft, vec![CAPACITY.to_vec()]).await;
     let Some(capacity) = told.as_ref().and_then(Capacity::decode) else { return Ok(true) };
-    let placement = match node.replica.engine.keyspace().group_rules().members_share_maxmemory {
-        true => Placement::Everywhere,
-        false => Placement::ByGroup,
-    };
-    match judge(limit, Capacity::of(node), capacity, placement) {
+    match judge(limit, Capacity::of(node), capacity) {
         Verdict::Takes => Ok(false),
         Verdict::Keeps => Ok(true),
         Verdict::Blocks => Err(CommandError::new(format!(
@@ -220,12 +207,14 @@ pub(crate) async fn accept(node: &Node, args: &[Vec<u8>]) -> CommandResult {
     Ok(Reply::Ok)
 }
 
-/// Answers [`REWRITE`]. A file that lacks no spread value stays as it is, because its operator may have edited it.
-pub(crate) fn rewrite(node: &Arc<Node>) -> Reply {
-    if !node.agreement.has_unsaved_spread() {
+/// Answers [`REWRITE`]. All other lines of the file stay as they are, because its operator may have edited them.
+pub(crate) fn rewrite(node: &Node) -> Reply {
+    if !node.agreement.has_unsaved_spread() || node.config.path().is_none() {
         return Reply::Ok;
     }
-    config_file::rewrite(node).unwrap_or_else(|error| Reply::bulk(error.text().as_bytes()))
+    run_long(|| rewrite_spread(&node.config))
+        .inspect(|_| node.agreement.note_saved())
+        .unwrap_or_else(|error| Reply::bulk(error.text().as_bytes()))
 }
 
 /// Has the other members save the values that were spread.
@@ -246,26 +235,22 @@ pub async fn rewrite_others(raft: &LocalGroup) -> CommandResult {
 
 #[cfg(test)]
 mod tests {
-    use super::Placement::{ByGroup, Everywhere};
     use super::Verdict::{Blocks, Keeps, Takes};
     use super::*;
 
     #[test]
-    fn a_member_follows_unless_that_would_overload_its_machine_or_cost_it_keys() {
+    fn a_member_follows_unless_that_would_overload_its_machine() {
         let own = Capacity { limit: 4, room: 12, refuses_writes: false };
-        for (limit, refuses_writes, placement, verdict) in [
-            (2, false, Everywhere, Takes),
-            (2, false, ByGroup, Keeps),
-            (6, true, Everywhere, Takes),
-            (6, true, ByGroup, Takes),
-            (7, false, Everywhere, Keeps),
-            (7, true, Everywhere, Blocks),
-            (7, true, ByGroup, Keeps),
-            (13, true, Everywhere, Takes),
-            (u64::MAX, true, Everywhere, Takes),
+        for (limit, refuses_writes, verdict) in [
+            (2, false, Takes),
+            (6, true, Takes),
+            (7, false, Keeps),
+            (7, true, Blocks),
+            (13, true, Takes),
+            (u64::MAX, true, Takes),
         ] {
             let other = Capacity { limit: 4, room: 6, refuses_writes };
-            assert_eq!(judge(limit, own, other, placement), verdict, "{limit} {placement:?}");
+            assert_eq!(judge(limit, own, other), verdict, "{limit}");
         }
     }
 

@@ -67,10 +67,10 @@ fn a_member_that_restarts_bounds_the_cluster_by_its_own_file_until_the_next_chan
 }
 
 #[test]
-fn with_several_groups_only_a_higher_limit_reaches_the_others() {
+fn with_several_groups_each_member_has_its_own_limit() {
     let cluster = Cluster::with_groups(&vec![Place::default(); 2], 2, &SMALL);
-    run(&mut cluster.nodes[0].client(), "CONFIG SET maxmemory 64mb");
     run(&mut cluster.nodes[1].client(), "CONFIG SET maxmemory 32mb maxmemory-policy volatile-ttl");
+    run(&mut cluster.nodes[0].client(), "CONFIG SET maxmemory 0;CONFIG SET maxmemory 64mb");
     assert_eq!(values(&cluster, "maxmemory"), ["67108864", "33554432"]);
     assert_eq!(values(&cluster, "maxmemory-policy"), ["volatile-ttl"; 2]);
 }
@@ -105,9 +105,10 @@ fn config_rewrite_saves_the_limit_on_all_members_and_touches_no_other_file() {
     wait_until("it has joined", || servers[1].client().succeeds(&join));
     run(&mut client, "CONFIG SET timeout 300;CONFIG REWRITE");
     assert_eq!(fs::read_to_string(&file).unwrap(), LINES);
+    let edited = format!("{LINES}maxclients 777\n");
+    fs::write(&file, &edited).unwrap();
     run(&mut client, "CONFIG SET maxmemory 64mb;CONFIG REWRITE");
-    let saved = fs::read_to_string(&file).unwrap();
-    assert!(saved.contains("maxmemory 64mb") && !saved.contains("timeout"), "{saved}");
+    assert_eq!(fs::read_to_string(&file).unwrap(), edited.replace("16mb", "64mb"));
 
     fs::remove_file(&file).unwrap();
     fs::create_dir(&file).unwrap();
