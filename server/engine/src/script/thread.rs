@@ -16,6 +16,8 @@ const INSTRUCTIONS_PER_INTERRUPT: u32 = 10_000;
 thread_local! {
     /// One interpreter per thread. It is replaced when its limits change.
     static VM: RefCell<Option<Vm>> = const { RefCell::new(None) };
+    /// The one for the entries of a cluster that is being upgraded, which alternate with reads of the newest version.
+    static UPGRADE_VM: RefCell<Option<Vm>> = const { RefCell::new(None) };
     /// The one for scripts that every member of a cluster runs, which alternate with the others.
     static MEMBERS_VM: RefCell<Option<Vm>> = const { RefCell::new(None) };
 }
@@ -63,7 +65,11 @@ fn with<T>(
         has_server: rules.scripts_have_server,
         ..VmLimits::default()
     };
-    let vm = if runs_alone { &VM } else { &MEMBERS_VM };
+    let vm = match (runs_alone, protocol) {
+        (true, PROTOCOL) => &VM,
+        (true, _) => &UPGRADE_VM,
+        (false, _) => &MEMBERS_VM,
+    };
     vm.with_borrow_mut(|place| {
         place.take_if(|vm| vm.limits() != limits);
         work(place.get_or_insert_with(|| Vm::new(limits)))
