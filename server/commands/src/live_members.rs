@@ -7,7 +7,7 @@ mod reading;
 
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::keyspace::{Edit, LONG_STEPS, View};
+use holdfast_engine::keyspace::{Edit, LONG_STEPS, Told, View};
 use holdfast_engine::record::Value;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::ClockMillis;
@@ -30,6 +30,8 @@ pub(crate) trait Collection: Perishable {
     const CLASS: EventClass;
     /// The event for members that have expired.
     const EXPIRED: &'static str;
+    /// The command by which replicas remove them; `None` if they get the whole value instead.
+    const REMOVAL: Option<&'static [u8]>;
 
     fn of(object: &Object) -> Option<&Self>;
     fn of_mut(object: &mut Object) -> Option<&mut Self>;
@@ -39,6 +41,7 @@ pub(crate) trait Collection: Perishable {
 impl Collection for Set {
     const CLASS: EventClass = EventClass::SET;
     const EXPIRED: &'static str = "sexpired";
+    const REMOVAL: Option<&'static [u8]> = Some(b"SREM");
 
     #[inline]
     fn of(object: &Object) -> Option<&Self> {
@@ -58,6 +61,7 @@ impl Collection for Set {
 impl Collection for SortedSet {
     const CLASS: EventClass = EventClass::SORTED_SET;
     const EXPIRED: &'static str = "zexpired";
+    const REMOVAL: Option<&'static [u8]> = None;
 
     #[inline]
     fn of(object: &Object) -> Option<&Self> {
@@ -135,6 +139,8 @@ pub(crate) fn living_object<'v>(view: &'v View<'_>, object: &'v Object) -> &'v O
 struct Swept {
     /// Number of members that had expired.
     expired: usize,
+    /// Their names, if replicas are to be told.
+    names: Option<Vec<Vec<u8>>>,
     /// Whether no member was left then.
     emptied: bool,
     /// Whether other members expire first now.
@@ -200,6 +206,8 @@ fn edit_mortal<C: Collection, T>(
     (most, work): (usize, impl FnOnce(&mut C) -> Result<Edit<T>, CommandError>),
 ) -> Result<Option<T>, CommandError> {
     let (now, mut swept, mut work) = (view.now(), Swept::default(), Some(work));
+    let removal = C::REMOVAL.filter(|_| view.tells());
+    swept.names = removal.map(|_| Vec::new());
     let mut has_time = false;
     let edited = loop {
         let edited = view.edit(key, effects, |record| {
@@ -222,6 +230,11 @@ fn edit_mortal<C: Collection, T>(
     if swept.has_new_due {
         view.note_due(key);
     }
+    if let Some((removal, names)) = removal.zip(swept.names) {
+        let mut told = Told::default();
+        told.members(view.db(), removal, key, names.iter().map(Vec::as_slice));
+        view.tell(&told);
+    }
     if swept.expired > 0 {
         effects.changed(swept.expired as u64);
         effects.event(C::CLASS, C::EXPIRED, view.db(), key);
@@ -241,7 +254,13 @@ impl Swept {
         work: impl FnOnce(&mut C) -> Result<Edit<T>, CommandError>,
     ) -> Edited<T> {
         let due = set.first_expiry();
+        if let Some(names) = self.names.as_mut().filter(|_| set.expired_len(now) > 0) {
+            set.each_expiry(|member, at| names.extend((at <= now).then(|| member.to_vec())));
+        }
         self.expired = set.remove_expired(now, most);
+        if let Some(names) = &mut self.names {
+            names.retain(|member| !set.has(member));
+        }
         if self.expired > 0 && set.count() == 0 {
             self.emptied = true;
             return Edit::Made(Ok(None));

@@ -3,11 +3,14 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{ExpiryForm, integer, is};
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::handler::{Command, Retell, Retold};
+use holdfast_engine::keyspace::{Edit, Newer, Told, View};
+use holdfast_engine::record::{Record, Value};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::ClockMillis;
+use holdfast_engine::value::Object;
+use holdfast_engine::value::mortal::Perishable;
 use holdfast_engine::value::set::Set;
 use holdfast_engine::value::sorted_set::SortedSet;
 
@@ -254,6 +257,32 @@ fn pexpiretime<C: Events>(view: &View<'_>, args: Args<'_>) -> CommandResult {
     of_expiries::<C>(view, args, |at| view.date_of(at).0)
 }
 
+/// Tells replicas whether the set at `key` has each of these members, and until when.
+pub(crate) fn tell_members(view: &View<'_>, key: &[u8], members: Args<'_>, told: &mut Told) {
+    let Some(Value::Object(Object::Set(set))) = view.peek(key).map(Record::value) else {
+        return told.removal(view.db(), key);
+    };
+    let (present, absent): (Vec<&[u8]>, Vec<_>) =
+        members.iter().partition(|member| set.contains(member));
+    let mut expiries = Newer::new(key);
+    for member in &present {
+        expiries.expire_member(member, set.expiry_of(member).map(|at| view.date_of(at)));
+    }
+    told.members(view.db(), b"SADD", key, present.into_iter());
+    told.members(view.db(), b"SREM", key, absent.into_iter());
+    told.newer(view.db(), &expiries);
+}
+
+fn tell_expiries(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    let (_, members) = parse_options(&args[3..]).expect("Invariant: the command has run");
+    tell_members(view, args[1], members, told);
+}
+
+fn tell_persisted(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    let members = parse_members(&args[2..]).expect("Invariant: the command has run");
+    tell_members(view, args[1], members, told);
+}
+
 const UPDATE: &[KeySpec] = &[KeySpec::one(1, Access::Modify)];
 const READ: &[KeySpec] = &[KeySpec::one(1, Access::Read)];
 const SET_FLAGS: Flags = Flags::DENYOOM.with(Flags::FAST);
@@ -276,8 +305,14 @@ const fn documented(row: Command, syntax: &'static str, summary: &'static str) -
     row.doc(since, COMPLEXITY, syntax, summary).differs(difference)
 }
 
+/// Replicas learn only the named members of a set. Redis has no expiries for those of a sorted set.
+const fn retold(row: Command, tell: Retell) -> Command {
+    if matches!(row.group, Group::Set) { row.retold(Retold::With(tell)) } else { row }
+}
+
 /// A row that sets expiries.
 const fn sets(row: Command, syntax: &'static str) -> Command {
+    let row = retold(row, tell_expiries);
     documented(row.keys(UPDATE).flags(SET_FLAGS), syntax, "Sets when members expire.")
 }
 
@@ -288,6 +323,7 @@ const fn tells(row: Command, summary: &'static str) -> Command {
 
 /// A row that removes expiries.
 const fn removes(row: Command) -> Command {
+    let row = retold(row, tell_persisted);
     documented(row.keys(UPDATE).flags(Flags::FAST), MEMBERS, "Removes the expiries of members.")
 }
 

@@ -340,8 +340,10 @@ const FIELDS: &str = "key FIELDS numfields field [field ...]";
 /// Tells replicas what a hash or set is now. The entries of streams were told when they were added.
 fn tell_swept(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
     let record = view.peek(args[1]);
-    let is_stream = |record: &Record| matches!(record.value(), Value::Object(Object::Stream(_)));
-    if !record.is_some_and(is_stream) {
+    let has_told = |record: &Record| {
+        matches!(record.value(), Value::Object(Object::Stream(_) | Object::Set(_)))
+    };
+    if !record.is_some_and(has_told) {
         told.value(view.db(), args[1], record, view.date_offset());
     }
 }

@@ -4,9 +4,9 @@ use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::context::rules;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{ExpiryForm, is};
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::limits::Limits;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::ClockMillis;
@@ -16,7 +16,7 @@ use holdfast_engine::value::set::Set;
 
 use super::{edit_set, remove_emptied};
 use crate::hash::expire::{parse_instant, split_fields, unknown_argument};
-use crate::members::{NO_MEMBERS, REPEATED_MEMBERS};
+use crate::members::{NO_MEMBERS, REPEATED_MEMBERS, tell_members};
 
 /// What becomes of the expiries of the members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,8 +139,14 @@ fn saddex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     Ok(Reply::flag(true))
 }
 
+fn tell_added(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    let request = Request::parse(&args[2..], view).expect("Invariant: the command has run");
+    tell_members(view, args[1], request.members, told);
+}
+
 /// The rows of this file.
 pub const ROWS: &[Command] = &[Command::write("saddex", -5, Group::Set, saddex)
+    .retold(Retold::With(tell_added))
     .keys(&[KeySpec::one(1, Access::Modify)])
     .flags(Flags::DENYOOM.with(Flags::FAST))
     .since_protocol(rules::REDIS_8_12)

@@ -8,7 +8,7 @@
 
 use crate::command::Args;
 use crate::record::{Record, Value};
-use crate::time::DateOffset;
+use crate::time::{Date, DateOffset};
 use crate::value::hash::FIELD_EXPIRY_MAX;
 use crate::value::mortal::Perishable;
 use crate::value::stream::group::NOBODY;
@@ -53,14 +53,23 @@ impl<'a> Newer<'a> {
                     newer.attempt(&[b"HPEXPIREAT", at.as_bytes(), b"FIELDS", b"1", field], &[]);
                 }
             }
-            Value::Object(Object::Set(set)) => set.each_expiry(|member, at| {
-                let at = offset.date(at).min(FIELD_EXPIRY_MAX).0.to_string();
-                newer.attempt(&[b"SPEXPIREAT", at.as_bytes(), b"MEMBERS", b"1", member], &[]);
-            }),
+            Value::Object(Object::Set(set)) => {
+                set.each_expiry(|member, at| newer.expire_member(member, Some(offset.date(at))));
+            }
             Value::Object(Object::Stream(stream)) => newer.add_stream(stream),
             _ => {}
         }
         newer
+    }
+
+    /// Sets or clears the expiry of a set's member.
+    pub fn expire_member(&mut self, member: &[u8], date: Option<Date>) {
+        match date.map(|date| date.min(FIELD_EXPIRY_MAX).0.to_string()) {
+            Some(at) => {
+                self.attempt(&[b"SPEXPIREAT", at.as_bytes(), b"MEMBERS", b"1", member], &[])
+            }
+            None => self.attempt(&[b"SPERSIST", b"MEMBERS", b"1", member], &[]),
+        }
     }
 
     fn add_stream(&mut self, stream: &'a Stream) {

@@ -89,6 +89,20 @@ impl Told {
         }
     }
 
+    /// Appends a command such as SREM for these members of a key, unless there are none.
+    pub fn members<'a>(
+        &mut self,
+        db: DbIndex,
+        command: &'a [u8],
+        key: &'a [u8],
+        members: impl Iterator<Item = &'a [u8]>,
+    ) {
+        let args = Vec::from_iter([command, key].into_iter().chain(members));
+        if args.len() > 2 {
+            self.push(db, &args);
+        }
+    }
+
     /// Appends commands that a replica may lack.
     pub fn newer(&mut self, db: DbIndex, newer: &Newer<'_>) {
         newer.each(|args| self.push(db, args));

@@ -83,6 +83,49 @@ fn commands_of_the_newest_releases_arrive_as_older_ones() {
     });
 }
 
+#[test]
+fn a_change_of_a_set_whose_members_expire_sends_only_those_that_it_concerns() {
+    const FAR_MS: i64 = 40_000_000_000_000;
+    each_replica(|source, theirs| {
+        let mut ours = source.client();
+        let add = format!(
+            "SADDEX s PXAT {FAR_MS} MEMBERS 2000 {}",
+            Vec::from_iter((0..2000).map(|nth| format!("m{nth}"))).join(" ")
+        );
+        run(&mut ours, &[&add, "SADDEX brief PX 9000 MEMBERS 1 old", "EXPIRE brief 9000"]);
+        attach(theirs, source);
+        let offset = |ours: &mut Client| {
+            ours.info("replication", "master_repl_offset").parse::<u64>().unwrap()
+        };
+        wait_until("the expiries have followed the snapshot", || offset(&mut ours) > 100_000);
+        let before = offset(&mut ours);
+        run(&mut ours, &["DEBUG SET-ACTIVE-EXPIRE 0", "SREM s m0", "SPERSIST s MEMBERS 2 m1 none"]);
+        run(
+            &mut ours,
+            &["SEXPIREAT s 1 MEMBERS 1 m2", &format!("SPEXPIREAT s {} MEMBERS 1 m3", FAR_MS + 1)],
+        );
+        run(&mut ours, &["SPEXPIRE s 1 MEMBERS 2 m4 m5", "SPEXPIRE brief 1 MEMBERS 1 old"]);
+        wait_until("they have expired", || ours.line("SISMEMBER brief old").int() == 0);
+        // These commands remove the expired members, and bring one of them back without its expiry.
+        run(&mut ours, &["SADD s m4", "SADD brief new", "SADDEX s PX 1 MEMBERS 2 m6 fresh"]);
+        run(&mut ours, &["DEBUG SET-ACTIVE-EXPIRE 1"]);
+        wait_until("the server's sweep has arrived", || {
+            catch_up(&mut ours, theirs);
+            theirs.line("SCARD s").int() == 1996
+        });
+        let sent_len = offset(&mut ours) - before;
+        assert!(sent_len < 8000, "{sent_len}");
+        assert_alike(
+            theirs,
+            &mut ours,
+            &["SMISMEMBER s m0 m1 m2 m3 m4 m5 m6 fresh", "SMEMBERS brief", "TTL brief"],
+        );
+        if has(theirs, "spexpiretime") {
+            assert_alike(theirs, &mut ours, &["SPEXPIRETIME s MEMBERS 4 m1 m3 m4 m7"]);
+        }
+    });
+}
+
 /// Writes what Redis 7.0 has no form for, to keys with this prefix.
 fn write_newer(ours: &mut Client, prefix: &str) {
     for line in [
