@@ -131,7 +131,7 @@ fn members_that_stop_together_repeat_nothing() {
 }
 
 /// Symfony moves a delayed message with ZPOPMIN and XADD.
-fn assert_returns_if_its_node_dies_before(next: &[&str]) {
+fn assert_returns_if_its_node_dies_before(answered: &[&str], unanswered: &[u8]) {
     wait_until("the next command is sent in time", || {
         let (mut cluster, [leader, own, _]) = three();
         let operator = &mut cluster.nodes[leader].client();
@@ -140,9 +140,8 @@ fn assert_returns_if_its_node_dies_before(next: &[&str]) {
         let began = Instant::now();
         assert_eq!(worker.line("ZPOPMIN messages__queue").texts(), ["message", "1"]);
         assert!(operator.line("CLIENT PAUSE 600000 WRITE").is_ok());
-        let (last, before) = next.split_last().unwrap();
-        before.iter().for_each(|line| assert!(!worker.line(line).is_any_error()));
-        worker.send(&Vec::from_iter(last.split(' '))).unwrap();
+        answered.iter().for_each(|line| assert!(!worker.line(line).is_any_error()));
+        worker.send_raw(unanswered).unwrap();
         if began.elapsed() > PROMPT {
             return false;
         }
@@ -156,12 +155,17 @@ fn assert_returns_if_its_node_dies_before(next: &[&str]) {
 
 #[test]
 fn a_message_returns_if_its_node_dies_while_the_next_command_waits() {
-    assert_returns_if_its_node_dies_before(&["XADD messages * body message"]);
+    assert_returns_if_its_node_dies_before(&[], b"XADD messages * body message\r\n");
+}
+
+#[test]
+fn a_message_returns_if_its_node_dies_while_the_next_command_arrives() {
+    assert_returns_if_its_node_dies_before(&[], b"XADD messages * body mess");
 }
 
 #[test]
 fn a_message_returns_if_its_node_dies_while_the_next_transaction_waits() {
-    assert_returns_if_its_node_dies_before(&["MULTI", "XADD messages * body message", "EXEC"]);
+    assert_returns_if_its_node_dies_before(&["MULTI", "XADD messages * body message"], b"EXEC\r\n");
 }
 
 #[test]
