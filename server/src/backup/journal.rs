@@ -114,6 +114,7 @@ impl Journaled {
             .ok_or_else(|| Error::Gap("the server has restarted".into()))?;
         let (journal, digests) = (&self.node.persist.journal, self.digests());
         let (time, end, began) = (Time(self.node.date().0), journal.appended(), Instant::now());
+        journal.release();
         while journal.written() < end {
             if began.elapsed() > WRITE_TIMEOUT {
                 return Err(Error::Unavailable("the journal is not being written".into()));

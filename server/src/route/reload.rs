@@ -16,6 +16,7 @@ const STEP: Duration = Duration::from_millis(1);
 pub(super) fn replay_journal(node: &Node) -> io::Result<Engine> {
     let journal = &node.persist.journal;
     let end = journal.appended();
+    journal.release();
     while journal.is_on() && journal.written() < end {
         if let Some(failure) = journal.failure() {
             return Err(io::Error::other(failure));

@@ -10,6 +10,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use holdfast_tests::certificates::{Authority, FILES};
+use holdfast_tests::client::encode;
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::netns::Net;
 use holdfast_tests::process::Process;
@@ -229,6 +230,33 @@ fn without_secrets_no_other_site_can_use_the_port() {
     // What a page of another site can send without asking.
     let (status, _) = admin.ask("POST", "/command", &["Content-Type: text/plain"], r#"[["PING"]]"#);
     assert_eq!(status, 415);
+}
+
+#[test]
+fn a_pipeline_shares_its_syncs() {
+    let (server, admin) = Admin::start(&["--appendonly", "yes", "--appendfsync", "always"]);
+    let mut client = server.client();
+    let syncs = || {
+        let page = admin.get("/metrics", &[]).1;
+        metric(&page, "holdfast_journal_fsync_duration_seconds_count").unwrap()
+    };
+    let mut syncs_for = |commands: &[&[&str]]| {
+        let before = syncs();
+        let pipeline = Vec::from_iter(commands.iter().flat_map(|command| encode(command)));
+        client.send_raw(&pipeline).unwrap();
+        commands.iter().for_each(|_| assert!(client.read().is_ok()));
+        syncs() - before
+    };
+    let set: &[&str] = &["SET", "k", "v"];
+    let slow: &[&str] = &["EVAL", "for i = 1, 1e7 do end return {ok = 'OK'}", "0"];
+    // The writer may still be awake from an earlier record.
+    wait_until("a slow pipeline needs one sync", || syncs_for(&[set, slow, set]) == 1.0);
+    // It waits for the record before it, within the same round.
+    syncs_for(&[set, &["DEBUG", "LOADAOF"]]);
+    // With reads of 16 kB there would be 200. A client that is held up causes some more than 20.
+    let value = "x".repeat(16_000);
+    let large: &[&str] = &["SET", "k", &value];
+    wait_until("long reads share a sync", || syncs_for(&[large; 200]) < 50.0);
 }
 
 #[test]

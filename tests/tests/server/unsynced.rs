@@ -8,7 +8,7 @@ use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::slow_disk;
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
-use holdfast_tests::wire::Protocol;
+use holdfast_tests::wire::{Protocol, Reply};
 
 /// Long enough for a wrong reply to arrive. On a slow machine the tests only get weaker.
 const SILENCE: Duration = Duration::from_millis(150);
@@ -99,6 +99,17 @@ fn a_look_at_other_keys_waits_for_no_sync() {
     }
     assert_eq!(subscriber.read().texts()[2], "hello");
     subject.assert_wait(vec![("the writer", writer)]);
+}
+
+#[test]
+fn a_look_at_a_change_does_not_wait_for_the_rest_of_its_pipeline() {
+    let subject = Subject::start();
+    let mut reader = subject.server.client();
+    let _writer = subject.send("MSET k v l v; EVAL while(true)do\tend 1 {elsewhere}");
+    // One of the keys may share the shard that the script holds.
+    wait_until("the change is synced", || {
+        ["k", "l"].iter().any(|key| reader.cmd(&["EXISTS", key]) == Reply::Int(1))
+    });
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::hash::Hasher;
-use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
@@ -342,6 +342,10 @@ impl Keyspace {
         let shard = |hash| &shards[usize::from(Self::shard_of(hash))];
         // A lock that another processor took last is a miss, too, and locking waits for it.
         hashes.iter().for_each(|hash| Lines::load_now(shard(*hash)));
+        if self.hooks.load(Relaxed) & hooks::NUMBERED != 0 {
+            let side = |hash| &db.sides[usize::from(Self::shard_of(hash))];
+            hashes.iter().for_each(|hash| side(*hash).recent.prefetch());
+        }
         let mut lines = Lines::default();
         for &hash in hashes {
             if let Some(table) = shard(hash).try_read() {

@@ -6,6 +6,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
+use crate::record::Lines;
+
 /// With 1,000 uncommitted keys in a database, one shard in 5,000 has more than this.
 const LISTED: usize = 8;
 
@@ -22,6 +24,14 @@ pub(super) struct RecentChanges {
 impl RecentChanges {
     fn find(&self, hash: u64) -> Option<usize> {
         self.tags.iter().position(|tag| tag.load(Relaxed) == hash as u32)
+    }
+
+    /// Starts loading all of it. Whatever the order of its fields, they lie on at most three cache lines.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        Lines::load_now(&self.tags);
+        Lines::load_now(&self.records);
+        Lines::load_now(&self.unlisted);
     }
 
     /// The number of the last record that may have changed the key with this hash.

@@ -12,6 +12,7 @@ use bytes::{Buf, BytesMut};
 use holdfast_engine::value::offered::offering;
 use holdfast_raft::runtime::threads::{SHORT_COPY_MAX, run_copy};
 use holdfast_resp::{Parsed, Status, encode_protocol_error};
+use holdfast_store::journal::Round;
 
 use super::cluster::ReplicatedExecutor;
 use super::eviction::limit_clients;
@@ -96,7 +97,9 @@ impl Connection {
                 }
             }
             lane.begin(self);
+            let round = Round::open();
             let stop = if self.is_ending() { None } else { self.run_commands(&mut lane) };
+            round.close(&self.node.persist.journal);
             let mut has_read = lane.settle(self).await?;
             self.scratch.tally.flush(&self.node);
             if !lane.is_idle() {

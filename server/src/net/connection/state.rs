@@ -103,6 +103,8 @@ pub struct Connection {
     pub(super) failed: Option<ProtocolError>,
     /// Bytes known to be missing from a large argument.
     pub(super) missing: usize,
+    /// The room for the next read, if the last one has filled the buffer. Otherwise it is 0.
+    pub(super) wanted_room: usize,
     /// Since when the soft output limit has been exceeded.
     pub(super) over_soft_limit: Option<Instant>,
     /// Whether its session began before this member knew the cluster's users.
@@ -149,6 +151,7 @@ impl Connection {
             aside: VecDeque::new(),
             failed: None,
             missing: 0,
+            wanted_room: 0,
             over_soft_limit: None,
             has_come_early,
             has_dropped_reply: false,

@@ -14,6 +14,7 @@ mod origin;
 mod queue;
 mod repair;
 mod replay;
+mod round;
 mod tap;
 mod writer;
 
@@ -27,4 +28,5 @@ pub use replay::{
     CLOCK, DATE_OFFSET, Player, RULES, Replayed, Replaying, SETTINGS_RECORD, Tail, replay,
 };
 pub(super) use replay::{is_blank, total_len};
+pub use round::Round;
 pub use tap::Tap;

@@ -14,6 +14,7 @@ use holdfast_alloc::buffers::{Buffer, Charge};
 
 use super::gather::Goal;
 use super::log_file::LogFile;
+use super::round;
 use super::tap::Tap;
 use crate::durations::Durations;
 
@@ -184,11 +185,21 @@ impl Journal {
         queue.bytes[begin..begin + 4].copy_from_slice(&len.to_le_bytes());
         let position = queue.begin + queue.bytes.len() as u64;
         self.appended.store(position, Release);
-        if queue.asleep {
-            queue.asleep = false;
-            self.wake.notify_one();
+        if !round::holds_back(queue.bytes.len()) {
+            self.rouse(&mut queue);
         }
         position
+    }
+
+    /// Begins to write the queued records, even those of an open [`Round`](super::Round).
+    pub fn release(&self) {
+        self.rouse(&mut self.queue.lock());
+    }
+
+    fn rouse(&self, queue: &mut Queue) {
+        if !queue.bytes.is_empty() && std::mem::take(&mut queue.asleep) {
+            self.wake.notify_one();
+        }
     }
 
     /// Makes the writer switch to `file` at the current position. Call it at the cut of a snapshot.
@@ -311,6 +322,8 @@ impl Journal {
         if self.has_reached(target) {
             return Poll::Ready(());
         }
+        // The record may belong to a round whose next command takes long.
+        self.release();
         let mut waiters = self.waiters.lock();
         waiters.insert(client, (target, context.waker().clone(), Arc::clone(relay)));
         let is_complete = waiters.len() == self.wanted.load(Relaxed);
