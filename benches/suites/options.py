@@ -8,10 +8,11 @@ from collections.abc import Sequence
 from .build import PROFILES, TUNED
 from .catalog import SUITES
 from .peers import REDIS, VALKEY
+from .processor.modes import MODES
 
 ALL = "all"
 QUICK = {"rounds": 1, "seconds": 0.5, "scale": 0.02}
-MEASURED = ("rounds", "seconds", "scale", "ours_args", "against", "peers", "baseline")
+MEASURED = ("rounds", "seconds", "scale", "ours_args", "against", "peers", "baseline", "mode")
 
 
 def make_parser() -> argparse.ArgumentParser:
@@ -41,6 +42,8 @@ def make_parser() -> argparse.ArgumentParser:
     add("--ours-args", metavar="DIRECTIVES", default="", help="directives for Holdfast")
     add("--against", metavar="PEER", default=REDIS, help="a program, or NAME=VERSION of conda-forge (%(default)s)")
     add("--peers", default=f"{REDIS} {VALKEY}", help="commands: peers as for --against, separated by spaces (%(default)s)")
+    add("--mode", choices=MODES, default=MODES[0],
+        help="commands: one server in memory, one with its synced journal, or the leader of three (%(default)s)")
     add("--baseline", metavar="SERVER", help="commands: another build of Holdfast to compare with")
     add("--source", metavar="SERVER", default="redis-server", help="migration: a Redis or Valkey of version 7 or later")
     add("--tasks", type=int, default=16, help="locks: the larger number of tasks")

@@ -1,13 +1,17 @@
-"""A server without options, which syncs each write, beside Redis as it comes and Redis that syncs each write."""
+"""A server without options, which syncs each write, beside Redis as it comes and Redis that syncs each write.
+
+For writes it also shows the limit: a server that does nothing but sync, and answer.
+"""
 
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 from harness.deployments import SYNCED, Deployment, Node, slow_syncs
-from harness.processes import started, wait_until
+from harness.processes import output, started, wait_until
 
 from ..commands import KEY, RANDOM, Case, Side, side_by_side
 from ..suite import SHORT_TURN_S, Bench, Row, Suite
@@ -19,7 +23,7 @@ SET = f"SET {KEY} {VALUE}"
 WRITERS = Case(f"SET other:{RANDOM} {VALUE}", keys=KEYS, clients=10)
 # Redis's default rules, which the harness turns off.
 SAVE_RULES = "3600 1 300 100 60 10000"
-COLUMNS = ("", "disk", "Redis", "Redis, `always`", "Holdfast", "÷ Redis", "÷ `always`")
+COLUMNS = ("", "disk", "Redis", "Redis, `always`", "Holdfast", "÷ Redis", "÷ `always`", "÷ the limit")
 
 
 def fill(node: Node, case: Case, _: int) -> None:
@@ -37,18 +41,28 @@ def writing(deployment: Deployment) -> Iterator[None]:
         yield
 
 
+def sync_limit(bench: Bench) -> list[str]:
+    """Builds the server that does nothing but sync, and returns its command."""
+    program = str(bench.site.directory / "sync-limit")
+    output(["cc", "-std=c23", "-O2", "-o", program, str(Path(__file__).parents[1] / "sync_limit.c")])
+    return [*bench.disk, program]
+
+
 def measure(title: str, case: Case, sync_ms: int, bench: Bench) -> None:
     if sync_ms:
         bench = replace(bench, disk=slow_syncs(bench.site.directory, sync_ms))
     servers = {"Redis": bench.server(bench.peer()), "always": bench.server(bench.peer(*SYNCED)),
                "Holdfast": bench.server(bench.ours(*SYNCED))}
+    if not case.fill:
+        servers["limit"] = bench.server(sync_limit(bench))
     servers["Redis"].leader().ask("CONFIG", "SET", "save", SAVE_RULES)
     found = side_by_side(bench, {
         name: Side(server, case, beside=partial(writing, server) if case.fill else nullcontext)
         for name, server in servers.items()})
-    plain, always, ours = ([costs.rate for costs in side] for side in found.values())
+    plain, always, ours, *limit = ([costs.rate for costs in side] for side in found.values())
     bench.report(COLUMNS, title, f"{sync_ms} ms slower" if sync_ms else "as it is",
-                 *(middle(rates, "/s") for rates in (plain, always, ours)), ratio(ours, plain), ratio(ours, always))
+                 *(middle(rates, "/s") for rates in (plain, always, ours)), ratio(ours, plain), ratio(ours, always),
+                 ratio(ours, *limit) if limit else "")
 
 
 def rows() -> Iterator[Row]:

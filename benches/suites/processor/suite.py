@@ -18,8 +18,9 @@ from .connection import exchange, pipeline, scalars
 from .key_loads import KEY_LOADS
 from .load import Command, Load, parse
 from .lua_loads import LUA_LOADS
+from .modes import start_ours, start_peer
 from .server_loads import SERVER_LOADS
-from .summary import EACH_ROW, TO_BASELINE, TO_PEER, conclude, illustrate
+from .summary import EACH_ROW, MODE, TO_BASELINE, TO_PEER, WRITES, conclude, illustrate
 
 KINDS = {**KEY_LOADS, "scripts": LUA_LOADS, "databases, clients, monitoring": SERVER_LOADS}
 LOADS = list(chain.from_iterable(KINDS.values()))
@@ -87,6 +88,9 @@ class Side:
         """Returns the processor time of all threads for one command, in µs."""
         return self.spend(islice(cycle(self.pipelines), pipelines)) * 1e6 / (pipelines * self.pipeline_commands)
 
+    def changes(self) -> int:
+        return int(self.node.info("persistence")["rdb_changes_since_last_save"])
+
     def require_no_errors(self) -> None:
         if errors := self.node.info("errorstats"):
             raise Failure(f"{self.node.command[0]} has answered with errors: {errors}")
@@ -110,8 +114,9 @@ def start(bench: Bench, load: Load, commands: Mapping[str, Sequence[str]]) -> di
     keys = bench.scaled(load.data.keys) if load.data.is_scaled else load.data.keys
     sides = {}
     for name, command in commands.items():
+        begin = start_ours if name in (OURS, BASELINE) else start_peer
         try:
-            sides[name] = Side(bench.server([*command, *load.data.directives]).leader(), load, keys)
+            sides[name] = Side(begin(bench, [*command, *load.data.directives]), load, keys)
         except Refusal as refusal:
             if name == OURS:
                 raise
@@ -121,13 +126,17 @@ def start(bench: Bench, load: Load, commands: Mapping[str, Sequence[str]]) -> di
 
 def measure(kind: str, load: Load, bench: Bench) -> None:
     commands, seconds = programs(bench), bench.options.seconds
+    bench.results.remembered[MODE] = bench.options.mode
     sides = start(bench, load, commands)
     cycles = max(1, min(PIPELINE_COMMANDS_MAX // len(sides[OURS].commands),
                         PIPELINE_BYTES_MAX // max(side.cycle_bytes for side in sides.values()),
                         int(STRETCH_MAX * seconds / max(side.cycle_s for side in sides.values()))))
     times = [side.prepare(cycles) for side in sides.values()]
     pipelines = max(1, int(seconds / max(min(times), max(times) / STRETCH_MAX)))
+    changes = sides[OURS].changes()
     found = bench.rounds({name: partial(side.turn, pipelines) for name, side in sides.items()})
+    if sides[OURS].changes() != changes:
+        bench.results.remembered.setdefault(WRITES, set()).add(load.name)
     for side in sides.values():
         side.require_no_errors()
     cheapest = min(found.keys() - {OURS, BASELINE}, key=lambda name: median(found[name]), default="")

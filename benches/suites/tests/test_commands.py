@@ -13,7 +13,7 @@ from suites.processor.connection import scalars
 from suites.processor.load import Data, family
 from suites.processor.server_loads import WITHOUT_LOAD
 from suites.processor.suite import LOADS
-from suites.processor.summary import conclude
+from suites.processor.summary import TO_PEER, WRITES, conclude
 from suites.suite import Results
 
 GLOBS = [glob for globs in WITHOUT_LOAD.values() for glob in globs]
@@ -73,3 +73,8 @@ class Running(unittest.TestCase):
         self.assertEqual(list(results.tables.values()), [[["strings", "1", "0.10", "0", "0.10, GET"],
                                                          ["databases", "1", "2.50", "1", "2.50, DBSIZE"],
                                                          ["**all**", "2", "0.50", "1", "2.50, DBSIZE"]]])
+
+    def test_the_rows_that_write_have_a_mean_of_their_own(self) -> None:
+        results = Results(remembered={TO_PEER: {"strings": {"GET": 0.1, "SET": 0.5, "INCR": 2.0}}, WRITES: {"SET", "INCR"}})
+        conclude(results)
+        self.assertIn(["**all writes**", "2", "1.00", "1", "2.00, INCR"], *results.tables.values())
