@@ -25,6 +25,7 @@ mod signs;
 mod starting;
 pub mod state;
 mod waits;
+mod wide_reads;
 
 pub use prefetch::prefetch;
 pub use state::Connection;

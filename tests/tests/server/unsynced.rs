@@ -113,6 +113,17 @@ fn a_look_at_a_change_does_not_wait_for_the_rest_of_its_pipeline() {
 }
 
 #[test]
+fn the_buffers_of_long_pipelines_get_no_client_evicted() {
+    let subject = Subject::start();
+    subject.run("CONFIG SET maxmemory-clients 5mb");
+    let pipeline = vec![format!("SET k {}", "x".repeat(1000)); 600].join("; ");
+    let clients = Vec::from_iter((0..40).map(|_| subject.run(&pipeline)));
+    for mut client in clients {
+        assert_eq!(client.info("stats", "evicted_clients"), "0");
+    }
+}
+
+#[test]
 fn no_reply_shows_a_change_before_its_sync() {
     let looks = [
         "GET k",

@@ -17,9 +17,7 @@ use tokio::time::{Instant, Sleep};
 use super::eviction::limit_clients;
 use super::jobs::Sign;
 use super::signs::Departure;
-use super::state::{
-    COMMANDS_PER_TURN, Connection, End, Event, LARGE_LEN_MIN, READ_AHEAD_MAX, READ_LEN,
-};
+use super::state::{Connection, End, Event, LARGE_LEN_MIN, READ_LEN};
 use crate::net::Stream;
 use crate::net::workers::RELAY;
 use crate::node::Node;
@@ -188,13 +186,14 @@ impl Connection {
             self.node.observe.stats.count(Counter::QueryBufferDisconnections);
             return Err(End::Gone);
         }
+        self.wide_reads.widen(&mut self.input, self.missing);
         // The buffer is copied each time that it grows. So room for a large argument is reserved at
         // once, as soon as enough of it has arrived.
         let believed = match self.input.len() < RESERVE_LEN_MAX {
             true => RESERVE_LEN_MAX,
             false => usize::MAX,
         };
-        let room = self.missing.saturating_add(READ_LEN).min(believed).max(self.wanted_room);
+        let room = self.missing.saturating_add(READ_LEN).min(believed);
         if self.input.capacity() - self.input.len() < READ_LEN {
             if self.input.capacity() == 0 && self.stream.poll_read_ready(context).is_pending() {
                 return Ok(None);
@@ -217,7 +216,7 @@ impl Connection {
             }
             Poll::Ready(Ok(received)) => {
                 self.scratch.tally.received(received);
-                self.wanted_room = self.room_after(received);
+                self.wide_reads.note_read(received, &self.input);
                 if !self.jobs.is_empty() {
                     self.jobs.review(Sign::Command, &self.stream, &self.output);
                 }
@@ -232,8 +231,9 @@ impl Connection {
                 Err(End::Left)
             }
             Poll::Pending => {
-                self.wanted_room = 0;
-                if self.session.client.is_to_release() && self.input.is_empty() {
+                if self.input.is_empty()
+                    && (self.wide_reads.end() | self.session.client.is_to_release())
+                {
                     // The next read waits for the socket without a buffer.
                     self.input = BytesMut::new();
                     (self.batch, self.room) = (Batch::new(), ArgRoom::new());
@@ -242,16 +242,6 @@ impl Connection {
                 Ok(None)
             }
         }
-    }
-
-    /// The commands of one read share a sync or a commit. So the reads of a long pipeline grow, while their commands
-    /// fit into one turn.
-    fn room_after(&self, received: usize) -> usize {
-        // The batch is that of the read before, so the next read may be four times as long.
-        let grows = self.input.len() == self.input.capacity()
-            && self.batch.len() <= COMMANDS_PER_TURN / 4
-            && self.session.authenticated;
-        if grows { READ_AHEAD_MAX.min(2 * received) } else { 0 }
     }
 
     /// Sends as much output as the socket accepts.

@@ -174,6 +174,8 @@ impl Lane for LocalExecutor {
                 connection.replace_with_unknown_outcome(self.held_from, &reason);
                 connection.scratch.undo = None;
             }
+            let clients = connection.node.persist.journal.last_waited();
+            connection.wide_reads.note_sync(connection.batch.len(), clients);
         } else if self.has_answered {
             gather::let_others_run().await;
         }

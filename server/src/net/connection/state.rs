@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::jobs::JobReplies;
 use super::signs::Departure;
+use super::wide_reads::WideReads;
 use crate::acl::{Login, User};
 use crate::net::Stream;
 use crate::net::paths::Path;
@@ -103,8 +104,7 @@ pub struct Connection {
     pub(super) failed: Option<ProtocolError>,
     /// Bytes known to be missing from a large argument.
     pub(super) missing: usize,
-    /// The room for the next read, if the last one has filled the buffer. Otherwise it is 0.
-    pub(super) wanted_room: usize,
+    pub(super) wide_reads: WideReads,
     /// Since when the soft output limit has been exceeded.
     pub(super) over_soft_limit: Option<Instant>,
     /// Whether its session began before this member knew the cluster's users.
@@ -151,7 +151,7 @@ impl Connection {
             aside: VecDeque::new(),
             failed: None,
             missing: 0,
-            wanted_room: 0,
+            wide_reads: WideReads::default(),
             over_soft_limit: None,
             has_come_early,
             has_dropped_reply: false,

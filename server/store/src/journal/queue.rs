@@ -100,6 +100,7 @@ pub struct Journal {
     /// How many of them the writer waits for, and what wakes it then.
     wanted: AtomicUsize,
     gathered: Condvar,
+    last_waited: AtomicUsize,
     /// Bytes of the current log, of the logs before it, and of the base snapshot.
     pub(super) file_len: AtomicU64,
     pub(super) older_len: AtomicU64,
@@ -355,6 +356,7 @@ impl Journal {
         let mut ready: Vec<(Arc<dyn Relay>, Vec<Waker>)> = Vec::new();
         let mut waiters = self.waiters.lock();
         let (waited, is_failing) = (waiters.len(), self.is_failing());
+        self.last_waited.store(waited, Relaxed);
         for (_, (_, waker, relay)) in
             waiters.extract_if(|_, (target, ..)| is_failing || self.has_reached(*target))
         {
@@ -366,6 +368,12 @@ impl Journal {
         drop(waiters);
         ready.into_iter().for_each(|(relay, wakers)| relay.wake(wakers));
         waited
+    }
+
+    /// How many clients were waiting when the writer last woke some.
+    #[must_use]
+    pub fn last_waited(&self) -> usize {
+        self.last_waited.load(Relaxed)
     }
 
     /// Whether writing fails.
