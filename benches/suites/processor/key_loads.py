@@ -116,6 +116,7 @@ STRINGS = [
      "BITPOS k:$N 1\nBITRANGEINTARRAY k:$N 0 -1"),
     ([Data(name, "MSET a $A b $B", values={"A": text(length), "B": text(length + 1)})
       for name, length in (("small", 16), ("large", 1000))], "LCS a b"),
+    ([Data("of 16 kB", "SET k:$N $V", 100, {"V": text(16_000)})], "SET k:$N $V\nGET k:$N"),
     ([Data("", "SET k:$N 1000 EX 3600", SMALL_KEYS, LATER)], """
         GET absent: GET absent:$N
         INCR k:$N

@@ -4,7 +4,8 @@
 //! `waits` has the commands that wait, `feed` serves replicas, and `io` reads and writes. `confirm` holds back the
 //! confirmations of subscriptions. `presence` decides what becomes of the commands of a client that leaves, from its
 //! `signs`. `departure` carries that out, and `ending` closes the socket. `jobs` decides when a popped job is delivered.
-//! `disk` runs commands while the journal is behind or fails, and `eviction` closes clients to free memory.
+//! `disk` runs commands while the journal is behind or fails, `wide_reads` reads more for each of its syncs, and
+//! `eviction` closes clients to free memory.
 
 mod cluster;
 mod confirm;
