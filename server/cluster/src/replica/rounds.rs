@@ -2,6 +2,8 @@
 //!
 //! Rounds overlap, because the answer to an earlier one may be too old for a read that has arrived since.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -21,6 +23,10 @@ const UNSPACED_MAX: usize = 2;
 /// A sixteenth of a round trip of 2 ms between zones, because a read at a busy node waits about this long for its
 /// round. On a faster network it makes reads share their messages, which cost more there than the wait.
 const SPACING: Duration = Duration::from_micros(125);
+/// After a round that was faster than this, the processor limits the reads, and not the network.
+const NEAR_MAX: Duration = Duration::from_millis(1);
+/// The next round then takes reads for up to this time, while they keep arriving. It never pauses for them.
+const GATHERING_MAX: Duration = Duration::from_micros(500);
 
 /// The result of one round, for each read that has joined it.
 pub(crate) type HeartbeatRound<T> = Shared<oneshot::Receiver<Result<T, Refusal>>>;
@@ -29,6 +35,19 @@ pub(crate) type HeartbeatRound<T> = Shared<oneshot::Receiver<Result<T, Refusal>>
 struct NextRound<T> {
     result: oneshot::Sender<Result<T, Refusal>>,
     round: HeartbeatRound<T>,
+    reads: usize,
+}
+
+/// Lets the requests that have arrived meanwhile join the next round, again and again while some do, until that time.
+async fn gather<T>(next: &Mutex<Option<NextRound<T>>>, until: Instant) {
+    let reads = || next.lock().as_ref().map_or(0, |next| next.reads);
+    loop {
+        let before = reads();
+        tokio::task::yield_now().await;
+        if reads() == before || Instant::now() >= until {
+            return;
+        }
+    }
 }
 
 /// The reads that wait for a round.
@@ -48,12 +67,13 @@ impl<T: Clone + Send + Sync + 'static> SharedRounds<T> {
         let joined = Arc::<Notify>::default();
         (Self { next: Arc::downgrade(&next), joined: Arc::clone(&joined) }, async move {
             let (free, mut spaced_at) = (Arc::new(Semaphore::new(ROUNDS_MAX)), Instant::now());
+            let is_near = Arc::new(AtomicBool::new(false));
             loop {
                 while next.lock().is_none() {
                     joined.notified().await;
                 }
-                // The requests that have arrived meanwhile can share this round.
-                tokio::task::yield_now().await;
+                let gathering = if is_near.load(Relaxed) { GATHERING_MAX } else { Duration::ZERO };
+                gather(&next, Instant::now() + gathering).await;
                 // Timers are coarser than the spacing, so each arrival looks at the time as well.
                 while Instant::now() < spaced_at {
                     tokio::select! {
@@ -65,10 +85,12 @@ impl<T: Clone + Send + Sync + 'static> SharedRounds<T> {
                 }
                 let Ok(permit) = Arc::clone(&free).acquire_owned().await else { return };
                 let Some(NextRound { result, .. }) = next.lock().take() else { continue };
-                spaced_at = Instant::now() + SPACING;
-                let round = round();
+                let began = Instant::now();
+                spaced_at = began + SPACING;
+                let (round, is_near) = (round(), Arc::clone(&is_near));
                 tasks::spawn(async move {
                     let ended = round.await;
+                    is_near.store(began.elapsed() < NEAR_MAX, Relaxed);
                     drop(permit);
                     let _ = result.send(ended);
                 });
@@ -80,10 +102,15 @@ impl<T: Clone + Send + Sync + 'static> SharedRounds<T> {
     pub(crate) fn join(&self) -> HeartbeatRound<T> {
         let begin = || {
             let (result, round) = oneshot::channel();
-            NextRound { result, round: round.shared() }
+            NextRound { result, round: round.shared(), reads: 0 }
         };
         let Some(next) = self.next.upgrade() else { return begin().round };
-        let round = next.lock().get_or_insert_with(begin).round.clone();
+        let round = {
+            let mut next = next.lock();
+            let next = next.get_or_insert_with(begin);
+            next.reads += 1;
+            next.round.clone()
+        };
         self.joined.notify_one();
         round
     }
@@ -92,8 +119,27 @@ impl<T: Clone + Send + Sync + 'static> SharedRounds<T> {
 #[cfg(test)]
 mod tests {
     use std::future::pending;
+    use std::pin::pin;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_round_gathers_only_while_reads_arrive_and_time_is_left() {
+        let (result, round) = oneshot::channel::<Result<(), Refusal>>();
+        let next = Mutex::new(Some(NextRound { result, round: round.shared(), reads: 1 }));
+        let turns = |time_left: Duration, arrivals: usize| {
+            let mut gathering = pin!(gather(&next, Instant::now() + time_left));
+            let mut turns = 0;
+            while gathering.as_mut().now_or_never().is_none() {
+                next.lock().iter_mut().for_each(|next| next.reads += usize::from(turns < arrivals));
+                turns += 1;
+            }
+            turns
+        };
+        assert_eq!(turns(GATHERING_MAX, 0), 1);
+        assert_eq!(turns(GATHERING_MAX, 5), 6);
+        assert_eq!(turns(Duration::ZERO, 5), 1);
+    }
 
     /// No round ends here, as within one round trip between zones.
     #[tokio::test(start_paused = true)]
