@@ -109,9 +109,9 @@ class Set(Command):
 
 
 class Get(Command):
-    def __init__(self, value_bytes: int, keys: int) -> None:
+    def __init__(self, value_bytes: int, keys: int, pipeline: int = 1) -> None:
         self.value = "x" * value_bytes
-        super().__init__(["GET", "key:__rand_int__"], keys, pipeline=1)
+        super().__init__(["GET", "key:__rand_int__"], keys, pipeline=pipeline)
 
     def hits(self) -> int:
         return sum(int(node.info("stats")["keyspace_hits"]) for node in self.deployment.nodes)

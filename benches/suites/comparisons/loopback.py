@@ -38,5 +38,6 @@ SUITE = Suite("loopback", "SET and GET on three nodes without delays, beside Red
     row("SET_50", "SET", partial(Set, 16, 100_000)),
     row("SET_P16", "SET, pipeline 16", partial(Set, 16, 100_000, pipeline=16)),
     row("GET_50", "GET", partial(Get, 16, 10_000)),
+    row("GET_P16", "GET, pipeline 16", partial(Get, 16, 10_000, pipeline=16)),
     row("SET_16K", "SET, 16 kB", partial(Set, 16 << 10, 1_000)),
 ], rounds=SHORT_ROUNDS, seconds=SHORT_TURN_S, has_peer=True, needs_disk=True)
