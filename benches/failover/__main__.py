@@ -2,7 +2,7 @@
 primaries are killed, paused and cut off. Prints what each has lost and how long it paused, and draws both timelines.
 
 Takes under four minutes once Holdfast is built. Needs Linux, Node.js, a C compiler and iproute2. Installs Redis
-(with micromamba), the clients and matplotlib for this user. docs/failover.md has the method.
+(with micromamba), the clients and matplotlib for this user. docs/concepts/benchmarks.md has the method.
 
 Exits with 1 if Holdfast has lost a write or a job or had two holders, and with 2 if there is no result.
 """

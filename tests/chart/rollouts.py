@@ -179,7 +179,7 @@ def single(site: Site) -> None:
 
 
 def majority(site: Site) -> None:
-    """Two volumes are lost for good, as in docs/recovery.md."""
+    """Two volumes are lost for good, as in docs/operating/recovery.md."""
     install(site, "lost", {})
     survivor, *lost = start(site, "lost", 0, 1, 2)
     settle(site, "founded", "")

@@ -1,4 +1,4 @@
-"""Runs the examples of docs/connect.md on the files of --new-cluster, at the leader and at a follower.
+"""Runs the examples of docs/using/connect.md on the files of --new-cluster, at the leader and at a follower.
 
 Usage: connect.py SERVER.
 """

@@ -1,4 +1,4 @@
-"""Completes each example of docs/connect.md to a program, for connect.py and connect_recovery.py.
+"""Completes each example of docs/using/connect.md to a program, for connect.py and connect_recovery.py.
 
 A program reads names from its standard input. For each it creates a file, from a job or after commands of its own,
 and tries again after an error. A job then lasts for as long as the file `busy` exists.
@@ -16,7 +16,7 @@ from pathlib import Path
 from harness.deployments import Site
 from harness.processes import ROOT, Failure, output, started, wait_until
 
-PAGE = (ROOT / "docs/connect.md").read_text()
+PAGE = (ROOT / "docs/using/connect.md").read_text()
 QUEUES, NEWEST = ROOT / ".peers/applications", ROOT / ".peers/newest"
 GEMS = QUEUES / "ruby/usr/share/rubygems-integration/all"
 PYTHON = str(QUEUES / "python/bin/python")

@@ -1,4 +1,4 @@
-"""Shows that the examples of docs/connect.md leave a dead machine by themselves, and stay connected while idle.
+"""Shows that the examples of docs/using/connect.md leave a dead machine by themselves, and stay connected while idle.
 
 They connect through address translation, as with a Service of Kubernetes, which closes no connection. The leader's
 machine dies once while the workers are idle, and once while each runs a job.

@@ -8,7 +8,7 @@ const { Redis } = require("ioredis");
 const { Console, launch, newProfile } = require("./console_page.js");
 
 const [port, adminPort, token, browserPath] = process.argv.slice(2);
-const PICTURE = path.join(__dirname, "../../docs/console.png");
+const PICTURE = path.join(__dirname, "../../docs/operating/console.png");
 const HELD = ["orders:42", "invoices:march", "cron:nightly-report", "stock:sku-1881", "leader:scheduler"];
 const AWAITED = [0, 0, 1, 0, 1, 0].map((index) => HELD[index]);
 const TTL_MS = 300_000;

@@ -54,7 +54,7 @@ async function withFewRights() {
 
 async function withTheRulesOfTheManual() {
   const [, follower] = await startCluster();
-  const manual = fs.readFileSync(path.join(__dirname, "../../docs/monitoring.md"), "utf8");
+  const manual = fs.readFileSync(path.join(__dirname, "../../docs/operating/monitoring.md"), "utf8");
   for (const [, rules] of manual.matchAll(/^ACL SETUSER (.*)$/gm)) await follower.client.acl("SETUSER", ...rules.split(" "));
   await follower.client.call("LOCK.ACQUIRE", "job", "worker", TTL_MS);
   const tab = await follower.signIn("PASSWORD", "viewer");

@@ -1,4 +1,4 @@
-"""Runs the examples of docs/feeds.md with redis-py. Each `print` must print what its comment says.
+"""Runs the examples of docs/using/feeds.md with redis-py. Each `print` must print what its comment says.
 
 Usage: feeds.py PORT
 """
@@ -11,7 +11,7 @@ from typing import Any
 
 
 def main(port: str) -> None:
-    page = (Path(__file__).parents[2] / "docs/feeds.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/using/feeds.md").read_text()
     examples = re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
     assert len(examples) == 3, f"{len(examples)} examples"
     names: dict[str, Any] = {}

@@ -2,7 +2,7 @@
 
 Usage: newest.py SERVER_BINARY DIRECTORY, where scripts/clients has installed them in DIRECTORY.
 
-Each key names a library with its default options, or with ":once" those of docs/connect.md.
+Each key names a library with its default options, or with ":once" those of docs/using/connect.md.
 """
 import itertools
 import os
@@ -80,7 +80,7 @@ def main(binary: str, directory: str) -> None:
     counts = {key: int(cluster.nodes[0].client.get(key) or 0) for key in keys}
     print(f"runs of one INCR whose reply is lost: {counts}")
     if not all(count > 1 if key in REPEATING else count == 1 for key, count in counts.items()):
-        sys.exit("that is not what docs/connect.md says")
+        sys.exit("that is not what docs/using/connect.md says")
 
 
 main(*sys.argv[1:])

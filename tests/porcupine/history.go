@@ -1,6 +1,6 @@
 package main
 
-// Reads the JSON lines that docs/failover.md defines. A line that it does not understand is an error:
+// Reads the JSON lines that docs/internals/testing.md defines. A line that it does not understand is an error:
 // to skip it could turn a wrong history into a right one.
 
 import (

@@ -1,4 +1,4 @@
-"""Samples the memory of each node throughout, and compares it with the start and with the rule of sizing.md."""
+"""Samples the memory of each node throughout, and compares it with the start and with the rule of memory.md."""
 
 import threading
 from contextlib import contextmanager
@@ -22,7 +22,7 @@ class Samples:
         self.client = node.connect()
         self.least = self.most = self.start = self.info()
         self.resident = self.code = 0
-        # This resets the peak, which bulk writes have set. sizing.md gives those further buffers.
+        # This resets the peak, which bulk writes have set. memory.md gives those further buffers.
         Path(f"/proc/{node.process.pid}/clear_refs").write_text("5")
         self.snapshots = set()
 

@@ -1,4 +1,4 @@
-"""A task of Celery, with the settings of docs/connect.md. As a program it is the producer that jobs/queues.py describes."""
+"""A task of Celery, with the settings of docs/using/connect.md. As a program it is the producer that jobs/queues.py describes."""
 
 import os
 import socket

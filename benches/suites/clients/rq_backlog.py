@@ -1,4 +1,4 @@
-"""A job of RQ in two queues, with the settings of docs/connect.md.
+"""A job of RQ in two queues, with the settings of docs/using/connect.md.
 
 `rq_backlog.py WORKERS` runs that many workers. Without an argument it is the producer that jobs/queues.py describes.
 """

@@ -1,4 +1,4 @@
-# A job of Sidekiq, with the settings of docs/connect.md. As a program it is the producer that jobs/queues.py describes.
+# A job of Sidekiq, with the settings of docs/using/connect.md. As a program it is the producer that jobs/queues.py describes.
 require "sidekiq"
 
 Redis.silence_deprecations = true

@@ -11,7 +11,7 @@ use crate::common::server::{Server, binaries, cluster, operate, our_binary, ours
 use crate::common::{BOUND, LONG, eventually_async, patient};
 use crate::refusals::refused;
 
-/// The user of docs/tls-and-users.md.
+/// The user of docs/operating/tls-and-users.md.
 const WORKER: &str = "ACL SETUSER worker on >secret ~jobs:* +@list +@lock";
 /// A user who may do nothing but take, renew and release locks.
 const LOCKER: &str = "ACL SETUSER locker on >secret ~* +lock.acquire +lock.renew +lock.release";

@@ -143,7 +143,7 @@ pub const FLAGS: &[Flag] = &[
         "force-new-cluster",
         "yes",
         "Turn this stopped member into a cluster of one. Only for a majority that is lost for \
-         good: read docs/recovery.md first.",
+         good: read docs/operating/recovery.md first.",
     ),
     Flag { short: Some('v'), ..Flag::new("version", "", "Print the version.") },
     Flag { short: Some('h'), ..Flag::new("help", "", "Print the options and common directives.") },

@@ -32,7 +32,7 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: The files of a were deleted while it ran
-              description: Its memory may hold the only copy of the data, so do not kill it. See "Deleted files" in docs/recovery.md.
+              description: Its memory may hold the only copy of the data, so do not kill it. See "Deleted files" in docs/operating/recovery.md.
   # A link of a stays stuck, and one of b works again.
   - interval: 10s
     input_series:

@@ -1,5 +1,5 @@
 # Alerts for Prometheus. `critical` means that clients are refused or will be soon, `warning` that
-# somebody should look today. docs/recovery.md has the procedures.
+# somebody should look today. docs/operating/recovery.md has the procedures.
 groups:
   - name: holdfast
     rules:
@@ -43,7 +43,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The files of {{ $labels.instance }} were deleted while it ran"
-          description: Its memory may hold the only copy of the data, so do not kill it. See "Deleted files" in docs/recovery.md.
+          description: Its memory may hold the only copy of the data, so do not kill it. See "Deleted files" in docs/operating/recovery.md.
 
       - alert: HoldfastDiskFull
         expr: holdfast_disk_free_bytes / holdfast_disk_size_bytes < 0.1
@@ -161,14 +161,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} applies no entries, because one of them crashes it"
-          description: See "An entry that crashes every node" in docs/recovery.md.
+          description: See "An entry that crashes every node" in docs/operating/recovery.md.
 
       - alert: HoldfastMemberDiffered
         expr: increase(holdfast_raft_differences_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "The data of {{ $labels.instance }} has differed from the leader's"
-          description: See "A member that differs" in docs/recovery.md.
+          description: See "A member that differs" in docs/operating/recovery.md.
 
       - alert: HoldfastSettingsDiffer
         expr: holdfast_raft_differing_settings > 0

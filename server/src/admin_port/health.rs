@@ -92,7 +92,7 @@ fn obstacle(node: &Node) -> Option<&'static str> {
         Mode::Member(raft, _) => raft,
     };
     if raft.role() == Role::Held {
-        return Some("it is held at an entry of the log; see docs/recovery.md");
+        return Some("it is held at an entry of the log; see docs/operating/recovery.md");
     }
     if raft.failure().is_some() {
         return Some("Raft has stopped; see the log");

@@ -107,7 +107,7 @@ fn log_place(settings: &Settings, tenant: &Tenant) {
         tracing::warn!(
             "{dir} has the data of {owner}, which is not loaded. This server keeps its own files apart, in \
              {state_dir}. To give it that data instead, delete this folder, and start with --dir and that \
-             dbfilename. See \"Several servers in one directory\" in docs/modes.md"
+             dbfilename. See \"Several servers in one directory\" in docs/reference/server.md"
         );
     }
 }

@@ -12,7 +12,7 @@ use holdfast_store::{Job, files};
 
 use crate::node::Node;
 
-const PROCEDURE: &str = "See \"Deleted files\" in docs/recovery.md";
+const PROCEDURE: &str = "See \"Deleted files\" in docs/operating/recovery.md";
 
 /// A deleted file of the Raft directory or the journal. This waits for the disk.
 pub(crate) fn missing(node: &Node) -> Option<PathBuf> {

@@ -1,4 +1,4 @@
-"""Tasks of Celery with the settings of docs/connect.md. As a program it adds them."""
+"""Tasks of Celery with the settings of docs/using/connect.md. As a program it adds them."""
 import socket
 import ssl
 

@@ -1,4 +1,4 @@
-"""A worker of RQ with the settings of docs/connect.md."""
+"""A worker of RQ with the settings of docs/using/connect.md."""
 import socket
 
 from redis import Redis

@@ -8,7 +8,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 
 /** @type {Route[]} */
 const ROUTES = ['proxy', 1, 2, 3];
-// As docs/connect.md advises.
+// As docs/using/connect.md advises.
 const TIMEOUT_MS = 10000;
 // A crowd can make a Redis so slow that clients would time out.
 const CROWDED_TIMEOUT_MS = 60000;

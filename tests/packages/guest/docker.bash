@@ -7,7 +7,7 @@ single=(docker compose --file server/packaging/docker/compose.yml)
 cluster=(docker compose --file server/packaging/docker/compose.cluster.yml)
 
 export PASSWORD=sesame SECRET=secret TOKEN=token REDISCLI_AUTH=sesame
-follow install.md Docker
+follow operating/install.md Docker
 for container in holdfast-holdfast-1 holdfast-cluster-{a,b,c}-1; do eventually is_healthy "$container"; done
 for port in 6379 7001; do eventually answers OK redis-cli -p $port SET greeting hello; done
 
@@ -49,6 +49,6 @@ deploy "$(service cache holdfast first)"
 eventually answers 2 ask cache INCR moves
 deploy "$(service cache holdfast first)" "$(service back redis second 999)"
 eventually answers PONG ask back PING
-follow install.md "Back to Redis's image"
+follow operating/install.md "Back to Redis's image"
 deploy "$(service cache redis second 999)"
 eventually answers 2 ask cache GET moves

@@ -50,7 +50,7 @@ answers OK ssh c redis-cli CONFIG REWRITE
 ssh c 'systemctl stop holdfast && rm -rf /var/lib/holdfast/*'
 
 export URL=file:///var/backups/holdfast/first
-follow production.md
+follow operating/production.md
 cli=(redis-cli --tls --cacert cluster/ca.pem)
 eventually answers hello "${cli[@]}" -h holdfast.example.com GET greeting
 
@@ -75,11 +75,11 @@ systemctl stop haproxy
 printf 'bind *\nrequirepass %s\n' "$OLD_PASSWORD" >>/etc/redis/redis.conf
 systemctl start redis-server
 answers 1 "${old_cli[@]}" INCR moves
-follow migration.md Replicate
-follow migration.md "Cut over"
+follow operating/migration.md Replicate
+follow operating/migration.md "Cut over"
 eventually answers 1 "${cli[@]}" -h b GET moves
 eventually answers OK "${cli[@]}" -h b SET moves 2
-follow migration.md "Go back"
+follow operating/migration.md "Go back"
 answers 3 "${old_cli[@]}" INCR moves
 
 say "a purge removes the file, and keeps the data"

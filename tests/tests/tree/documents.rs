@@ -37,36 +37,34 @@ use parking_lot::{Mutex, MutexGuard};
 const LOAD: [&str; 2] = ["RAFT.CLUSTER INIT", "--restore"];
 
 /// The pages in the order in which they run: each finds the machines as the one before left them.
-const PAGES: [&str; 14] = [
+const PAGES: [&str; 13] = [
     "README.md",
-    "docs/modes.md",
-    "docs/locks.md",
-    "docs/queues.md",
+    "docs/concepts/modes.md",
+    "docs/using/locks.md",
+    "docs/using/queues.md",
     CLUSTER_PAGE,
-    "docs/autopilot.md",
-    "docs/install.md",
+    "docs/operating/install.md",
     "server/packaging/helm/holdfast/README.md",
-    "docs/monitoring.md",
+    "docs/operating/monitoring.md",
     MEMBERS_PAGE,
-    "docs/upgrade.md",
-    "docs/backup.md",
+    "docs/operating/upgrade.md",
+    "docs/operating/backup.md",
     RECOVERY_PAGE,
-    "docs/tls-and-users.md",
+    "docs/operating/tls-and-users.md",
 ];
 /// This page needs a cluster of its own.
-const GROUPS_PAGE: &str = "docs/groups.md";
+const GROUPS_PAGE: &str = "docs/operating/groups.md";
 /// These need [`machines`].
-const PRODUCTION_PAGE: &str = "docs/production.md";
-const MIGRATION_PAGE: &str = "docs/migration.md";
-/// Two sections of this page continue pages above, and run on their clusters.
-const MEMBERS_PAGE: &str = "docs/members.md";
-const GROUPS_SECTION: &str = "With several groups";
+const PRODUCTION_PAGE: &str = "docs/operating/production.md";
+const MIGRATION_PAGE: &str = "docs/operating/migration.md";
+/// One section of this page continues that for production, and runs on its cluster.
+const MEMBERS_PAGE: &str = "docs/operating/members.md";
 const PRODUCTION_SECTION: &str = "With the autopilot";
 /// One section of this page needs a fault, and a cluster of its own.
-const RECOVERY_PAGE: &str = "docs/recovery.md";
+const RECOVERY_PAGE: &str = "docs/operating/recovery.md";
 const DELETION_SECTION: &str = "Deleted files";
 /// One section of this page begins with a single server, on [`machines`].
-const CLUSTER_PAGE: &str = "docs/cluster.md";
+const CLUSTER_PAGE: &str = "docs/concepts/cluster.md";
 const CONVERSION_SECTION: &str = "From one server to a cluster";
 
 /// The text of every `sh` block, in order.
@@ -125,13 +123,15 @@ fn members_section(title: &str) -> String {
 
 /// The block of the backup page that makes a separate cluster from copies of the disks.
 fn staging_block() -> String {
-    blocks(&page("docs/backup.md")).into_iter().find(|block| block.contains("staging")).unwrap()
+    blocks(&page("docs/operating/backup.md"))
+        .into_iter()
+        .find(|block| block.contains("staging"))
+        .unwrap()
 }
 
 /// A page without the sections that run on another cluster.
 fn common_part(name: &str) -> String {
     page(name)
-        .replace(&members_section(GROUPS_SECTION), "")
         .replace(&members_section(PRODUCTION_SECTION), "")
         .replace(&section(RECOVERY_PAGE, DELETION_SECTION), "")
         .replace(&section(CLUSTER_PAGE, CONVERSION_SECTION), "")
@@ -139,15 +139,17 @@ fn common_part(name: &str) -> String {
 }
 
 #[test]
-fn every_page_with_commands_is_run_and_the_readme_links_to_all() {
-    let readme = page("README.md");
-    for dir in ["docs", "docs/reference", "docs/internals"] {
-        for entry in fs::read_dir(root().join(dir)).unwrap() {
+fn every_page_with_commands_is_run_and_the_index_links_to_all() {
+    let index = page("docs/README.md");
+    for folder in ["", "/concepts", "/using", "/operating", "/reference", "/internals"] {
+        let dir = format!("docs{folder}");
+        for entry in fs::read_dir(root().join(&dir)).unwrap() {
             let name = format!("{dir}/{}", entry.unwrap().file_name().display());
-            if !name.ends_with(".md") {
+            if !name.ends_with(".md") || name == "docs/README.md" {
                 continue;
             }
-            assert!(readme.contains(&format!("]({name})")), "README.md does not link to {name}");
+            let link = format!("]({})", name.strip_prefix("docs/").unwrap());
+            assert!(index.contains(&link), "docs/README.md does not link to {name}");
             // The commands for contributors build and test the project.
             let is_run = PAGES.contains(&name.as_str())
                 || [GROUPS_PAGE, PRODUCTION_PAGE, MIGRATION_PAGE].contains(&name.as_str());
@@ -159,7 +161,7 @@ fn every_page_with_commands_is_run_and_the_readme_links_to_all() {
 
 #[test]
 fn every_guarantee_names_tests_that_run() {
-    let guarantees = page("docs/guarantees.md");
+    let guarantees = page("docs/reference/guarantees.md");
     let (_, promises) = guarantees.split_once("\n## Promises\n").unwrap();
     let rows: Vec<&str> = promises.lines().filter(|line| line.starts_with('|')).skip(2).collect();
     assert!(!rows.is_empty(), "the table of promises is not recognised");
@@ -215,7 +217,7 @@ fn procedures_for_several_groups_work() {
     let Some(_turn) = turn() else { return };
     let server = Server::start(Kind::Ours, &[]);
     let mut hosts = Hosts::new(&server.dir().join("reader"), (server.addr().port(), 0), &[]);
-    groups::run(&[page(GROUPS_PAGE), members_section(GROUPS_SECTION)], &mut hosts);
+    groups::run(&page(GROUPS_PAGE), &mut hosts);
 }
 
 #[test]
@@ -299,7 +301,7 @@ fn going_to_production_and_operating_it_works_word_for_word() {
     staging::separate_the_copies(&staging_block(), machines);
 
     proxies::assert_unprivileged(machines);
-    let restart = format!("{shell}\n{}", blocks(&page("docs/upgrade.md"))[0]);
+    let restart = format!("{shell}\n{}", blocks(&page("docs/operating/upgrade.md"))[0]);
     proxies::restart_under_a_pool(&restart, machines);
     proxies::lose_each_machine(machines);
 
@@ -319,7 +321,7 @@ fn going_to_production_and_operating_it_works_word_for_word() {
 fn the_lines_for_the_debian_package_form_a_cluster() {
     let Some(_turn) = turn() else { return };
     let Some(mut machines) = Machines::new() else { return };
-    production::edit_the_packaged_file(&page("docs/install.md"), &mut machines);
+    production::edit_the_packaged_file(&page(CLUSTER_PAGE), &mut machines);
 }
 
 #[test]

@@ -70,7 +70,7 @@ pub async fn wait_until_dispensable(site: &dyn Site, presence: &Presence) {
         let obstacle = match verdict::existing(&own, &peers) {
             Ok(Some((_, of))) if of.protocol > OURS.newest => Some("a later release, as the others have".to_owned()),
             Ok(Some((_, of))) if of.is_everywhere => None,
-            Ok(_) => Some("a majority of the other members in every group. If that is lost for good, see docs/recovery.md".to_owned()),
+            Ok(_) => Some("a majority of the other members in every group. If that is lost for good, see docs/operating/recovery.md".to_owned()),
             Err(text) => Some(text),
         };
         seen = if obstacle.is_none() { seen + 1 } else { 0 };

@@ -73,7 +73,7 @@ pub(super) fn existing<'a>(
     }
     let lost = || {
         format!(
-            "a majority in cluster {cluster:016x}, to which {addr} belongs. If that is lost for good, see docs/recovery.md"
+            "a majority in cluster {cluster:016x}, to which {addr} belongs. If that is lost for good, see docs/operating/recovery.md"
         )
     };
     majority.map(|majority| Some((cluster, majority))).ok_or_else(lost)
@@ -125,7 +125,7 @@ pub(super) fn of<'a>(own: &Card, peers: &'a [Peer]) -> Result<Verdict<'a>, Strin
             }
             Standing::Returning | Standing::Member { .. } => {
                 return Err(format!(
-                    "a member of the cluster to which {addr} has belonged. If there is none, see docs/recovery.md"
+                    "a member of the cluster to which {addr} has belonged. If there is none, see docs/operating/recovery.md"
                 ));
             }
         }

@@ -60,7 +60,7 @@ fn advice(dir: &Path, id: NodeId) -> String {
         "{} is a copy of node {id} of a running cluster: another process has answered at that member's \
          address, so this one serves nothing. To make a separate cluster from it, give it its own \
          raft-secret, raft-announce and raft-peers, remove backup-url, and run holdfast-server once with \
-         --force-new-cluster yes: see 'A copy of the disks' in docs/backup.md. If it is meant to replace \
+         --force-new-cluster yes: see 'A copy of the disks' in docs/operating/backup.md. If it is meant to replace \
          that member, stop the other process for good, delete {} and start again",
         dir.display(),
         marks::copy_mark(dir).display()
@@ -190,7 +190,7 @@ pub(super) async fn check_move(
     {
         return Err(refused(format!(
             "node {id} still answers at {known}, and the same process does not answer at {}. If that is a \
-             copy, stop it, and do not run RAFT.NODE UPDATE: see 'A copy of the disks' in docs/backup.md",
+             copy, stop it, and do not run RAFT.NODE UPDATE: see 'A copy of the disks' in docs/operating/backup.md",
             to.raft_addr
         )));
     }

@@ -74,7 +74,7 @@ pub(crate) async fn answer_visit(
     {
         notices::warn(format!(
             "the server at {} was started with a copy of this member's directory, and knows raft-secret. \
-             Stop it, or make it a separate cluster: see 'A copy of the disks' in docs/backup.md",
+             Stop it, or make it a separate cluster: see 'A copy of the disks' in docs/operating/backup.md",
             addr.escape_debug()
         ));
     }

@@ -141,7 +141,7 @@ pub(super) const NEWER: &[Directive] = &[
     int("backup-sealed-ttl", "0", LONG, NO_BACKUP),
     Directive::text("preload-file", "").hidden().refused(
         "the server would start without this data: copy the files into an empty 'dir', as 'From \
-         files' in docs/migration.md describes, and remove the line",
+         files' in docs/operating/migration.md describes, and remove the line",
     ),
     int("hash-min-template-entries", "0", LONG, NO_TEMPLATES),
     int("hash-max-template-entries", "0", LONG, NO_TEMPLATES),
@@ -172,7 +172,7 @@ pub(super) const NEWER: &[Directive] = &[
     text("tls-alt-key-file-pass", ONE_CERTIFICATE).sensitive(),
     Directive::text("tls-expected-peer-name", "").hidden().refused(
         "certificates are not compared with these names: read 'Names in certificates' in \
-         docs/tls-and-users.md, and remove the line",
+         docs/operating/tls-and-users.md, and remove the line",
     ),
     text("req-res-logfile", "it only helps to test Redis and Valkey themselves"),
     Directive::int("client-default-resp", "2", 2, 3)

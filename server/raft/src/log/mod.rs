@@ -2,7 +2,7 @@
 //!
 //! Not `raft-engine`: that crate takes entries only as messages of protobuf 2 (which has an open
 //! advisory), silently drops a damaged last record, and cannot prepare segments ahead of time. This
-//! log is a few hundred lines with one writer thread, see `writer`. `record` describes the file
+//! log has one writer thread, see `writer`. `record` describes the file
 //! format, `recover` the checks at the start.
 //!
 //! The newest entries stay in memory, where replication and the state machine read them; older ones

@@ -1,4 +1,4 @@
-//! The checklist of `docs/production.md`: what is unsafe or cannot work, for `--check` and the start.
+//! The checklist of `docs/operating/production.md`: what is unsafe or cannot work, for `--check` and the start.
 //!
 //! Nothing here stops a start, because a proxy or a private network can make any of it right.
 

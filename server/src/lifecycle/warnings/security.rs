@@ -29,7 +29,7 @@ fn of_encryption(settings: &Settings) -> Vec<String> {
         (
             needs_tls && settings.raft() && settings.raft_tls() != TlsMode::Yes,
             "values and passwords can cross between members UNENCRYPTED: set 'raft-tls yes'. A running \
-             cluster gets there through 'optional', as docs/tls-and-users.md describes",
+             cluster gets there through 'optional', as docs/operating/tls-and-users.md describes",
         ),
         (
             needs_tls && settings.port() != 0 && is_exposed(&settings.bind()),

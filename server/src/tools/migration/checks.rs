@@ -92,7 +92,7 @@ fn require_all_slots(
     }
     Err(Stopped(format!(
         "{source} is one shard of a Redis Cluster, so the keys of the other shards would be missing. To move only this \
-         shard, add --one-shard. To move all, see 'Hosted Redis and Redis Cluster' in docs/migration.md"
+         shard, add --one-shard. To move all, see 'Hosted Redis and Redis Cluster' in docs/operating/migration.md"
     )))
 }
 

@@ -6,7 +6,7 @@ use crate::outbound::Reply;
 
 /// The way that keeps both.
 const CONVERSION: &str = "To turn a single server into a cluster, do not migrate: restart it as a member, which keeps \
-    locks and feeds. See 'From one server to a cluster' in docs/cluster.md";
+    locks and feeds. See 'From one server to a cluster' in docs/concepts/cluster.md";
 
 /// What gets the data.
 #[derive(Clone, Copy, PartialEq, Eq)]

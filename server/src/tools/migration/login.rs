@@ -10,7 +10,7 @@ use super::remote::Remote;
 
 /// What to do about a source that refuses PSYNC.
 pub(super) const ADVICE: &str = "Allow your user +psync and +replconf, or give the target another in masteruser and \
-     masterauth. Most hosted services allow neither: for those, see 'Hosted Redis and Redis Cluster' in docs/migration.md";
+     masterauth. Most hosted services allow neither: for those, see 'Hosted Redis and Redis Cluster' in docs/operating/migration.md";
 
 /// Returns the login to give the target, or `None` if it keeps its own. Changes nothing.
 pub(super) fn choose(

@@ -47,7 +47,7 @@ impl Issuer {
             let _ = writeln!(
                 std::io::stderr(),
                 "WARNING the authority in {CA_CERT} expires in {days} days, and the new certificates with it. Members \
-                 and clients then cannot connect. Replace the authority, as docs/tls-and-users.md describes"
+                 and clients then cannot connect. Replace the authority, as docs/operating/tls-and-users.md describes"
             );
         }
         Ok(())

@@ -110,7 +110,7 @@ fn create(folders: &Folders, plan: &ClusterPlan) -> Result<String, String> {
          REDISCLI_AUTH=$(cat {out}/password) redis-cli -h {first} --tls --cacert {out}/{CA_CERT} SET greeting hello\n\n\
          4. On each machine of your application, copy {out}/{PROXY} to /etc/haproxy, and restart HAProxy.\n   \
          Clients connect to localhost there. A single proxy for all would take them down with it.\n\n\
-         docs/production.md goes on from here.",
+         docs/operating/production.md goes on from here.",
         maxmemory = plan.maxmemory,
         install = install_steps(folders, &kit.template),
         first = folders.machines[0].host,

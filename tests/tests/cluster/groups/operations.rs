@@ -1,5 +1,5 @@
 //! What operators do, while clients run transactions. `tree::documents` runs the procedures of
-//! `docs/groups.md`.
+//! `docs/operating/groups.md`.
 
 use std::process::Command;
 

@@ -358,7 +358,7 @@ fn a_transaction_that_an_earlier_release_has_prepared_ends_whole() {
     assert!(values == ["1", "1"] || values == ["2", "2"], "{values:?}");
 }
 
-/// The steps of `docs/upgrade.md` for older releases, after a rolling upgrade that was begun by mistake.
+/// The steps of `docs/operating/upgrade.md` for older releases, after a rolling upgrade that was begun by mistake.
 #[test]
 #[ignore = "needs HOLDFAST_OLDER_SERVER_BIN=$(scripts/previous-release COMMIT)"]
 fn a_cluster_of_an_older_release_is_upgraded_all_at_once() {

@@ -1,4 +1,4 @@
-//! Follows the section of `docs/cluster.md` that turns the packaged single server on `a` into a cluster.
+//! Follows the section of `docs/concepts/cluster.md` that turns the packaged single server on `a` into a cluster.
 
 use super::machines::Machines;
 use super::production::{CLI, wait_until_all_are_ready};

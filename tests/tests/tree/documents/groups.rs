@@ -14,14 +14,16 @@ use super::hosts::Hosts;
 
 /// Enough keys that each group has some.
 const KEYS: usize = 200;
+/// The cluster that is split has the data of the last release.
+const UPGRADE: &str = "for host in a b c; do
+    ssh $host apt-get install ./holdfast.deb
+    until redis-cli -h $host INFO raft | grep -q raft_caught_up:yes; do sleep 1; done
+done";
 
-/// Runs all procedures in `texts`, on hosts that belong to no cluster yet.
-pub(super) fn run(texts: &[String], hosts: &mut Hosts) {
-    let mut procedures: BTreeMap<&str, &str> = texts
-        .iter()
-        .flat_map(|text| text.split("\n### ").skip(1))
-        .map(|procedure| procedure.split_once('\n').unwrap())
-        .collect();
+/// Runs all procedures of the page, on hosts that belong to no cluster yet.
+pub(super) fn run(page: &str, hosts: &mut Hosts) {
+    let mut procedures: BTreeMap<&str, &str> =
+        page.split("\n### ").skip(1).map(|procedure| procedure.split_once('\n').unwrap()).collect();
     let mut follow = |hosts: &mut Hosts, title: &str| {
         let text = procedures.remove(title).unwrap_or_else(|| panic!("no procedure '{title}'"));
         let began = Instant::now();
@@ -35,6 +37,7 @@ pub(super) fn run(texts: &[String], hosts: &mut Hosts) {
     let appends = Appends::begin(&addrs, 2);
     appends.goes_on();
 
+    hosts.run_well(UPGRADE);
     follow(hosts, "From one group to several");
     appends.goes_on();
     follow(hosts, "Colocate an application");

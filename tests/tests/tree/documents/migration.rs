@@ -1,4 +1,4 @@
-//! Follows `docs/migration.md` between the cluster of `docs/production.md` and a Redis with a password of its own.
+//! Follows `docs/operating/migration.md` between the cluster of `docs/operating/production.md` and a Redis with a password of its own.
 
 use holdfast_tests::server::Kind;
 

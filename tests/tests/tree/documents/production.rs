@@ -24,7 +24,7 @@ fn wait_for_greeting(machines: &mut Machines, cli: &str, host: &str) {
     wait_until("the node has the first write", || machines.run(&get) == "hello\n");
 }
 
-/// `blocks` are those of `docs/production.md`, up to the renewal of the certificates.
+/// `blocks` are those of `docs/operating/production.md`, up to the renewal of the certificates.
 pub(super) fn go_to_production(blocks: &[String], machines: &mut Machines) {
     let printed: Vec<_> = blocks.iter().map(|block| machines.run(block)).collect();
     assert_no_warning(&printed.concat());
@@ -94,7 +94,7 @@ pub(super) fn lose_all_machines(machines: &mut Machines) {
     wait_for_greeting(machines, CLI, "c");
 }
 
-/// `page` is `docs/install.md`, whose first lines of configuration make a cluster.
+/// `page` is `docs/concepts/cluster.md`, whose first lines of configuration make a cluster.
 pub(super) fn edit_the_packaged_file(page: &str, machines: &mut Machines) {
     let (_, rest) = page.split_once("```text\n").unwrap();
     let (lines, _) = rest.split_once("```").unwrap();

@@ -1,4 +1,4 @@
-//! The application's machines of `docs/production.md`, each of which has its own HAProxy.
+//! The application's machines of `docs/operating/production.md`, each of which has its own HAProxy.
 
 use holdfast_tests::wait::wait_until;
 

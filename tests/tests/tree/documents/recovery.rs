@@ -1,4 +1,4 @@
-//! The procedure of `docs/recovery.md` that needs a fault first, on three machines with `raft-peers`.
+//! The procedure of `docs/operating/recovery.md` that needs a fault first, on three machines with `raft-peers`.
 
 use std::fs;
 

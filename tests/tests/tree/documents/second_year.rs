@@ -1,4 +1,4 @@
-//! What the operator of the cluster of `docs/production.md` does later, with the folders that were kept.
+//! What the operator of the cluster of `docs/operating/production.md` does later, with the folders that were kept.
 
 use holdfast_tests::wait::wait_until;
 

@@ -1,4 +1,4 @@
-//! Copies the disks of the cluster of `docs/production.md` to the machines `x`, `y` and `z`.
+//! Copies the disks of the cluster of `docs/operating/production.md` to the machines `x`, `y` and `z`.
 
 use holdfast_tests::wait::wait_until;
 

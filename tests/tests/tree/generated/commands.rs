@@ -33,28 +33,28 @@ const SUBJECTS: [Subject; 5] = [
     Subject {
         groups: &["lock"],
         title: "Locks and leases",
-        guide: "[Locks](../locks.md) shows how to use them.",
+        guide: "[Locks](../using/locks.md) shows how to use them.",
     },
     Subject {
         groups: &["stream"],
         title: "Change feeds",
-        guide: "[Change feeds](../feeds.md) shows how to use them.",
+        guide: "[Change feeds](../using/feeds.md) shows how to use them.",
     },
     Subject {
         groups: &["hash", "set", "sorted-set"],
         title: "Members that expire",
-        guide: "[Queues](../queues.md#members-that-expire) has an example.",
+        guide: "[Queues](../using/queues.md#members-that-expire) has an example.",
     },
     Subject {
         groups: &["string"],
         title: "Rate limits",
-        guide: "[Queues](../queues.md#rate-limits) has an example.",
+        guide: "[Queues](../using/queues.md#rate-limits) has an example.",
     },
     Subject {
         groups: &["cluster"],
         title: "Raft",
-        guide: "The pages on the [cluster](../cluster.md), its [members](../members.md), \
-                [several groups](../groups.md) and [recovery](../recovery.md) say when to use them.",
+        guide: "The pages on the [cluster](../concepts/cluster.md), its [members](../operating/members.md), \
+                [several groups](../operating/groups.md) and [recovery](../operating/recovery.md) say when to use them.",
     },
 ];
 

@@ -60,7 +60,7 @@ Where a duration takes units, they are `ms`, `s`, `m`, `h`, `d` and `w`, as in `
 | CONFIG SET | meaning |
 | --- | --- |
 | node | changes the node that the client is connected to |
-| members | changes [every running member](../cluster.md#settings), until it restarts |
+| members | changes [every running member](../concepts/cluster.md#settings), until it restarts |
 | cluster | changes all members of a cluster, through the Raft log |
 | cluster only | likewise, and nothing else does: a cluster reads it from the configuration once, on the node that founds it |
 | protected | needs `enable-protected-configs` |

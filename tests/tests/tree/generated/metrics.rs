@@ -14,7 +14,7 @@ use holdfast_tests::server::free_port;
 use super::NOTICE;
 
 const INTRODUCTION: &str = "\
-The [admin port](../monitoring.md#the-admin-port) serves these at `/metrics`, with their types and labels. A metric is absent while it has nothing
+The [admin port](../operating/monitoring.md#the-admin-port) serves these at `/metrics`, with their types and labels. A metric is absent while it has nothing
 to show. With several Raft groups, `holdfast_raft_group_…` has the label `group`, and the other metrics of Raft are those of group 0.
 ";
 

@@ -1,4 +1,4 @@
-//! BullMQ, Celery and RQ behind the proxy, with the settings of `docs/connect.md`.
+//! BullMQ, Celery and RQ behind the proxy, with the settings of `docs/using/connect.md`.
 
 use std::time::Duration;
 

@@ -22,7 +22,7 @@
 {{- end }}
 
 {{/*
-The highest maxmemory that the container's limit allows, in MiB, or empty without a limit. By docs/sizing.md the
+The highest maxmemory that the container's limit allows, in MiB, or empty without a limit. By docs/operating/memory.md the
 process needs a third more than maxmemory, and at least 64 MiB more.
 */}}
 {{- define "holdfast.roomMiB" -}}
