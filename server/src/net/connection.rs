@@ -23,6 +23,7 @@ mod presence;
 mod releases;
 pub mod serve;
 mod signs;
+mod sizes;
 mod starting;
 pub mod state;
 mod waits;

@@ -9,7 +9,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::jobs::{ACKNOWLEDGEMENT_TIME, Sign};
 use super::presence::{Delay, Stage, Verdict};
-use super::state::{Connection, End, READ_LEN};
+use super::sizes::READ_LEN;
+use super::state::{Connection, End};
 use crate::net::stream::Peer;
 use crate::session::Kill;
 

@@ -20,11 +20,9 @@ use super::io::{bound_output, is_unread, note_over_limit};
 use super::lane::{Lane, LocalExecutor, Parts, Submitted};
 use super::prefetch::prefetch;
 use super::presence::Verdict;
+use super::sizes::{COMMANDS_PER_TURN, INPUT_KEPT_MAX, LARGE_LEN_MIN, READ_LEN};
 use super::starting::Starting;
-use super::state::{
-    COMMANDS_PER_TURN, Connection, End, Event, INPUT_KEPT_MAX, LARGE_LEN_MIN, OwnedCommand,
-    READ_LEN, limits, log_in_by_certificate, owned,
-};
+use super::state::{Connection, End, Event, OwnedCommand, limits, log_in_by_certificate, owned};
 use crate::net::gather;
 
 /// Why the connection stopped running commands, though more may be there.

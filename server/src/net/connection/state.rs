@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::jobs::JobReplies;
 use super::signs::Departure;
+use super::sizes::READ_LEN;
 use super::wide_reads::WideReads;
 use crate::acl::{Login, User};
 use crate::net::Stream;
@@ -17,18 +18,6 @@ use crate::net::paths::Path;
 use crate::node::Node;
 use crate::route::Scratch;
 use crate::session::{Client, Origin, Session};
-
-/// Bytes to read at a time.
-pub(super) const READ_LEN: usize = 16 * 1024;
-/// An argument of at least this length is stored without a copy, if possible.
-pub(super) const LARGE_LEN_MIN: usize = 1 << 20;
-/// An idle connection's input buffer keeps at most this many bytes.
-pub(super) const INPUT_KEPT_MAX: usize = 64 * 1024;
-/// A bulk load arrives faster than it commits. Beyond this many bytes the rest stays in the socket, which slows the
-/// client down before it reaches `client-query-buffer-limit`, 1 MB at least.
-pub(super) const READ_AHEAD_MAX: usize = 256 << 10;
-/// Commands to run before other tasks get a turn.
-pub(super) const COMMANDS_PER_TURN: usize = 1024;
 
 /// A command that was set aside.
 pub(super) type OwnedCommand = Vec<Vec<u8>>;

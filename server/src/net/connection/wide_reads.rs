@@ -3,7 +3,7 @@
 
 use bytes::BytesMut;
 
-use super::state::{COMMANDS_PER_TURN, READ_AHEAD_MAX, READ_LEN};
+use super::sizes::{COMMANDS_PER_TURN, READ_AHEAD_MAX, READ_LEN};
 
 /// The length of a connection's next read.
 #[derive(Debug, Default)]

@@ -22,7 +22,8 @@ use super::queue::{CommandQueue, Sent, Slot};
 use crate::net::connection::jobs::{Pop, WorkerDelivery};
 use crate::net::connection::outage::owed_replies;
 use crate::net::connection::presence::{Delay, HELD_MAX, Stage, Verdict, decide};
-use crate::net::connection::state::{Connection, End, Event, READ_AHEAD_MAX};
+use crate::net::connection::sizes::READ_AHEAD_MAX;
+use crate::net::connection::state::{Connection, End, Event};
 use crate::route::{CommandEntry, deliver, rights};
 use crate::session::PackedCommand;
 
