@@ -97,7 +97,7 @@ impl Connection {
             lane.begin(self);
             let round = Round::open();
             let stop = if self.is_ending() { None } else { self.run_commands(&mut lane) };
-            round.close(&self.node.persist.journal);
+            self.node.persist.journal.end_round(round);
             let mut has_read = lane.settle(self).await?;
             self.scratch.tally.flush(&self.node);
             if !lane.is_idle() {

@@ -14,7 +14,7 @@ use holdfast_alloc::buffers::{Buffer, Charge};
 
 use super::gather::Goal;
 use super::log_file::LogFile;
-use super::round;
+use super::round::{self, Round};
 use super::tap::Tap;
 use crate::durations::Durations;
 
@@ -192,9 +192,17 @@ impl Journal {
         position
     }
 
-    /// Begins to write the queued records, even those of an open [`Round`](super::Round).
+    /// Begins to write the queued records, even those of an open [`Round`].
     pub fn release(&self) {
         self.rouse(&mut self.queue.lock());
+    }
+
+    /// Hands the records of a round to the writer.
+    #[inline]
+    pub fn end_round(&self, round: Round) {
+        if round.end() {
+            self.release();
+        }
     }
 
     fn rouse(&self, queue: &mut Queue) {

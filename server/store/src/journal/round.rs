@@ -4,8 +4,6 @@
 use std::cell::Cell;
 use std::marker::PhantomData;
 
-use super::queue::Journal;
-
 /// With this many queued bytes the writer begins anyway, so that a long round does not fill the queue.
 const HELD_LEN_MAX: usize = 1 << 20;
 
@@ -23,7 +21,7 @@ pub(super) fn holds_back(queued_len: usize) -> bool {
 }
 
 /// While it is open, the records of this thread wake the writer only if somebody waits for them. Whoever polls
-/// [`Journal::written`] must therefore call [`Journal::release`] first.
+/// `Journal::written` must therefore call `Journal::release` first.
 #[derive(Debug)]
 #[must_use]
 pub struct Round {
@@ -38,12 +36,10 @@ impl Round {
         Self { _this_thread: PhantomData }
     }
 
-    /// Hands them to the writer.
+    /// Ends it, and returns whether it has queued any.
     #[inline]
-    pub fn close(self, journal: &Journal) {
-        if HAS_RECORDS.get() == Some(true) {
-            journal.release();
-        }
+    pub(super) fn end(self) -> bool {
+        HAS_RECORDS.get() == Some(true)
     }
 }
 
