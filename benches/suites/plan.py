@@ -10,6 +10,7 @@ from harness.processes import Failure
 from .catalog import SUITES
 from .options import ALL, parse
 from .page import Block, Page
+from .processor.modes import MEMORY
 from .suite import Row, Suite
 
 
@@ -43,7 +44,8 @@ def plan(given: Namespace, arguments: Sequence[str], page: Page) -> list[Run]:
     if given.suite != ALL and not given.write:
         return [Run(given, shlex.join(arguments))]
     runs = [of_block(block, given) for block in page.blocks()]
-    chosen = [run for run in runs if given.suite in (ALL, run.options.suite) and given.only in ("*", run.options.only)]
+    chosen = [run for run in runs if given.suite in (ALL, run.options.suite) and given.only in ("*", run.options.only)
+              and given.mode in (MEMORY, run.options.mode)]
     if not chosen:
         raise Failure(f"{page.path.name} has no such table. It has: {'; '.join(run.command for run in runs)}")
     return chosen
