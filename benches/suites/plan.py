@@ -43,9 +43,8 @@ def of_block(block: Block, given: Namespace) -> Run:
 def plan(given: Namespace, arguments: Sequence[str], page: Page) -> list[Run]:
     if given.suite != ALL and not given.write:
         return [Run(given, shlex.join(arguments))]
-    runs = [of_block(block, given) for block in page.blocks()]
-    chosen = [run for run in runs if given.suite in (ALL, run.options.suite) and given.only in ("*", run.options.only)
-              and given.mode in (MEMORY, run.options.mode)]
+    runs = [of_block(block, given) for block in page.blocks() if given.mode in (MEMORY, parse(block.arguments).mode)]
+    chosen = [run for run in runs if given.suite in (ALL, run.options.suite) and given.only in ("*", run.options.only)]
     if not chosen:
         raise Failure(f"{page.path.name} has no such table. It has: {'; '.join(run.command for run in runs)}")
     return chosen

@@ -8,7 +8,8 @@ from fnmatch import fnmatchcase
 from harness.client import Refusal
 from harness.processes import ROOT
 from suites.options import parse
-from suites.plan import Run
+from suites.page import Page
+from suites.plan import Run, plan
 from suites.processor.connection import scalars
 from suites.processor.load import Data, family
 from suites.processor.server_loads import WITHOUT_LOAD
@@ -53,6 +54,10 @@ class Running(unittest.TestCase):
             return [row.name for row in Run(parse(["commands", "--only", only]), "").rows]
 
         self.assertEqual(rows("BITCOUNT l*,LMOVEM"), ["BITCOUNT large", "LMOVEM+BLMOVEM small", "LMOVEM+BLMOVEM large"])
+
+    def test_a_mode_writes_only_its_own_table(self) -> None:
+        arguments = ["commands", "--mode", "leader", "--write"]
+        self.assertEqual([run.command for run in plan(parse(arguments), arguments, Page())], ["commands --mode=leader"])
 
     def test_a_quick_turn_is_no_longer_than_an_ordinary_one(self) -> None:
         self.assertEqual(parse(["commands", "--quick"]).seconds, parse(["commands"]).seconds)
