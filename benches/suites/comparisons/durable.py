@@ -23,7 +23,8 @@ SET = f"SET {KEY} {VALUE}"
 WRITERS = Case(f"SET other:{RANDOM} {VALUE}", keys=KEYS, clients=10)
 # Redis's default rules, which the harness turns off.
 SAVE_RULES = "3600 1 300 100 60 10000"
-COLUMNS = ("", "disk", "Redis", "Redis, `always`", "Holdfast", "÷ Redis", "÷ `always`", "÷ the limit")
+COLUMNS = ("", "disk", "Redis", "Redis, `always`", "Holdfast", "÷ Redis", "÷ `always`")
+LIMIT_COLUMNS = ("", "disk", "Holdfast ÷ the limit")
 
 
 def fill(node: Node, case: Case, _: int) -> None:
@@ -60,9 +61,11 @@ def measure(title: str, case: Case, sync_ms: int, bench: Bench) -> None:
         name: Side(server, case, beside=partial(writing, server) if case.fill else nullcontext)
         for name, server in servers.items()})
     plain, always, ours, *limit = ([costs.rate for costs in side] for side in found.values())
-    bench.report(COLUMNS, title, f"{sync_ms} ms slower" if sync_ms else "as it is",
-                 *(middle(rates, "/s") for rates in (plain, always, ours)), ratio(ours, plain), ratio(ours, always),
-                 ratio(ours, *limit) if limit else "")
+    disk = f"{sync_ms} ms slower" if sync_ms else "as it is"
+    bench.report(COLUMNS, title, disk,
+                 *(middle(rates, "/s") for rates in (plain, always, ours)), ratio(ours, plain), ratio(ours, always))
+    if limit:
+        bench.report(LIMIT_COLUMNS, title, disk, ratio(ours, *limit))
 
 
 def rows() -> Iterator[Row]:
