@@ -124,6 +124,22 @@ fn the_buffers_of_long_pipelines_get_no_client_evicted() {
 }
 
 #[test]
+fn a_client_that_pauses_within_a_command_gives_its_long_buffer_back() {
+    let subject = Subject::start();
+    let set = encode(&["SET", "k", &"x".repeat(4000)]);
+    let mut loader = subject.server.client();
+    loader.send_raw(&[&set.repeat(100), &set[..100]].concat()).unwrap();
+    (0..100).for_each(|_| assert!(loader.read().is_ok()));
+    let mut other = subject.server.client();
+    wait_until("the buffer is given back", || {
+        other.info("memory", "mem_clients_normal").parse::<usize>().unwrap() < 80_000
+    });
+    loader.send_raw(&set[100..]).unwrap();
+    assert!(loader.read().is_ok());
+    assert_eq!(other.line("STRLEN k").int(), 4000);
+}
+
+#[test]
 fn no_reply_shows_a_change_before_its_sync() {
     let looks = [
         "GET k",

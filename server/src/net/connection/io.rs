@@ -232,11 +232,10 @@ impl Connection {
                 Err(End::Left)
             }
             Poll::Pending => {
-                if self.input.is_empty()
-                    && (self.wide_reads.end() | self.session.client.is_to_release())
-                {
-                    // The next read waits for the socket without a buffer.
-                    self.input = BytesMut::new();
+                let is_idle = self.session.client.is_to_release() && self.input.is_empty();
+                if self.wide_reads.end(&self.input) || is_idle {
+                    // The next read waits for the socket without spare room.
+                    self.input = BytesMut::from(&self.input[..]);
                     (self.batch, self.room) = (Batch::new(), ArgRoom::new());
                     self.session.client.shown.query_buffer_free.store(0, Relaxed);
                 }

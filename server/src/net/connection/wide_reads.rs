@@ -42,10 +42,10 @@ impl WideReads {
         }
     }
 
-    /// Whether the buffer was widened. The caller releases it, because the pipeline has ended.
+    /// Whether the buffer was widened, and is mostly unused. The caller releases it, because the client has paused.
     #[inline]
-    pub(super) fn end(&mut self) -> bool {
-        std::mem::take(&mut self.is_wide)
+    pub(super) fn end(&mut self, input: &BytesMut) -> bool {
+        input.len() < READ_AHEAD_MAX / 4 && std::mem::take(&mut self.is_wide)
     }
 }
 
@@ -60,7 +60,7 @@ mod tests {
         input.clear();
         reads.note_sync(commands, clients);
         reads.widen(&mut input, 0);
-        assert_eq!(reads.end(), input.capacity() > READ_LEN);
+        assert_eq!(reads.end(&input), input.capacity() > READ_LEN);
         input.capacity()
     }
 
