@@ -89,6 +89,21 @@ fn feeds_give_way_before_a_write_is_refused_and_their_readers_are_told() {
 }
 
 #[test]
+fn a_feed_that_has_reached_its_maxlen_gives_way_too() {
+    in_every_mode(|client| {
+        run(client, "FEED.CREATE f PREFIX p: MAXLEN 400 VALUES 20000");
+        // The small entries share a block, of which MAXLEN then trims only a part.
+        refused(client, 10, "SET p:a $", 10);
+        refused(client, 391, "SET p:a $", 20_000);
+        limit(client, 2 * MIB, "noeviction");
+        assert_eq!(refused(client, 250, "SET unwatched:# $", 20_000), 0);
+        run(client, "CONFIG SET maxmemory 0");
+        refused(client, 410, "SET p:a $", 10);
+        assert_eq!(events(client, "f").len(), 400);
+    });
+}
+
+#[test]
 fn a_script_that_rewrites_its_keys_is_recorded_by_their_values() {
     const LOOPS: [&str; 7] = [
         "c('set', 'plain', v) c('incr', 'count') c('publish', 'news', i)",

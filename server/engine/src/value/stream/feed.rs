@@ -100,13 +100,8 @@ impl Feed {
 }
 
 /// Whether [`shrink`] would remove anything.
-///
-/// Invariant: a block that MAXLEN has begun to trim is finished by it.
 pub(crate) fn can_shrink(entries: &Entries, len_max: usize) -> bool {
-    let mut blocks = entries.blocks();
-    entries.len_bytes() > len_max
-        && blocks.len() > 1
-        && blocks.next().is_some_and(|(_, block)| block.live() == block.len())
+    entries.len_bytes() > len_max && entries.blocks().len() > 1
 }
 
 /// Removes the oldest blocks until at most `len_max` bytes are left, or only the newest block.
