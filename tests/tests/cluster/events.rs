@@ -1,6 +1,7 @@
 //! Messages and change feeds across nodes.
 
 mod feeds;
+mod joining;
 mod messages;
 mod moving_publisher;
 mod receivers;

@@ -6,7 +6,7 @@
 //! Invariant: a node gets this node's messages in order. If it misses any, it is told so before it
 //! gets a later one, and disconnects its subscribers (`inbox`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -78,16 +78,39 @@ pub struct Receipts {
     pub is_complete: bool,
 }
 
+/// When this node last published, and the nodes that were sent that message or were told of having missed it.
+#[derive(Default)]
+struct LastMessage {
+    published_at: Option<Instant>,
+    nodes: BTreeSet<NodeId>,
+}
+
 /// Sends this node's messages to the other nodes.
 pub struct Publisher {
     groups: Arc<Groups>,
     gossip: Arc<Gossip>,
     outboxes: Mutex<BTreeMap<NodeId, Arc<Outbox>>>,
+    last: Mutex<LastMessage>,
 }
 
 impl Publisher {
     pub(crate) fn new(groups: &Arc<Groups>, gossip: &Arc<Gossip>) -> Self {
-        Self { groups: Arc::clone(groups), gossip: Arc::clone(gossip), outboxes: Mutex::default() }
+        let (outboxes, last) = Default::default();
+        Self { groups: Arc::clone(groups), gossip: Arc::clone(gossip), outboxes, last }
+    }
+
+    /// Tells the nodes that have joined since the last message that they have missed it. They may have had
+    /// subscribers before this node knew of them. Must be called periodically, because no further message may follow.
+    pub fn notice_new_nodes(self: &Arc<Self>) {
+        self.update_nodes(&mut self.last.lock());
+    }
+
+    fn update_nodes(self: &Arc<Self>, last: &mut LastMessage) {
+        let others = self.groups.nodes().into_keys().filter(|id| *id != self.groups.id());
+        let before = std::mem::replace(&mut last.nodes, others.collect());
+        if let Some(at) = last.published_at {
+            last.nodes.difference(&before).for_each(|id| self.outbox(*id).note_missed(at));
+        }
     }
 
     /// Sends messages to the subscribers of all other nodes, after those of the log entries below
@@ -100,8 +123,12 @@ impl Publisher {
         behind: &[(GroupId, u64)],
         messages: &[Publication],
     ) -> BoxFuture<'static, Result<Receipts, Refusal>> {
-        let mut answers = Vec::new();
-        for id in self.groups.nodes().into_keys().filter(|id| *id != self.groups.id()) {
+        let (mut answers, mut last) = (Vec::new(), self.last.lock());
+        self.update_nodes(&mut last);
+        last.published_at = Some(Instant::now());
+        let others = last.nodes.clone();
+        drop(last);
+        for id in others {
             let (outbox, (tell, told)) = (self.outbox(id), oneshot::channel());
             let (behind, messages) = (behind.to_vec(), messages.to_vec());
             let count = outbox.push(Waiting { behind, messages, counts: Some(tell) });

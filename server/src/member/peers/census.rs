@@ -31,6 +31,7 @@ const FORGET_AFTER: u32 = 2;
 pub async fn run(node: Arc<Node>, groups: Arc<Cluster>) {
     loop {
         others(&node, &groups);
+        groups.publisher.notice_new_nodes();
         let silence_us = u64::try_from((patience(&node) * FORGET_AFTER).as_micros());
         let since_us = node.clock.monotonic_us().saturating_sub(silence_us.unwrap_or(u64::MAX));
         node.pubsub.elsewhere().forget_silent(since_us);
