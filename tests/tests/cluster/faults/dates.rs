@@ -66,9 +66,10 @@ fn correct(wrong_s: i64) {
         }
     }
 
+    // On clocks that were set back, each start moves the dates, and so begins a new chain of the backup.
+    let after_the_start = soon();
     wait_until("the backup has the real date", || {
-        let verified = program::run(&["--verify-backup", &url, "--until", &recently()]);
-        verified.status.success()
+        program::run(&["--verify-backup", &url, "--until", &after_the_start]).status.success()
     });
     let leader = cluster.leader();
     let node = &cluster.nodes[leader];
@@ -77,10 +78,10 @@ fn correct(wrong_s: i64) {
     dates::assert_deadlines_stay(&mut restored.client());
 }
 
-/// The real date of a few seconds ago, as `--until` takes it.
-fn recently() -> String {
+/// The real date of the next full second, as `--until` takes it.
+fn soon() -> String {
     let mut date = std::process::Command::new("date");
-    let output = date.args(["-u", "-d", "3 seconds ago", "+%FT%TZ"]).output().unwrap();
+    let output = date.args(["-u", "-d", "1 second", "+%FT%TZ"]).output().unwrap();
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 

@@ -22,7 +22,9 @@ fn passed(args: &[&str]) -> Option<String> {
     }
     let output = Command::new(env!("CARGO_BIN_EXE_torture")).args(args).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(output.status.success() && text.contains("nothing was lost"), "{text}");
+    // The failures come first, because logs of CI are cut.
+    let failures = text.split_once(": FAILED").map_or("", |(_, failures)| failures);
+    assert!(output.status.success() && text.contains("nothing was lost"), "{failures}\n{text}");
     Some(text)
 }
 
