@@ -26,7 +26,7 @@ impl Keyspace {
         of_group.checked_div(self.feeds().iter().len())
     }
 
-    /// The feeds that [`Keyspace::trim_feed`] would trim under [`Host::feeds_len_max`], and those that are locked.
+    /// The feeds that [`Keyspace::trim_feed`] would trim under [`Host::feeds_len_max`], except those that are locked.
     #[must_use]
     pub fn oversized_feeds(&self, feeds_len_max: Option<usize>) -> Feeds {
         let Some(len_max) = self.has_feeds().then(|| self.feed_len_max(feeds_len_max)).flatten()
@@ -35,10 +35,7 @@ impl Keyspace {
         };
         let is_oversized = |listed: &ListedFeed| {
             let shards = self.existing(listed.place.db)?.map.shards();
-            // Otherwise a write would be refused while another thread is trimming the feed.
-            let Some(table) = shards[usize::from(listed.place.shard)].try_read() else {
-                return Some(true);
-            };
+            let table = shards[usize::from(listed.place.shard)].try_read()?;
             let (record, _) =
                 table.get(self.hash(&listed.key), |(record, _)| *record.key() == *listed.key)?;
             Some(feed::can_shrink(feed_of(record)?.0, len_max))
