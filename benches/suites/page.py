@@ -1,4 +1,4 @@
-"""The generated blocks of docs/concepts/benchmarks.md, and of its continuation for contributors.
+"""The generated blocks of docs/concepts/benchmarks.md.
 
 A block stands between `<!-- scripts/bench ARGUMENTS -->` and `<!-- end -->`, so the page itself says what is measured
 for it. Nothing outside the blocks is ever changed.
@@ -13,7 +13,7 @@ from harness.processes import ROOT, Failure
 
 from .build import Build
 
-PATHS = (ROOT / "docs/concepts/benchmarks.md", ROOT / "docs/internals/performance.md")
+PATH = ROOT / "docs/concepts/benchmarks.md"
 BEGIN, END = "<!-- scripts/bench ", "<!-- end -->"
 BLOCK = re.compile(rf"^{BEGIN}([^\n]+) -->\n((?:(?!{BEGIN}).)*?)^{END}$", re.M | re.S)
 COMMIT = re.compile(r"; commit ([^;]+);")
@@ -39,12 +39,11 @@ def caption(command: str, turns: str, build: Build, circumstances: str) -> str:
 
 
 class Page:
-    def __init__(self, *paths: Path) -> None:
-        self.paths = paths or PATHS
-        self.path = self.paths[0]
+    def __init__(self, path: Path = PATH) -> None:
+        self.path = path
 
     def blocks(self) -> list[Block]:
-        text = "\n".join(path.read_text() for path in self.paths)
+        text = self.path.read_text()
         found = [Block(*match.groups()) for match in BLOCK.finditer(text)]
         if not text.count(BEGIN) == text.count(END) == len({block.command for block in found}):
             raise Failure(f"{self.path.name}: each block needs a command of its own, and `{END}` after it")
@@ -58,10 +57,9 @@ class Page:
         if command not in (block.command for block in self.blocks()):
             raise Failure(f"{self.path.name} has no block for `{command}`")
         block = f"{BEGIN}{command} -->\n\n{text}\n\n{END}"
-        path = next(path for path in self.paths if f"{BEGIN}{command} -->" in path.read_text())
-        draft = path.with_suffix(".draft")
-        draft.write_text(BLOCK.sub(lambda match: block if match[1] == command else match[0], path.read_text()))
-        draft.replace(path)
+        draft = self.path.with_suffix(".draft")
+        draft.write_text(BLOCK.sub(lambda match: block if match[1] == command else match[0], self.path.read_text()))
+        draft.replace(self.path)
 
     def clear_other_commits(self, commit: str) -> None:
         for block in self.of_other_commits(commit):

@@ -5,12 +5,13 @@ import math
 from functools import partial
 from statistics import geometric_mean, median
 
-from harness.deployments import LEASE_READS, Deployment, primary_with_replicas
+from harness.deployments import SYNCED, Deployment, primary_with_replicas
 from harness.processes import output
 
 from ..loads import CLIENTS
 from ..suite import Bench, Row, Suite
 from ..table import number, ratio, ratios
+from .durable import default_redis
 
 LIST_TESTS = ("LPOP", "RPOP", "LRANGE_100", "LRANGE_300", "LRANGE_500", "LRANGE_600")
 TESTS = ("PING_INLINE", "PING_MBULK", "SET", "GET", "INCR", "LPUSH", "RPUSH", "SADD", "HSET", "SPOP", "ZADD", "ZPOPMIN", "MSET",
@@ -61,18 +62,24 @@ def compare(bench: Bench, redis: Deployment, holdfast: Deployment, pipeline: int
                  *(f"{number(share)}, {test}" for share, test in (medians[0], medians[-1])))
 
 
+def measure_default(pipeline: int, bench: Bench) -> None:
+    compare(bench, default_redis(bench), bench.server(bench.ours(*SYNCED)), pipeline)
+
+
 def measure_server(pipeline: int, bench: Bench) -> None:
     compare(bench, bench.server(bench.peer()), bench.server(bench.ours()), pipeline)
 
 
 def measure_cluster(pipeline: int, bench: Bench) -> None:
-    compare(bench, primary_with_replicas(bench.site, bench.peer()), bench.cluster(*LEASE_READS), pipeline)
+    compare(bench, primary_with_replicas(bench.site, bench.peer()), bench.cluster(), pipeline)
 
 
 # The mean of so many tests needs fewer rounds than a single load.
 SUITE = Suite("default-run", "all default tests of redis-benchmark, on one server and on three nodes, beside Redis", [
-    Row("SERVER", "one server", partial(measure_server, 1)),
-    Row("SERVER_P16", "one server, pipeline 16", partial(measure_server, 16)),
-    Row("CLUSTER", "three nodes with the lease", partial(measure_cluster, 1)),
-    Row("CLUSTER_P16", "three nodes with the lease, pipeline 16", partial(measure_cluster, 16)),
+    Row("DEFAULT", "one server with the defaults", partial(measure_default, 1)),
+    Row("DEFAULT_P16", "one server with the defaults, pipeline 16", partial(measure_default, 16)),
+    Row("CLUSTER", "three nodes", partial(measure_cluster, 1)),
+    Row("CLUSTER_P16", "three nodes, pipeline 16", partial(measure_cluster, 16)),
+    Row("SERVER", "one server in memory", partial(measure_server, 1)),
+    Row("SERVER_P16", "one server in memory, pipeline 16", partial(measure_server, 16)),
 ], rounds=15, seconds=0.2, has_peer=True, needs_disk=True)

@@ -42,6 +42,12 @@ def writing(deployment: Deployment) -> Iterator[None]:
         yield
 
 
+def default_redis(bench: Bench) -> Deployment:
+    redis = bench.server(bench.peer())
+    redis.leader().ask("CONFIG", "SET", "save", SAVE_RULES)
+    return redis
+
+
 def sync_limit(bench: Bench) -> list[str]:
     """Builds the server that does nothing but sync, and returns its command."""
     program = str(bench.site.directory / "sync-limit")
@@ -52,11 +58,10 @@ def sync_limit(bench: Bench) -> list[str]:
 def measure(title: str, case: Case, sync_ms: int, bench: Bench) -> None:
     if sync_ms:
         bench = replace(bench, disk=slow_syncs(bench.site.directory, sync_ms))
-    servers = {"Redis": bench.server(bench.peer()), "always": bench.server(bench.peer(*SYNCED)),
+    servers = {"Redis": default_redis(bench), "always": bench.server(bench.peer(*SYNCED)),
                "Holdfast": bench.server(bench.ours(*SYNCED))}
     if not case.fill:
         servers["limit"] = bench.server(sync_limit(bench))
-    servers["Redis"].leader().ask("CONFIG", "SET", "save", SAVE_RULES)
     found = side_by_side(bench, {
         name: Side(server, case, beside=partial(writing, server) if case.fill else nullcontext)
         for name, server in servers.items()})

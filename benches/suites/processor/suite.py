@@ -43,6 +43,8 @@ class Side:
     def __init__(self, node: Node, load: Load, keys: int) -> None:
         self.node, self.load, self.keys = node, load, keys
         self.client = node.connect()
+        # The wait for its start may have got LOADING.
+        self.earlier_errors = node.info("errorstats")
         self.kept: dict[str, bytes] = {}
         self.commands = parse(load.cycle)
         self.fill()
@@ -92,7 +94,7 @@ class Side:
         return int(self.node.info("persistence")["rdb_changes_since_last_save"])
 
     def require_no_errors(self) -> None:
-        if errors := self.node.info("errorstats"):
+        if (errors := self.node.info("errorstats")) != self.earlier_errors:
             raise Failure(f"{self.node.command[0]} has answered with errors: {errors}")
 
 

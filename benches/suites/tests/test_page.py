@@ -2,12 +2,14 @@
 
 import contextlib
 import io
+import re
+import subprocess
 import tempfile
 import unittest
 from pathlib import Path
 from unittest import mock
 
-from harness.processes import Failure
+from harness.processes import ROOT, Failure
 from suites import machine, runner
 from suites.build import Build, find_build
 from suites.catalog import SUITES
@@ -72,14 +74,6 @@ class Writing(unittest.TestCase):
         self.assertIn("| 7.00 | 3.50 |", second.text)
         self.assertIn("`scripts/bench second --only A --seconds 7`: one run; profile `release`; commit aaaaaaaa; ", second.text)
         self.assertEqual(self.page.path.read_text().replace(first.text, "").replace(second.text, ""), PAGE)
-
-    def test_a_block_is_written_to_the_file_that_has_it(self):
-        other = self.page.path.with_name("internals.md")
-        other.write_text("<!-- scripts/bench third -->\n<!-- end -->\n")
-        self.page = Page(self.page.path, other)
-        self.assertEqual(self.bench("third --write"), [])
-        self.assertIn("| third A ", other.read_text())
-        self.assertEqual(self.page.path.read_text(), PAGE)
 
     def test_details_are_printed_but_not_written(self):
         self.bench("all --write")
@@ -166,6 +160,15 @@ class ThePage(unittest.TestCase):
                 continue
             self.assertRegex(block.text, r"; profile `(release|dist|tuned)`[^;]*; commit [0-9a-f]{8}(-dirty)?; .*\d+ cores of ")
 
+    @unittest.skipUnless((ROOT / ".git").exists() and not (ROOT / ".git/shallow").exists(), "this checkout has no history")
+    def test_each_commit_that_the_manual_cites_is_an_ancestor(self):
+        pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
+        cited = {commit for page in pages for commit in re.findall(r"\bcommit ([0-9a-f]{8}(?:-dirty)?)\b", page.read_text())}
+        self.assertTrue(cited)
+        for commit in cited:
+            asked = subprocess.run(["git", "merge-base", "--is-ancestor", commit, "HEAD"], cwd=ROOT, check=False)
+            self.assertEqual(asked.returncode, 0, f"{commit} is not in this branch: measure again, on a commit of main")
+
     def test_no_table_has_more_than_seven_columns(self):
         lines = Page().path.read_text().splitlines()
         self.assertEqual([line for line in lines if line.startswith("|") and len(line.split("|")[1:-1]) > 7], [])
@@ -179,7 +182,7 @@ class ThePage(unittest.TestCase):
 
     def test_each_block_names_rows_that_exist(self):
         runs = plan(parse(["all"]), ["all"], Page())
-        self.assertEqual(runs[0].suite.name, "mixed")
+        self.assertEqual(runs[0].suite.name, "durable")
         for run in runs:
             for glob in run.options.only.split(","):
                 self.assertTrue(any(row.matches(glob) for row in run.suite.rows), f"{run.command}: {glob}")
