@@ -55,21 +55,26 @@ pub struct Timekeeper {
     /// The replica of group 0, which may be the same.
     first: Arc<Replica>,
     /// The latest time that TIME has returned.
-    told_ms: AtomicI64,
+    told_us: AtomicI64,
 }
 
 impl Timekeeper {
     pub(crate) fn new(replica: &Arc<Replica>, first: &Arc<Replica>) -> Self {
-        Self { replica: Arc::clone(replica), first: Arc::clone(first), told_ms: AtomicI64::new(0) }
+        Self { replica: Arc::clone(replica), first: Arc::clone(first), told_us: AtomicI64::new(0) }
     }
 
-    /// The time that TIME returns, which never goes back. `None` at a member that has not heard the
-    /// clock of the latest leader: its log's time may be old, and its wall clock wrong. Also `None`
-    /// while it replays its log and its dates look wrong, because a later entry may set them.
+    /// The time that TIME returns, in microseconds. It never goes back: it stands still after a
+    /// leader has set this replica's clock back. `None` at a member that has not heard the clock of
+    /// the latest leader: its log's time may be old, and its wall clock wrong. Also `None` while it
+    /// replays its log and its dates look wrong, because a later entry may set them.
     #[must_use]
-    pub fn time(&self) -> Option<ClockMillis> {
+    pub fn time_us(&self) -> Option<i64> {
+        let now_us = || {
+            let least_us = self.replica.clock().0.saturating_mul(1000);
+            self.replica.clock_us().map_or(least_us, |now_us| now_us.max(least_us))
+        };
         if self.replica.running().is_none() {
-            return Some(self.replica.clock());
+            return Some(now_us());
         }
         let applied = self.replica.applied();
         let is_replaying = applied.is_restarting() || applied.disturbances.mark().is_none();
@@ -77,8 +82,14 @@ impl Timekeeper {
         if !self.replica.knows_time() || is_replaying && looks_wrong() {
             return None;
         }
-        let now_ms = self.replica.clock().0;
-        Some(ClockMillis(self.told_ms.fetch_max(now_ms, AcqRel).max(now_ms)))
+        let now_us = now_us();
+        Some(self.told_us.fetch_max(now_us, AcqRel).max(now_us))
+    }
+
+    /// As [`Self::time_us`], in milliseconds.
+    #[must_use]
+    pub fn time(&self) -> Option<ClockMillis> {
+        self.time_us().map(|now_us| ClockMillis(now_us / 1000))
     }
 
     /// Waits until [`Self::time`] has a value, for as long as a command waits for a leader.

@@ -37,6 +37,8 @@ pub struct Live<'a> {
     tracked: Option<&'a Tracked>,
     /// Who sent the command.
     sender: Sender,
+    /// What TIME answers, in microseconds; `None` for a reading of the clock.
+    fixed_us: Option<i64>,
     /// The command is at the head of the queue for its lock, so it need not wait behind others.
     is_next: bool,
     /// If every member of a cluster runs the command, nothing of this node may decide an answer.
@@ -62,6 +64,7 @@ impl<'a> Live<'a> {
             caller: None,
             tracked: None,
             sender: Sender::Client,
+            fixed_us: None,
             is_next: false,
             runner: Runner::ThisNode,
             bound_user: None,
@@ -105,6 +108,14 @@ impl<'a> Live<'a> {
         self
     }
 
+    /// Fixes what TIME answers.
+    #[inline]
+    #[must_use]
+    pub fn at(mut self, fixed_us: Option<i64>) -> Self {
+        self.fixed_us = fixed_us;
+        self
+    }
+
     /// Every member runs the command, for a user that may do everything or for this one.
     #[must_use]
     pub fn on_every_member(self, bound_user: Option<&'a User>) -> Self {
@@ -121,10 +132,10 @@ impl<'a> Live<'a> {
 
 impl Host for Live<'_> {
     fn time_us(&self) -> Option<i64> {
-        match self.node.mode().raft() {
+        self.fixed_us.or_else(|| match self.node.mode().raft() {
             Some(raft) => raft.clock_us(),
             None => Some(self.node.clock.now_us() as i64),
-        }
+        })
     }
 
     fn time_of_saved_uses(&self) -> Option<ClockMillis> {

@@ -390,7 +390,8 @@ fn run_in_engine(
     }
     let is_bound = !session.unrestricted && super::rights::apply_while_running(entry, args);
     let caller = if is_bound { session.caller() } else { None };
-    let live = Live::new(node).by(caller).tracked(tracked).sent_by(session.sender);
+    let live =
+        Live::new(node).by(caller).tracked(tracked).sent_by(session.sender).at(tally.fixed_us);
     node.replica.engine.run_then((row, args), context, &live, effects, |reply, lookups, effects| {
         tally.lookups(lookups.hits, lookups.misses);
         // An error may have a cause beyond the keys, such as the memory that other changes take. But a full disk must not hold it back.

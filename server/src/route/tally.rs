@@ -23,6 +23,8 @@ const REFRESH_NS: u64 = 500_000;
 pub struct Tally {
     now: ClockMillis,
     now_read_ns: u64,
+    /// The time of a command that must not read the clock again, in microseconds.
+    pub fixed_us: Option<i64>,
     /// When the last command ended: the next one begins then.
     last_ns: u64,
     /// How long the last command ran.
@@ -55,16 +57,11 @@ impl Tally {
         self.request_len_max = self.request_len_max.max(len);
     }
 
-    /// Sets the time at which the next command runs.
-    pub fn set_now(&mut self, now: ClockMillis) {
-        self.now = now;
-    }
-
-    /// The time at which the next command runs: that of the last clock reading in this batch.
+    /// The time at which the next command runs: the fixed one, or that of the last clock reading in this batch.
     #[inline]
     #[must_use]
     pub fn now(&self) -> ClockMillis {
-        self.now
+        self.fixed_us.map_or(self.now, |now_us| ClockMillis(now_us / 1000))
     }
 
     /// Begins a command. Returns its start time, which is the end of the previous command.

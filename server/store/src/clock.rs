@@ -14,7 +14,7 @@
 
 pub mod kept;
 
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -197,18 +197,20 @@ impl Clock {
         self.date_offset_ms.store(offset.0, Relaxed);
     }
 
-    /// The time in microseconds. Up to a million calls a second get distinct times.
+    /// The time in microseconds, which never decreases either. Up to a million calls a second get distinct times.
     #[must_use]
     pub fn now_us(&self) -> u64 {
-        /// A refresh may correct the counter backwards. Times then go on growing, up to this far ahead of it.
-        const AHEAD_US_MAX: u64 = 100;
-        let least_us = self.now_ms() * 1000;
-        let counted_us = self.counted_ns().wrapping_add(self.base_ns.load(Relaxed)) / 1000;
-        let now_us = counted_us.max(least_us);
-        let after = |last_us: u64| (last_us + 1).clamp(now_us, now_us + AHEAD_US_MAX);
-        let (Ok(last_us) | Err(last_us)) =
-            self.last_us.0.try_update(Relaxed, Relaxed, |last_us| Some(after(last_us)));
-        after(last_us)
+        /// A refresh may correct the counter backwards. Times then go on growing, up to this far past the millisecond.
+        const PAST_US_MAX: u64 = 1_100;
+        let mut now_us = 0;
+        // The clock is read after the last result was loaded, so that the limit is never below that result.
+        self.last_us.0.update(AcqRel, Acquire, |last_us| {
+            let least_us = self.now_ms() * 1000;
+            let counted_us = self.counted_ns().wrapping_add(self.base_ns.load(Relaxed)) / 1000;
+            now_us = counted_us.max(last_us + 1).clamp(least_us, least_us + PAST_US_MAX);
+            now_us
+        });
+        now_us
     }
 
     /// Microseconds since the clock was created, for measuring durations only. It is not corrected,
@@ -492,6 +494,20 @@ mod tests {
             let passed_ms = clock.now_ms() - before_ms;
             assert!((28..60_000).contains(&passed_ms), "{passed_ms}");
             assert!(clock.monotonic_ns() > before_ns);
+        }
+    }
+
+    /// The boot clock runs slower than the counter while a time service slews it.
+    #[test]
+    fn microseconds_go_on_growing_when_a_refresh_corrects_the_counter() {
+        let (counter, mock) = quanta::Clock::mock();
+        let clock = Clock::with_counter(counter, None);
+        let mut last_us = 0;
+        for _ in 0..1_000 {
+            mock.increment(Duration::from_micros(330));
+            let now_us = clock.now_us();
+            assert!(now_us >= last_us, "it went back by {} µs", last_us - now_us);
+            last_us = now_us;
         }
     }
 

@@ -262,16 +262,16 @@ impl ReplicatedExecutor {
         self.caught_up = false;
         // What was delivered since the connection last looked comes before the reply.
         parts.session.client.take_pushes(parts.output);
-        if classify::reads_no_data(entry) {
-            match self.cluster.home().timekeeper.time() {
-                Some(now) => parts.scratch.tally.set_now(now),
-                None if classify::tells_time(entry) && parts.session.queue.is_none() => {
-                    return Submitted::Wait(Wait::Cluster(Prerequisite::Clock));
-                }
-                None => {}
-            }
+        if !classify::tells_time(entry) || parts.session.queue.is_some() {
+            return run_here(parts, entry, args);
         }
-        run_here(parts, entry, args)
+        let Some(now_us) = self.cluster.home().timekeeper.time_us() else {
+            return Submitted::Wait(Wait::Cluster(Prerequisite::Clock));
+        };
+        parts.scratch.tally.fixed_us = Some(now_us);
+        let submitted = run_here(Parts { scratch: &mut *parts.scratch, ..parts }, entry, args);
+        parts.scratch.tally.fixed_us = None;
+        submitted
     }
 
     /// Adds a command to the batch that is being built.

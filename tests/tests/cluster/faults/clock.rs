@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use holdfast_tests::client::Client;
 use holdfast_tests::clock_rate::{self, Clock};
 use holdfast_tests::cluster::{Node, Place};
 use holdfast_tests::groups::Group;
@@ -55,9 +56,13 @@ fn start(nodes: usize, groups: usize, place: &Place) -> Option<Rig> {
     Rig::on_loopback(nodes, groups, place)
 }
 
+fn time_us(client: &mut Client) -> i64 {
+    let parts = client.line("TIME").texts();
+    parts[0].parse::<i64>().unwrap() * 1_000_000 + parts[1].parse::<i64>().unwrap()
+}
+
 fn time_ms(node: &Node) -> i64 {
-    let parts = node.client().line("TIME").texts();
-    parts[0].parse::<i64>().unwrap() * 1_000 + parts[1].parse::<i64>().unwrap() / 1_000
+    time_us(&mut node.client()) / 1_000
 }
 
 /// How far a reading of the cluster's clock is outside the wall time that passed while it was taken.
@@ -196,6 +201,28 @@ fn a_lock_from_a_leader_with_a_slow_clock_lasts_as_long_as_promised() {
         clock_rate::set(rig.cluster.nodes[0].dir(), Clock::Monotonic, 0);
         sleep(Duration::from_millis(500));
         assert_ttls_outlive(&mut rig, 0, 2_000, "a leader whose clock was slow");
+    });
+}
+
+/// Each reading of the leader sets the clock of such a follower back.
+#[test]
+fn time_stands_still_at_a_follower_whose_clock_has_run_ahead() {
+    let Some(rig) = start(3, 1, &Place { own_clock_rates: true, ..Place::default() }) else {
+        return;
+    };
+    make_leader(&rig.cluster.nodes[0], &rig.groups[0]);
+    rig.wait_served(1);
+    clock_rate::set(rig.cluster.nodes[1].dir(), Clock::Monotonic, 100_000);
+    let mut client = rig.cluster.nodes[1].client();
+    let (mut last_us, mut repeats) = (0, 0);
+    wait_until("TIME has stood still", || {
+        for _ in 0..1_000 {
+            let now_us = time_us(&mut client);
+            assert!(now_us >= last_us, "TIME went back by {} µs", last_us - now_us);
+            repeats += usize::from(now_us == last_us);
+            last_us = now_us;
+        }
+        repeats >= 10
     });
 }
 
