@@ -19,7 +19,7 @@ def make_parser() -> argparse.ArgumentParser:
     suites = "\n".join(f"  {name:15}{suite.summary}" for name, suite in SUITES.items())
     parser = argparse.ArgumentParser(
         prog="scripts/bench", usage="%(prog)s SUITE [options]", formatter_class=argparse.RawDescriptionHelpFormatter,
-        description=f"Measures Holdfast. docs/concepts/benchmarks.md has the methods.\n\nsuites:\n"
+        description=f"Measures Holdfast. docs/reference/benchmarks.md has the methods.\n\nsuites:\n"
                     f"  {ALL:15}every table that the manual shows\n{suites}",
         epilog="Without a suite it runs `server`. Exits with 1 if a row fails.")
     add = parser.add_argument

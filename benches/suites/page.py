@@ -1,4 +1,4 @@
-"""The generated blocks of docs/concepts/benchmarks.md.
+"""The generated blocks of docs/reference/benchmarks.md.
 
 A block stands between `<!-- scripts/bench ARGUMENTS -->` and `<!-- end -->`, so the page itself says what is measured
 for it. Nothing outside the blocks is ever changed.
@@ -13,7 +13,7 @@ from harness.processes import ROOT, Failure
 
 from .build import Build
 
-PATH = ROOT / "docs/concepts/benchmarks.md"
+PATH = ROOT / "docs/reference/benchmarks.md"
 BEGIN, END = "<!-- scripts/bench ", "<!-- end -->"
 BLOCK = re.compile(rf"^{BEGIN}([^\n]+) -->\n((?:(?!{BEGIN}).)*?)^{END}$", re.M | re.S)
 COMMIT = re.compile(r"; commit ([^;]+);")

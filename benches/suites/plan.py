@@ -1,4 +1,4 @@
-"""Turns a command line into runs of suites: one, or those that the blocks of docs/concepts/benchmarks.md name."""
+"""Turns a command line into runs of suites: one, or those that the blocks of docs/reference/benchmarks.md name."""
 
 import shlex
 from argparse import Namespace

@@ -1,4 +1,4 @@
-"""Writing docs/concepts/benchmarks.md, with suites that report a fixed line instead of starting servers."""
+"""Writing docs/reference/benchmarks.md, with suites that report a fixed line instead of starting servers."""
 
 import contextlib
 import io
