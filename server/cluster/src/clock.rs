@@ -86,19 +86,13 @@ impl Timekeeper {
         Some(self.told_us.fetch_max(now_us, AcqRel).max(now_us))
     }
 
-    /// As [`Self::time_us`], in milliseconds.
-    #[must_use]
-    pub fn time(&self) -> Option<ClockMillis> {
-        self.time_us().map(|now_us| ClockMillis(now_us / 1000))
-    }
-
-    /// Waits until [`Self::time`] has a value, for as long as a command waits for a leader.
+    /// Waits until [`Self::time_us`] has a value, for as long as a command waits for a leader.
     ///
     /// # Errors
     /// If no member has told the time by then.
     pub async fn learn_time(&self) -> Result<(), Refusal> {
         let since = Instant::now();
-        while self.time().is_none() {
+        while self.time_us().is_none() {
             if self.replica.wait_left(since).is_zero() {
                 return Err(Refusal::NoQuorum);
             }

@@ -25,7 +25,7 @@ fn offset(node: &Node, least_ms: i64) -> Option<(Comparison, i64)> {
     };
     let raft = node.mode().raft()?;
     let timekeeper = &raft.timekeeper;
-    raft.running().and(timekeeper.time())?;
+    raft.running().and(timekeeper.time_us())?;
     let majority = timekeeper.majority_offset_ms().and_then(|ms| large(Comparison::Majority, ms));
     majority.or_else(|| large(Comparison::Member, timekeeper.clock_offset_ms()))
 }

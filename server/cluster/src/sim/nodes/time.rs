@@ -64,10 +64,12 @@ async fn watch_time(cluster: Arc<Nodes>) {
     loop {
         sleep(Duration::from_millis(37)).await;
         for (id, node) in cluster.running().iter() {
-            let (Some(time), wall_ms) = (node.home().timekeeper.time(), cluster.wall_ms()) else {
+            let (Some(time), wall_ms) = (node.home().timekeeper.time_us(), cluster.wall_ms())
+            else {
                 continue;
             };
-            assert!((time.0 - wall_ms).abs() < 1000, "node {id} is off by {} ms", time.0 - wall_ms);
+            let offset_ms = time / 1000 - wall_ms;
+            assert!(offset_ms.abs() < 1000, "node {id} is off by {offset_ms} ms");
             assert!(told.insert(*id, time) <= Some(time), "the time of node {id} has gone back");
         }
     }
@@ -167,19 +169,17 @@ fn a_node_whose_clock_has_run_ahead_takes_the_time_of_a_later_leader() {
 fn a_node_that_starts_alone_does_not_guess_the_time() {
     with_one_and_several(3, |cluster, _| async move {
         sleep(10 * SECOND).await;
-        let before = cluster.node(1).home().timekeeper.time().expect("a time");
+        let before = cluster.node(1).home().timekeeper.time_us().expect("a time");
         cluster.ids().into_iter().for_each(|id| cluster.crash(id));
         cluster.set_clock(1, -HOUR_MS);
         let home = Arc::clone(cluster.start(1).await.home());
         sleep(2 * SECOND).await;
-        assert_eq!(home.timekeeper.time(), None);
+        assert_eq!(home.timekeeper.time_us(), None);
         cluster.heal().await;
-        let time =
-            on(
-                1,
-                async move { home.timekeeper.learn_time().await.map(|()| home.timekeeper.time()) },
-            )
-            .await;
+        let time = on(1, async move {
+            home.timekeeper.learn_time().await.map(|()| home.timekeeper.time_us())
+        })
+        .await;
         assert!(time.expect("no crash").expect("a time") > Some(before));
     });
 }
@@ -195,7 +195,9 @@ fn after_an_outage_a_wall_clock_behind_the_log_does_not_count() {
         sleep(SECOND).await;
         for node in cluster.running().values() {
             assert!(
-                (node.home().timekeeper.time().expect("a time").0 - cluster.wall_ms()).abs() < 100
+                (node.home().timekeeper.time_us().expect("a time") / 1000 - cluster.wall_ms())
+                    .abs()
+                    < 100
             );
         }
     });
