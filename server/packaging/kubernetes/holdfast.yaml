@@ -11,7 +11,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   # Each release has its own, so that an old pod that restarts during an update can still read its file.
-  name: holdfast-0.10.0
+  name: holdfast-0.11.0
   labels: {app.kubernetes.io/name: holdfast}
 data:
   holdfast.conf: |
@@ -133,7 +133,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: holdfast}
       containers:
         - name: holdfast
-          image: holdfast:0.10.0
+          image: holdfast:0.11.0
           args:
             - /etc/holdfast/holdfast.conf
             - --raft-announce
@@ -234,7 +234,7 @@ spec:
       volumes:
         - name: config
           configMap:
-            name: holdfast-0.10.0
+            name: holdfast-0.11.0
   volumeClaimTemplates:
     - metadata:
         name: data
