@@ -5,6 +5,7 @@ mod copies;
 mod logins;
 mod members;
 mod notices;
+mod operator;
 mod peers;
 mod preference;
 mod rolling;
