@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, RwLock};
 
@@ -104,6 +105,12 @@ impl Config {
     #[must_use]
     pub fn is_given(&self, name: &str) -> bool {
         self.place_of(name).is_some()
+    }
+
+    /// Whether a file, the command line or CONFIG SET has set `save`, even if to no rules.
+    #[must_use]
+    pub fn is_told_of_save(&self) -> bool {
+        self.is_given("save") || self.has_set_save.load(Relaxed)
     }
 
     /// Where a file or the command line has set this directive.

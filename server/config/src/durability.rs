@@ -17,8 +17,7 @@ pub(super) fn implies_rules<'a>(
         }
         ends_journal |= name == "appendonly" && value.eq_ignore_ascii_case(b"no");
     }
-    let is_told = config.is_given("save") || config.has_set_save.load(Relaxed);
-    ends_journal && !is_told && !config.settings().raft()
+    ends_journal && !config.is_told_of_save() && !config.settings().raft()
 }
 
 /// For CONFIG REWRITE: whether a file without a line for this directive needs one, so that the next start

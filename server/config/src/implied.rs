@@ -3,9 +3,11 @@
 //! A server that is told nothing keeps a journal. One that is told either directive does what Redis does.
 
 use super::load::Draft;
-use super::table::{find, rows};
-use super::value::{Lines, Value};
+use super::table::find;
+use super::types::REDIS_SAVE_POINTS;
+use super::value::Value;
 
+/// [`REDIS_SAVE_POINTS`] as a value of CONFIG SET.
 pub(super) const REDIS_SAVE_RULES: &[u8] = b"3600 1 300 100 60 10000";
 
 pub(super) fn index_of(name: &str) -> usize {
@@ -21,9 +23,6 @@ pub(super) fn imply(draft: &mut Draft) {
         draft.values[journal] = Value::Flag(!is_member && !has_save_line);
     }
     if !is_member && !has_save_line && draft.values[journal] == Value::Flag(false) {
-        let words: Vec<_> = REDIS_SAVE_RULES.split(|byte| *byte == b' ').collect();
-        draft.values[save] = rows()[save]
-            .read(&words, &draft.values[save], Lines::Replace)
-            .unwrap_or_else(|_| unreachable!("Invariant: Redis's save rules are valid"));
+        draft.values[save] = Value::SavePoints(REDIS_SAVE_POINTS.to_vec());
     }
 }

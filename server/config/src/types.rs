@@ -9,6 +9,13 @@ pub struct SavePoint {
     pub changes: u64,
 }
 
+/// The rules of a Redis that is given none.
+pub const REDIS_SAVE_POINTS: [SavePoint; 3] = [
+    SavePoint { seconds: 3600, changes: 1 },
+    SavePoint { seconds: 300, changes: 100 },
+    SavePoint { seconds: 60, changes: 10_000 },
+];
+
 /// When a client that does not read its replies is disconnected. 0 means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct BufferLimit {

@@ -53,7 +53,9 @@ mod tests {
         portable::overwrite_in_place(&file);
         assert!(!portable::is_open_only_here(&file) && portable::clear_file(&file, 0..1).is_err());
         let here = std::path::Path::new(".");
-        assert!(!portable::is_open_for_writing(here) && portable::programs_in(here).is_empty());
+        assert!(
+            !portable::is_open_for_writing(here) && portable::programs_in(here, &[]).is_empty()
+        );
     }
 
     #[test]

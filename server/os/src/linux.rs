@@ -3,6 +3,7 @@
 mod arguments;
 mod lease;
 mod owner;
+mod probe;
 mod tcp;
 
 use std::ops::Range;
@@ -18,6 +19,7 @@ use crate::cpu::{Cpu, CpuTimes};
 pub use arguments::replace_arguments;
 pub use lease::{is_open_for_writing, is_open_only_here};
 pub use owner::is_tcp_peer_same_user;
+use probe::probe_as_owner;
 pub use tcp::{set_keepalive, tcp_delivery, tcp_input_age, tcp_silence, tcp_unacknowledged_len};
 
 /// Makes a part of a file read as zeros, without writing or freeing its blocks.
@@ -53,17 +55,21 @@ pub fn path_of(file: &fs::File) -> Option<PathBuf> {
     fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
 }
 
-/// The names and the executables of the other programs that work in a directory, as far as this process may look at
-/// them.
+/// The executables of the other programs with one of these names that work in a directory, as far as this process may
+/// look at them.
 #[must_use]
-pub fn programs_in(dir: &Path) -> Vec<(String, PathBuf)> {
+pub fn programs_in(dir: &Path, names: &[&str]) -> Vec<PathBuf> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
-    let program = |process: &Path| fs::read_link(process.join("exe")).ok();
-    processes
-        .filter(|process| fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd == dir))
-        .filter(|process| program(process) != program(Path::new("/proc/self")))
-        .filter_map(|process| fs::read_to_string(process.join("comm")).ok().zip(program(&process)))
-        .collect()
+    let is_named = |process: &PathBuf| {
+        fs::read_to_string(process.join("comm")).is_ok_and(|name| names.contains(&name.trim_end()))
+    };
+    let own = fs::read_link("/proc/self/exe").ok();
+    let program = |process: PathBuf| {
+        let link = |name| probe_as_owner(&process, || fs::read_link(process.join(name))).ok();
+        link("cwd").filter(|cwd| cwd == dir)?;
+        link("exe").filter(|program| Some(program) != own.as_ref())
+    };
+    processes.filter(is_named).filter_map(program).collect()
 }
 
 /// Nanoseconds since the boot, including the time for which the machine was suspended.

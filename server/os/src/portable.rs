@@ -79,7 +79,7 @@ pub fn is_open_for_writing(_: &Path) -> bool {
 
 /// Other processes are unknown.
 #[must_use]
-pub fn programs_in(_: &Path) -> Vec<(String, PathBuf)> {
+pub fn programs_in(_: &Path, _: &[&str]) -> Vec<PathBuf> {
     Vec::new()
 }
 

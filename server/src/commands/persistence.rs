@@ -24,8 +24,8 @@ use crate::backup;
 use crate::node::Node;
 use crate::node::backlog::catch_up;
 use crate::persistence::saves::{
-    After, DeletedJournal, Purpose, in_background, kept_by_raft, lacks_journal, on_failure,
-    prepare_end, save_now, save_once, wait_for_place,
+    After, DeletedJournal, in_background, kept_by_raft, lacks_journal, on_failure, prepare_end,
+    save_now, save_once, wait_for_place,
 };
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, WantedCopies, deliver};
 use crate::settings::limits;
@@ -45,7 +45,7 @@ fn save(call: &mut Call<'_>) -> Answer {
         Err(Job::Save | Job::Rewrite) => run_long(|| wait_for_place(call.node, Job::Save)),
         Ok(()) => {}
     }
-    match run_long(|| save_now(call.node, Job::Save, Purpose::Backup, After::GoesOn)) {
+    match run_long(|| save_now(call.node, Job::Save, After::GoesOn)) {
         Ok(()) => Reply::Ok.into(),
         Err(error) => CommandError::new(format!("ERR {error}")).into(),
     }
@@ -62,7 +62,7 @@ fn bgsave(call: &mut Call<'_>) -> Answer {
         return error.into();
     }
     match call.node.persist.begin(Job::BackgroundSave, call.node.clock.monotonic_us()) {
-        Ok(()) => match in_background(call.node, Job::BackgroundSave, Purpose::Backup) {
+        Ok(()) => match in_background(call.node, Job::BackgroundSave) {
             Ok(cut) => {
                 // What the client changes next must not be in the file. A transaction holds the keys for which the
                 // snapshot waits.
@@ -100,7 +100,7 @@ fn bgrewriteaof(call: &mut Call<'_>) -> Answer {
     }
     let persist = &call.node.persist;
     match persist.begin(Job::Rewrite, call.node.clock.monotonic_us()) {
-        Ok(()) => match in_background(call.node, Job::Rewrite, Purpose::Persistence) {
+        Ok(()) => match in_background(call.node, Job::Rewrite) {
             Ok(_) => Reply::simple(started).into(),
             Err(error) => CommandError::new(format!("ERR {error}")).into(),
         },

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use holdfast_blocking::PauseScope;
 use holdfast_cluster::Paused;
 use holdfast_config::settings::ShutdownFlags;
+use holdfast_config::types::{REDIS_SAVE_POINTS, SavePoint};
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
 use holdfast_engine::dump::record::Detail;
@@ -22,7 +23,7 @@ use holdfast_store::rdb::{Written, write_functions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 use holdfast_store::{Job, JobEnd, files, replay_time, tenant};
 
-use super::deleted_files;
+use super::{deleted_files, stored_data};
 use crate::context::next_sequence;
 use crate::node::Node;
 use crate::observe::CommandId;
@@ -66,16 +67,6 @@ pub(crate) enum After {
     GoesOn,
     /// No change is allowed any more.
     Sealed,
-}
-
-/// Why the RDB file is saved.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    /// SAVE or BGSAVE has asked for a backup, from which `--restore` takes the users too.
-    Backup,
-    /// The server keeps its data for its next start, which takes the users from the configuration. People pass such
-    /// files around, so it must not have the hashes of passwords.
-    Persistence,
 }
 
 /// What a backup says about its place in the log: names and values of AUX fields.
@@ -166,28 +157,23 @@ fn write(
 }
 
 /// Saves to the RDB file. The caller has begun the job.
-pub(crate) fn save_now(
-    node: &Arc<Node>,
-    job: Job,
-    purpose: Purpose,
-    after: After,
-) -> io::Result<()> {
-    save_and_tell(node, job, purpose, after, || {})
+pub(crate) fn save_now(node: &Arc<Node>, job: Job, after: After) -> io::Result<()> {
+    save_and_tell(node, job, after, || {})
 }
 
 /// As [`save_now`]. Calls `at_cut` at the moment whose state is saved.
 fn save_and_tell(
     node: &Arc<Node>,
     job: Job,
-    purpose: Purpose,
     after: After,
     at_cut: impl FnOnce() + Send,
 ) -> io::Result<()> {
     let path = node.persist.rdb_path();
     let mut changes = 0;
-    let profile = match purpose {
-        Purpose::Backup => profile::of(node),
-        Purpose::Persistence => profile::without_users(node),
+    // A member's file is only a backup. People pass that of a single server around, as they do Redis's.
+    let profile = match node.mode().is_member() {
+        true => profile::of(node),
+        false => profile::without_users(node),
     };
     let saved = write(node, &path, Reader::NextStart, profile, || {
         at_cut();
@@ -293,7 +279,7 @@ impl Cut {
 }
 
 /// Runs a job on a thread of its own. The caller has begun it.
-pub(crate) fn in_background(node: &Arc<Node>, job: Job, purpose: Purpose) -> io::Result<Cut> {
+pub(crate) fn in_background(node: &Arc<Node>, job: Job) -> io::Result<Cut> {
     let (before_cut, cut) = mpsc::channel();
     let shared = Arc::clone(node);
     let runtime = tokio::runtime::Handle::try_current();
@@ -303,7 +289,7 @@ pub(crate) fn in_background(node: &Arc<Node>, job: Job, purpose: Purpose) -> io:
         match job {
             Job::Rewrite => _ = rewrite_now(&shared),
             Job::Save | Job::BackgroundSave => {
-                drop(save_and_tell(&shared, job, purpose, After::GoesOn, || drop(before_cut)));
+                drop(save_and_tell(&shared, job, After::GoesOn, || drop(before_cut)));
             }
         }
     });
@@ -323,9 +309,9 @@ pub fn tick(node: &Arc<Node>) {
         return;
     }
     let now_us = node.clock.monotonic_us();
-    let start = |job, purpose| {
+    let start = |job| {
         if node.persist.begin(job, now_us).is_ok() {
-            let _ = in_background(node, job, purpose);
+            let _ = in_background(node, job);
         }
     };
     // Each failed rewrite leaves another log behind, so the delay grows.
@@ -333,20 +319,21 @@ pub fn tick(node: &Arc<Node>) {
     let may_rewrite = report.rewrite_failures == 0
         || now_us.saturating_sub(report.last_rewrite_try_us) > rewrite_retry_us;
     if report.rewrite_scheduled || may_rewrite && lacks_journal(node) {
-        return start(Job::Rewrite, Purpose::Persistence);
+        return start(Job::Rewrite);
     }
     if report.save_scheduled {
-        return start(Job::BackgroundSave, Purpose::Backup);
+        return start(Job::BackgroundSave);
     }
     let changes = node.changes.load(Relaxed);
     // A system clock that was set back must not put the next save off.
     let since_s = node.clock.date().unix_s().abs_diff(report.last_save_s);
     let waited = report.last_save_ok || now_us.saturating_sub(report.last_try_us) > RETRY_AFTER_US;
-    for point in node.settings.save_points().iter() {
-        if changes >= point.changes && since_s > point.seconds && waited {
-            tracing::info!("{changes} changes in {} seconds. Saving...", point.seconds);
-            return start(Job::BackgroundSave, Purpose::Persistence);
-        }
+    let is_due = |point: &SavePoint| changes >= point.changes && since_s > point.seconds && waited;
+    let due = node.settings.save_points().iter().copied().find(is_due);
+    let implied = || REDIS_SAVE_POINTS.into_iter().find(is_due).filter(|_| refreshes_dump(node));
+    if let Some(point) = due.or_else(implied) {
+        tracing::info!("{changes} changes in {} seconds. Saving...", point.seconds);
+        return start(Job::BackgroundSave);
     }
     let replay_us = node.persist.replay_us(writes_us(node));
     let percentage = node.settings.auto_aof_rewrite_percentage();
@@ -358,7 +345,7 @@ pub fn tick(node: &Arc<Node>) {
     let grown = log.saturating_mul(100) / base.max(1);
     if base + log > len_min && grown >= percentage {
         tracing::info!("Starting automatic rewriting of the journal on {grown}% growth");
-        start(Job::Rewrite, Purpose::Persistence);
+        start(Job::Rewrite);
     } else if replay_us
         > replay_time::allowed_us(len_min.max(base.saturating_mul(percentage) / 100))
     {
@@ -366,8 +353,14 @@ pub fn tick(node: &Arc<Node>) {
         tracing::info!(
             "Starting automatic rewriting of the journal, whose commands took {replay_ms} ms"
         );
-        start(Job::Rewrite, Purpose::Persistence);
+        start(Job::Rewrite);
     }
+}
+
+/// Whether a dump beside the journal follows Redis's default rules. Nobody has given others, and a script that copies
+/// the file, or a Redis that returns, must not get old data.
+fn refreshes_dump(node: &Node) -> bool {
+    node.persist.journal.is_on() && !node.config.is_told_of_save() && node.persist.has_own_dump()
 }
 
 /// The time of all writes so far. A script counts by its calls, as in the journal. A transaction counts by the
@@ -430,6 +423,7 @@ fn switch_journal(node: &Arc<Node>, on: bool) -> Result<(), String> {
         node.persist.update_refusal(&node.replica.engine);
         return Ok(());
     }
+    stored_data::check_beside_redis(node).map_err(|error| error.to_string())?;
     let now_us = node.clock.monotonic_us();
     if node.persist.begin(Job::Rewrite, now_us).is_err() {
         tracing::info!("the journal begins once the running snapshot is written");
@@ -485,6 +479,8 @@ pub(crate) fn save_flush(node: &Arc<Node>) {
     if has_rules && !node.persist.journal.is_on() && kept_by_raft(node).is_none() {
         // A failure is logged, and the rules try again.
         let _ = run_long(|| save_once(node));
+    } else if refreshes_dump(node) {
+        node.persist.schedule(Job::BackgroundSave);
     }
 }
 
@@ -533,18 +529,22 @@ fn save_for_end(node: &Arc<Node>, flags: ShutdownFlags, journal: DeletedJournal)
     }
     node.persist.cancel(true);
     // An incomplete data set must not replace the file from which it is loaded.
-    if !save || node.persist.loading.is_active() || !node.mode().is_single() {
+    if node.persist.loading.is_active() || !node.mode().is_single() {
+        return true;
+    }
+    if !save && (nosave || !refreshes_dump(node)) {
         return true;
     }
     tracing::warn!("Saving the final RDB snapshot before exiting.");
     node.pause.begin(Duration::from_micros(LAST_SAVE_US_MAX), PauseScope::Writes);
     wait_for_place(node, Job::Save);
     node.persist.cancel(false);
-    if save_now(node, Job::Save, Purpose::Persistence, After::Sealed).is_ok() {
+    if save_now(node, Job::Save, After::Sealed).is_ok() {
         node.quarantine.note_saved();
         return true;
     }
-    if force {
+    // If nobody has asked for the dump, the journal is enough.
+    if force || !save {
         return true;
     }
     node.persist.seal(&node.replica.engine, false);
@@ -565,7 +565,7 @@ fn keep_uses(node: &Arc<Node>) {
             && node.persist.begin(Job::Rewrite, node.clock.monotonic_us()).is_ok()
         {
             node.persist.cancel(false);
-            let _ = in_background(node, Job::Rewrite, Purpose::Persistence);
+            let _ = in_background(node, Job::Rewrite);
         }
         if !has_no_job_by(node, until) {
             tracing::warn!("the rewrite takes too long, so the next start knows fewer hot keys");
@@ -602,5 +602,5 @@ pub(crate) fn wait_for_place(node: &Node, job: Job) {
 /// Saves to the RDB file as soon as no other job is running.
 pub(crate) fn save_once(node: &Arc<Node>) -> io::Result<()> {
     wait_for_place(node, Job::Save);
-    save_now(node, Job::Save, Purpose::Persistence, After::GoesOn)
+    save_now(node, Job::Save, After::GoesOn)
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_engine::time::{ClockMillis, DateOffset};
-use holdfast_store::aside;
 use holdfast_store::choice::{Conflict, Journal, Journaling, Source, choose};
 use holdfast_store::load::Survey;
 use holdfast_store::sharing::keeps_data;
+use holdfast_store::{aside, files};
 
 use super::saves::on_failure;
 use super::{clock, ignored_files, import, redis_aof};
@@ -40,12 +40,15 @@ fn refusal(node: &Node, other: Source, redis: Option<&redis_aof::Files>) -> io::
 }
 
 /// Redis reads the manifest in `appendonlydir` even with `appendonly no`, and does not start on ours. So no journal
-/// that nobody has asked for may begin in the directory of a Redis that is running.
-fn check_beside_redis(node: &Node, survey: &Survey) -> io::Result<()> {
-    let dir = node.persist.dir();
-    let begins_unasked =
-        journaling(node) == Journaling::Default && survey.found.journal == Journal::Missing;
-    if !begins_unasked || !aside::is_redis_in(&dir) {
+/// may begin under Redis's names in the directory of a Redis that is running.
+///
+/// # Errors
+/// If one would. The text says what to do.
+pub(super) fn check_beside_redis(node: &Node) -> io::Result<()> {
+    let (dir, settings) = (node.persist.dir(), &node.settings);
+    let has_other_names = *settings.appenddirname() != *b"appendonlydir"
+        || *settings.appendfilename() != *b"appendonly.aof";
+    if has_other_names && journaling(node) != Journaling::Default || !aside::is_redis_in(&dir) {
         return Ok(());
     }
     Err(io::Error::other(format!(
@@ -77,7 +80,9 @@ pub(crate) fn load(node: &Arc<Node>) -> io::Result<()> {
     }
     let redis_changed = redis.as_ref().map(redis_aof::Files::last_change).transpose()?;
     let survey = persist.survey(engine, redis_changed)?;
-    check_beside_redis(node, &survey)?;
+    if node.settings.appendonly() && survey.found.journal == Journal::Missing {
+        check_beside_redis(node)?;
+    }
     import::forget(node);
     let choice = choose(survey.found, journaling(node));
     let source = choice.unwrap_or_else(|Conflict(other)| other);
@@ -113,14 +118,12 @@ pub(crate) fn load(node: &Arc<Node>) -> io::Result<()> {
         if source == Source::Empty && node.date_offset() != DateOffset::NONE {
             persist.record_date_offset(node.date_offset());
         }
-        // Whoever names a file and asks for no journal is looking at a backup or a fixture.
-        let is_named =
-            node.config.is_given("dbfilename") && journaling(node) == Journaling::Default;
-        if !node.settings.raft()
-            && !is_named
-            && let Err(error) = persist.retire_dump(engine, source)
-        {
-            tracing::warn!("the snapshot is not kept up to date, so do not back it up: {error}");
+        // Whoever names another file and asks for no journal is looking at a backup or a fixture.
+        let is_named = *node.settings.dbfilename() != *b"dump.rdb"
+            && node.config.is_given("dbfilename")
+            && journaling(node) == Journaling::Default;
+        if is_named || aside::is_redis_in(&files::dir_of(&persist.rdb_path())) {
+            persist.spare_dump();
         }
     } else if let Some(changed) = redis_changed {
         outlast_second(changed);

@@ -27,12 +27,11 @@ pub fn check_unused(paths: impl IntoIterator<Item = PathBuf>) -> io::Result<()> 
 /// Whether Redis or Valkey is running on this directory, which it makes its working directory.
 #[must_use]
 pub fn is_redis_in(dir: &Path) -> bool {
-    holdfast_os::programs_in(dir).iter().any(|(name, executable)| {
+    holdfast_os::programs_in(dir, &["redis-server", "valkey-server"]).iter().any(|executable| {
         // A script that starts Holdfast may have Redis's name, but its executable is a shell. Debian's is
         // `redis-check-rdb`.
         let file = executable.file_name().unwrap_or_default().to_string_lossy();
-        matches!(name.trim_end(), "redis-server" | "valkey-server")
-            && (file.starts_with("redis") || file.starts_with("valkey"))
+        file.starts_with("redis") || file.starts_with("valkey")
     })
 }
 
@@ -53,14 +52,9 @@ pub(crate) fn free_name(path: &Path, ending: &str) -> PathBuf {
 
 /// Renames a file, so that nothing loads or overwrites it.
 pub(crate) fn rename(path: &Path) -> io::Result<()> {
-    rename_because(path, "was never loaded")
-}
-
-/// As [`rename`], with another reason for the log.
-pub(crate) fn rename_because(path: &Path, reason: &str) -> io::Result<()> {
     let kept = free_name(path, "set-aside");
     fs::rename(path, &kept).map_err(files::naming(path))?;
-    tracing::warn!("{} {reason}, and is kept as {}", path.display(), kept.display());
+    tracing::warn!("{} was never loaded, and is kept as {}", path.display(), kept.display());
     Ok(())
 }
 

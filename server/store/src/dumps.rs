@@ -199,6 +199,8 @@ pub(crate) struct KnownFiles {
     journal_dir: Option<PathBuf>,
     /// When that journal had last changed, if it was loaded without a claim on the directory.
     pub(crate) unclaimed_at: Option<SystemTime>,
+    /// Whether only a command or a `save` rule may replace the dump.
+    pub(crate) is_dump_spared: bool,
 }
 
 impl KnownFiles {
@@ -209,8 +211,7 @@ impl KnownFiles {
         Self {
             dumps: dump.map(known).into_iter().collect(),
             start_dump: Some(name),
-            journal_dir: None,
-            unclaimed_at: None,
+            ..Self::default()
         }
     }
 
@@ -226,9 +227,8 @@ impl KnownFiles {
         self.journal_dir = None;
     }
 
-    /// If one comes back, somebody wants to restore it.
-    pub(crate) fn forget_dumps(&mut self) {
-        self.dumps.clear();
+    pub(crate) fn is_own(&self, dump: Fingerprint) -> bool {
+        !self.is_dump_spared && self.find(dump).is_some()
     }
 
     pub(crate) fn has_dump(&self, name: &Path) -> bool {

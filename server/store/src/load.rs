@@ -13,7 +13,7 @@ use super::choice::{self, Found, Source};
 use super::dumps::{self, DumpList, Fingerprint, KnownFiles, Relation};
 use super::journal::{self, Location, Manifest, OnFailure, Origin, Replayed, Replaying};
 use super::persist::Persist;
-use super::rdb::{self, Expired, Pick, ReadOptions};
+use super::rdb::{self, Expired, ReadOptions};
 use super::{aside, claim, files};
 
 /// How often progress is logged.
@@ -162,15 +162,6 @@ impl Persist {
         }
     }
 
-    /// The value of one of the AUX fields at the head of the dump.
-    fn dump_field(&self, engine: &Engine, field: &[u8]) -> Option<Vec<u8>> {
-        let file = File::open(self.rdb_path()).ok()?;
-        let options = ReadOptions::new(ClockMillis(0), Expired::Kept);
-        let head =
-            rdb::read_picked(engine.stage().keyspace(), file, options, &mut |_, _| Pick::Stop);
-        head.ok()?.aux.into_iter().find(|(name, _)| name == field).map(|(_, value)| value)
-    }
-
     /// The beginning of the dump, up to its first key.
     fn dump_head(&self, engine: &Engine) -> Option<rdb::Loaded> {
         let file = File::open(self.rdb_path()).ok()?;
@@ -222,28 +213,17 @@ impl Persist {
         Ok(survey.dump.is_some() && relation == Relation::Ignored)
     }
 
-    /// Renames a dump that no rule will refresh, because a script that copies it would back up old data for ever.
-    /// One that somebody has saved beside this journal is a backup itself, and stays. Call it once the journal has
-    /// the data of `source`.
-    ///
-    /// # Errors
-    /// If it cannot be renamed.
-    pub fn retire_dump(&self, engine: &Engine, source: Source) -> io::Result<()> {
-        let path = self.rdb_path();
-        if !self.settings.save_points().is_empty() || !path.is_file() {
-            return Ok(());
-        }
-        let is_backup = source == Source::Journal
-            && self.has_used_dump()
-            && self.dump_field(engine, b"holdfast-ver").is_some();
-        // A running Redis does not keep its dump open, but needs it at its next start.
-        if is_backup || aside::is_redis_in(&files::dir_of(&path)) {
-            return Ok(());
-        }
-        aside::rename_because(&path, "would go stale, because the journal gets all changes")?;
-        let mut known = self.known.lock();
-        known.forget_dumps();
-        known.write_list(&self.location())
+    /// Notes that the dump is somebody else's, although this server may have loaded it.
+    pub fn spare_dump(&self) {
+        self.known.lock().is_dump_spared = true;
+    }
+
+    /// Whether the dump exists, and this server has found it at its start or has written it. One that was copied in
+    /// since then may be a backup that somebody wants to restore.
+    #[must_use]
+    pub fn has_own_dump(&self) -> bool {
+        let dump = Fingerprint::at(&self.rdb_path()).ok().flatten();
+        dump.is_some_and(|dump| self.known.lock().is_own(dump))
     }
 
     /// Records that the Raft log has taken the data over, so that a journal here does not come back.

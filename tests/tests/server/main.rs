@@ -4,6 +4,7 @@
 
 mod acl;
 mod admin_port;
+mod beside_redis;
 mod checklist;
 mod client_eviction;
 mod container;

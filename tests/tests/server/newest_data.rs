@@ -247,56 +247,13 @@ fn the_files_of_a_running_redis_stay_as_they_are() {
         assert!(log.contains("probably Redis, is writing") && log.contains("--dir"), "{log}");
     }
     ours.start_again(&["--dir", &dir]).unwrap();
-    assert!(ours.client().line("CONFIG SET appendonly yes").text().contains("probably Redis"));
+    assert!(ours.client().line("CONFIG SET appendonly yes").text().contains("Redis is running"));
     run(&ours, &["BGREWRITEAOF"]);
     assert_eq!(shell(&redis, list), before);
     assert_eq!(n_after_start(&mut redis, JOURNAL), "2");
 
     redis.crash();
     assert_eq!(n_after_start(&mut ours, &["--appendonly", "yes", "--dir", &dir]), "2");
-}
-
-#[test]
-fn the_dump_of_a_running_redis_keeps_its_name_until_that_has_stopped() {
-    if !is_available(Kind::Oracle) {
-        return;
-    }
-    let mut redis = Server::start(Kind::Oracle, RULES);
-    run(&redis, &["SET n 1", "SAVE"]);
-    let dir = redis.dir().to_str().unwrap().to_owned();
-    let args = ["--appendonly", "yes", "--dir", &dir];
-    let mut ours = Server::start(Kind::Ours, &args);
-    run(&ours, &["SET n 2"]);
-    shell(&redis, "test -f dump.rdb");
-    redis.crash();
-    assert_eq!(n_after_start(&mut ours, &args), "2");
-    shell(&redis, "test ! -e dump.rdb; test -f dump.rdb.set-aside");
-}
-
-#[test]
-fn a_dump_that_no_rule_refreshes_loses_its_name_unless_it_was_saved_beside_the_journal() {
-    let mut server = Server::start(Kind::Ours, RULES);
-    run(&server, &["SET n 1", "SAVE"]);
-    assert_eq!(n_after_start(&mut server, BOTH), "1");
-    server.crash();
-    shell(&server, "cp dump.rdb before; rm -r appendonlydir");
-    assert_eq!(n_after_start(&mut server, JOURNAL), "1");
-    shell(&server, "test ! -e dump.rdb; cmp before dump.rdb.set-aside");
-    run(&server, &["SET n 2"]);
-    server.crash();
-    shell(&server, "mv dump.rdb.set-aside dump.rdb");
-    assert!(refused(&mut server, JOURNAL).contains(UNDECIDED));
-    shell(&server, "rm dump.rdb");
-    assert_eq!(n_after_start(&mut server, JOURNAL), "2");
-    run(&server, &["SAVE", "SET n 3"]);
-    assert_eq!(n_after_start(&mut server, JOURNAL), "3");
-    shell(&server, "test -f dump.rdb; test ! -e dump.rdb.set-aside");
-
-    let mut server = Server::start(Kind::Ours, &[]);
-    run(&server, &["SET n 1", "SAVE"]);
-    write_aof(&server, "appendonlydir", &[&["SET", "n", "2"]]);
-    assert_eq!(n_after_start(&mut server, JOURNAL), "2");
-    shell(&server, "test ! -e dump.rdb; test -f dump.rdb.set-aside");
 }
 
 #[test]

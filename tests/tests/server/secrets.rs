@@ -136,7 +136,7 @@ fn a_server_in_the_background_has_its_password_and_hides_it() {
 }
 
 #[test]
-fn only_a_snapshot_that_is_asked_for_as_a_backup_has_users() {
+fn the_dump_of_a_single_server_has_no_users() {
     let args = ["--requirepass", SECRET, "--save", "3600 1", "--rdbcompression", "no"];
     let mut server = Server::start(Kind::Ours, &args);
     let path = server.dir().join("dump.rdb");
@@ -150,9 +150,9 @@ fn only_a_snapshot_that_is_asked_for_as_a_backup_has_users() {
         fs::remove_file(&path).unwrap();
         String::from_utf8_lossy(&file).into_owned()
     };
-    for (line, is_backup) in [("SAVE", true), ("FLUSHALL", false), ("BGSAVE", true)] {
+    for line in ["SAVE", "FLUSHALL", "BGSAVE"] {
         assert!(!client.line(line).is_any_error(), "{line}");
-        assert_eq!(take().contains(hash), is_backup, "{line}");
+        assert!(!take().contains(hash), "{line}");
     }
     wait_until("BGSAVE has ended", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
     assert!(client.cmd(&["CONFIG", "SET", "save", "1 1"]).is_ok());

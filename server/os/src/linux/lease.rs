@@ -8,6 +8,8 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
+use super::probe::probe_as_owner;
+
 /// The magic numbers of ext4, XFS and Btrfs. Elsewhere the kernel may not know all readers, as with a folder that
 /// a virtual machine shares with its host.
 const LOCAL_DISKS: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
@@ -27,7 +29,7 @@ pub fn is_open_only_here(file: &File) -> bool {
 pub fn is_open_for_writing(path: &Path) -> bool {
     File::open(path).is_ok_and(|file| {
         (is_on(&file, &LOCAL_DISKS) || is_on(&file, &OTHERS_WITH_LEASES))
-            && try_lease(&file, libc::F_RDLCK)
+            && probe_as_owner(path, || try_lease(&file, libc::F_RDLCK))
                 .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     })
 }
