@@ -22,7 +22,12 @@ enum When {
     OtherLetters,
     /// The source keeps an append-only file, and the target has no Raft log in its place.
     Journaled,
+    /// As that, and the source syncs it more often. No advice may give up a guarantee.
+    SyncedMore,
 }
+
+/// The values of `appendfsync`, from the weakest to the strongest.
+const SYNCS: [&str; 3] = ["no", "everysec", "always"];
 
 const NOTICEABLE: &[(&str, When)] = &[
     ("maxmemory", When::TargetUnlimited),
@@ -41,7 +46,7 @@ const NOTICEABLE: &[(&str, When)] = &[
     ("busy-reply-threshold", When::Different),
     ("acl-pubsub-default", When::Different),
     ("appendonly", When::Journaled),
-    ("appendfsync", When::Journaled),
+    ("appendfsync", When::SyncedMore),
     // Compact values take less memory, keep their order, and come whole in one reply of a scan.
     ("hash-max-listpack-entries", When::Higher),
     ("hash-max-listpack-value", When::Higher),
@@ -87,6 +92,8 @@ impl Values {
 
     /// The lines of configuration with which `target` would behave like this server.
     pub(super) fn lines_for(&self, target: &Self) -> Vec<String> {
+        let is_journaled = self.is_on("appendonly") && !target.is_on("raft");
+        let strength = |value: &str| SYNCS.iter().position(|known| *known == value);
         let line = |(name, when): &(&str, When)| {
             let (wanted, present) = (self.0.get(name)?, target.0.get(name)?);
             let matters = match when {
@@ -94,10 +101,26 @@ impl Values {
                 When::Higher => wanted.parse::<u64>().ok() > present.parse().ok(),
                 When::TargetUnlimited => present == "0",
                 When::OtherLetters => wanted.chars().any(|letter| !present.contains(letter)),
-                When::Journaled => self.is_on("appendonly") && !target.is_on("raft"),
+                When::Journaled => is_journaled,
+                When::SyncedMore => is_journaled && strength(wanted) > strength(present),
             };
             (matters && wanted != present).then(|| format!("{name} {wanted}"))
         };
         NOTICEABLE.iter().filter_map(line).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_line_makes_the_target_sync_less_often() {
+        let with = |sync: &str| {
+            Values([("appendonly", "yes".to_owned()), ("appendfsync", sync.to_owned())].into())
+        };
+        assert!(with("everysec").lines_for(&Values::defaults()).is_empty());
+        assert!(with("no").lines_for(&with("everysec")).is_empty());
+        assert_eq!(with("always").lines_for(&with("everysec")), ["appendfsync always"]);
     }
 }
