@@ -71,7 +71,7 @@ pub(super) fn is_removed(node: &Node) -> bool {
 
 fn obstacle(node: &Node) -> Option<&'static str> {
     if restart::files() == Files::SetAside {
-        return Some("its Raft files are damaged or outdated, so it will join anew");
+        return Some("it has given its Raft files up, and will join anew");
     }
     if node.persist.loading.is_active() {
         return Some("it is loading its data");

@@ -20,6 +20,7 @@ use crate::state::marks;
 /// The time between two surveys of a node that is no member, and of one that has lost its leader.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 const WATCH_EVERY: Duration = Duration::from_secs(1);
+const MAJORITY: &str = "a majority of the other members in every group. If that is lost for good, see docs/operating/recovery.md";
 
 /// What the cluster holds that a node is about to found or join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +35,11 @@ pub enum Contents {
 pub trait Site: Send + Sync {
     /// Asks each of `raft-peers` for its card, this node too.
     fn survey(&self) -> BoxFuture<'_, Vec<Peer>>;
+
+    /// What to correct, if peers refuse this node for its secret or its password.
+    fn refusal(&self, _peers: &[Peer]) -> Option<String> {
+        None
+    }
 
     /// Whether this node may form a cluster with the peers of the last survey. The error says what to wait for.
     fn may_enter(&self, _contents: Contents) -> BoxFuture<'_, Result<(), String>> {
@@ -68,9 +74,11 @@ pub async fn wait_until_dispensable(site: &dyn Site, presence: &Presence) {
     loop {
         let peers = site.survey().await;
         let obstacle = match verdict::existing(&own, &peers) {
-            Ok(Some((_, of))) if of.protocol > OURS.newest => Some("a later release, as the others have".to_owned()),
+            Ok(Some((_, of))) if of.protocol > OURS.newest => {
+                Some("a later release, as the others have".to_owned())
+            }
             Ok(Some((_, of))) if of.is_everywhere => None,
-            Ok(_) => Some("a majority of the other members in every group. If that is lost for good, see docs/operating/recovery.md".to_owned()),
+            Ok(_) => site.refusal(&peers).or_else(|| Some(MAJORITY.to_owned())),
             Err(text) => Some(text),
         };
         seen = if obstacle.is_none() { seen + 1 } else { 0 };

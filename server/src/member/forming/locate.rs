@@ -32,6 +32,9 @@ const ANSWER_LEN_MAX: usize = 256 << 10;
 /// No release takes more proofs in one request.
 pub(crate) const PROOFS_MAX: usize = 2;
 pub(crate) const WRONG_SECRET: &str = "WRONGPASS raft-secret must be the same on all members";
+const OTHER_SECRET: &str = "it has another raft-secret";
+/// The errors of [`ask_for_card`] that this node's own files cause.
+pub(super) const REFUSALS: [&str; 2] = [OTHER_SECRET, logins::ADVICE];
 
 /// Asks the node whose clients connect to `addr` where the leader listens for members, and checks that
 /// this node may join there. Returns the cluster's id too, or 0 if the node does not tell it.
@@ -156,7 +159,7 @@ pub(super) async fn ask_for_card(node: &Node, addr: &str) -> Result<(Card, Conta
     })?;
     card(&told.text).map(|card| (card, contact(addr, &told.text))).ok_or_else(|| {
         match told.error.as_str() {
-            error if error.contains(WRONG_SECRET) => "it has another raft-secret".to_owned(),
+            error if error.contains(WRONG_SECRET) => OTHER_SECRET.to_owned(),
             error if error.contains(WRONG_PASSWORD) => logins::ADVICE.to_owned(),
             error if error.starts_with("-DENIED") => {
                 "it is in protected mode: set requirepass on all nodes".to_owned()

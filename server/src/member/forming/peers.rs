@@ -17,7 +17,7 @@ use super::admission::{self, Contact};
 use super::enter::{Entering, enrollment, enter};
 use super::found::found;
 use super::join::join_any;
-use super::locate::ask_for_card;
+use super::locate::{REFUSALS, ask_for_card};
 use super::predecessor::Lookup;
 use crate::node::{Node, steady_us};
 use crate::process::restart::{self, Files, restart};
@@ -106,6 +106,13 @@ impl Site for Peers<'_> {
             join_all(self.node.settings.raft_peers().iter().map(|entry| self.ask(entry)))
                 .await
                 .concat()
+        })
+    }
+
+    fn refusal(&self, peers: &[Peer]) -> Option<String> {
+        peers.iter().find_map(|peer| {
+            let why = peer.card.as_ref().err().filter(|why| REFUSALS.contains(&why.as_str()))?;
+            Some(format!("{}: {why}", peer.addr))
         })
     }
 

@@ -156,3 +156,17 @@ fn a_damaged_member_tells_systemd_what_it_waits_for() {
     node.spawn();
     wait_to_hear(&["READY=1\nSTATUS=Not ready: its Raft files", "waits for a majority"]);
 }
+
+#[test]
+fn a_removed_member_whose_files_lack_the_password_names_it() {
+    let (mut cluster, _) = formed(3, &["--raft-secret", ""]);
+    let leader = cluster.leader();
+    let (mut operator, removed) = (cluster.client(), &mut cluster.nodes[(leader + 1) % 3]);
+    let id = removed.number("raft_node_id");
+    assert!(operator.line("CONFIG SET requirepass secret").is_ok());
+    assert_eq!(removed.stop(), Some(0));
+    wait_until("it is removed", || operator.succeeds(&format!("RAFT.NODE REMOVE {id}")));
+    removed.spawn();
+    removed.wait_logged("start it with the current requirepass");
+    assert!(!removed.log().contains("recovery.md"), "{}", removed.log());
+}
