@@ -24,7 +24,7 @@ fn begin() -> (Runtime, Arc<Node>, Arc<Workers>) {
     let Ok(Request::Serve(config)) = Config::from_args(args) else { panic!("valid arguments") };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let node = holdfast::lifecycle::node(*config, Claims::default());
-    holdfast::acl::file::begin(&node.acl, &node.config).expect("valid rules");
+    holdfast::acl::file::begin(&node.acl, &node.config, &node.settings.dir()).expect("valid rules");
     let runtime = runtime.expect("a runtime");
     let workers = Arc::new(Workers::alone(runtime.handle().clone()));
     (runtime, node, workers)

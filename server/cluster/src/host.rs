@@ -166,6 +166,9 @@ pub trait Host: Send + Sync {
     /// When this version does not know a rule.
     fn change_user(&self, name_and_rules: &[&[u8]]) -> Result<(), CommandError>;
 
+    /// Tells of each entry that changes a user, also of one whose change a later one has overtaken.
+    fn note_user_entry(&self, index: u64, name_and_rules: &[&[u8]]);
+
     /// Runs a command of the server, such as CLIENT KILL, for another member. No command on keys comes this way.
     fn run_command(&self, args: Vec<Vec<u8>>) -> BoxFuture<'_, Response>;
 }

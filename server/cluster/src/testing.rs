@@ -128,6 +128,8 @@ impl<T: StubHost> Host for T {
         Ok(())
     }
 
+    fn note_user_entry(&self, _: u64, _: &[&[u8]]) {}
+
     fn run_command(&self, _: Vec<Vec<u8>>) -> BoxFuture<'_, Response> {
         Box::pin(async { Response::Refused(Refusal::NotLeader) })
     }

@@ -1,62 +1,72 @@
-//! Tells an edit of a member's files from a file that was only left behind.
+//! Tells an edit of a member's files from a file that commands have left behind.
 //!
-//! The cluster's log overrides the files, so both look the same: a user differs. A member therefore records what its
-//! files had at its last start, and each state that the log has given a user since. Anything else is an edit.
-//! The record holds only digests, and never decides who may log in.
+//! Both look the same: a user differs from the cluster's. A member therefore records what its files had at its last
+//! start, and each state that the log has given a user since. Anything else is an edit.
+//! Invariant: a password that the record has, and that is not in force, never comes back through a file.
 
-use std::collections::HashMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use holdfast_raft::transport::handshake::Secret;
 use holdfast_store::files;
 
 use super::User;
+use super::facts::{Facts, all_passwords, digest, password_rules};
 
 const FILE: &str = "holdfast-users";
-const HEADER: &str = "holdfast-users 1\n";
+/// The index of the first entry that the record does not cover follows it.
+const HEADER: &str = "holdfast-users 2 ";
+const HEADER_1: &str = "holdfast-users 1";
 /// The fact that the files have a user.
 const LISTED: &[u8] = b"listed";
 /// The fact that the log has removed a user.
 const REMOVED: &[u8] = b"removed";
+/// Begins a fact about what the files have.
+const IN_FILES: char = 'l';
+/// Begins the fact that a user has had a password.
+const PASSWORD: char = 'p';
+/// The line which says that a command has written or read the files since their last edit.
+const SAVED: &str = "saved";
 
-/// The line of the record for a fact about a user.
-fn line(name: &[u8], fact: &[u8]) -> String {
-    format!("{:016x}\n", Secret::new(name).derive(fact))
+fn listed(name: &[u8], fact: &[u8]) -> String {
+    format!("{IN_FILES}{}", digest(name, fact))
+}
+
+fn password(name: &[u8], rule: &[u8]) -> String {
+    format!("{PASSWORD}{}", digest(name, rule))
+}
+
+fn switch_rule(user: &User) -> &'static [u8] {
+    if user.is_enabled() { b"on" } else { b"off" }
+}
+
+fn switch(user: &User) -> String {
+    digest(user.name(), switch_rule(user))
+}
+
+fn rights(user: &User) -> String {
+    digest(user.name(), &user.rules())
 }
 
 /// The parts of a user count separately, because a file can have the current password beside outdated rights.
-fn parts(user: &User) -> [String; 3] {
-    let mut hashes = user.passwords().to_vec();
-    hashes.sort_unstable();
-    let passwords = [&[b'>', user.takes_any_password().into()], hashes.as_flattened()].concat();
-    let switch: &[u8] = if user.is_enabled() { b"on" } else { b"off" };
-    [switch, &passwords, &user.rules()].map(|fact| line(user.name(), fact))
+fn state(name: &[u8], user: Option<&User>) -> Vec<String> {
+    let Some(user) = user else { return vec![digest(name, REMOVED)] };
+    let passwords = password_rules(user).into_iter().map(|rule| password(name, &rule));
+    passwords.chain([switch(user), all_passwords(user), rights(user)]).collect()
 }
 
-fn listed(users: &[Arc<User>]) -> String {
-    users.iter().map(|user| line(user.name(), LISTED) + &parts(user).concat()).collect()
-}
-
-/// Begins the record anew, with the users that the files have.
-pub fn begin(dir: &Path, users: &[Arc<User>]) {
-    let text = HEADER.to_owned() + &listed(users);
-    report(files::replace(&dir.join(FILE), |file| file.write_all(text.as_bytes())));
-}
-
-/// Adds the users that ACL LOAD has found in the file.
-pub fn note_loaded(dir: &Path, users: &[Arc<User>]) {
-    append(dir, &listed(users));
-}
-
-/// Adds a state that the log has given a user; `None` if it was removed.
+/// Adds a state that the log has given a user to the record in `dir`; `None` if it was removed.
 pub fn note_change(dir: &Path, name: &[u8], user: Option<&User>) {
-    append(dir, &user.map_or_else(|| line(name, REMOVED), |user| parts(user).concat()));
+    append(dir, &(state(name, user).join("\n") + "\n"));
 }
 
-/// It is not synced: a lost line can only cause a refusal, which names its remedy.
+/// Keeps the record in `dir` until the next edit, because a tool may bring back the text that CONFIG REWRITE replaces.
+pub fn note_rewritten(dir: &Path) {
+    append(dir, &format!("{SAVED}\n"));
+}
+
+/// It is not synced, because the next start finds the lost changes in the log.
 fn append(dir: &Path, lines: &str) {
     match OpenOptions::new().append(true).open(dir.join(FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -67,35 +77,147 @@ fn append(dir: &Path, lines: &str) {
 fn report(written: io::Result<()>) {
     if let Err(error) = written {
         tracing::warn!(
-            "{FILE} cannot be written, so the next start may take old users for an edit: {error}"
+            "{FILE} cannot be written, so the next start may miss an edit of a user: {error}"
         );
     }
 }
 
-/// What a member has recorded since its last start: each line with its last position.
-#[derive(Debug)]
-pub struct Record(HashMap<String, usize>);
+/// What a member's files have had, and what the log has set since.
+#[derive(Debug, Default)]
+pub struct Record {
+    /// Earlier entries of the log are older than the files.
+    since: u64,
+    facts: Facts,
+}
 
 impl Record {
+    /// An empty record, for files that are later than the entries below `since`.
+    #[must_use]
+    pub fn new(since: u64) -> Self {
+        Self { since, facts: Facts::default() }
+    }
+
     /// `None` if there is none.
     #[must_use]
     pub fn read(dir: &Path) -> Option<Self> {
         let text = fs::read_to_string(dir.join(FILE)).ok()?;
-        Some(Self(
-            text.strip_prefix(HEADER)?.split_inclusive('\n').map(str::to_owned).zip(0..).collect(),
-        ))
+        let (header, lines) = text.split_once('\n')?;
+        let since =
+            if header == HEADER_1 { 0 } else { header.strip_prefix(HEADER)?.parse().ok()? };
+        Some(Self { since, facts: Facts::parse(lines) })
     }
 
-    /// Whether an edit has given a user something that is not in force.
+    /// Replaces the record in `dir`.
+    pub fn write(&self, dir: &Path) {
+        let text = format!("{HEADER}{}\n{}", self.since, self.facts.text());
+        report(files::replace(&dir.join(FILE), |file| file.write_all(text.as_bytes())));
+    }
+
+    /// The record after ACL SAVE or LOAD. It keeps the passwords, because a tool may bring the earlier text back.
     #[must_use]
-    pub fn is_edited(&self, in_files: &User, in_force: Option<&User>) -> bool {
-        let in_force = in_force.map(parts).unwrap_or_default();
-        parts(in_files).iter().any(|part| !self.0.contains_key(part) && !in_force.contains(part))
+    pub fn saved(mut self, since: u64) -> Self {
+        self.facts.retain(|fact| fact.starts_with(PASSWORD));
+        self.facts.extend([SAVED.to_owned()]);
+        Self { since, ..self }
+    }
+
+    /// Whether these users of the files may be those that a command has saved, so that the record must go on.
+    #[must_use]
+    pub fn is_saved(&self, users: &[Arc<User>]) -> bool {
+        let parts = users.iter().flat_map(|user| [switch(user), all_passwords(user), rights(user)]);
+        self.facts.has(SAVED) && parts.into_iter().all(|fact| self.facts.has(&fact))
+    }
+
+    /// Notes that the files have these users, and no others.
+    pub fn list(&mut self, users: &[Arc<User>]) {
+        self.facts.retain(|fact| !fact.starts_with(IN_FILES));
+        for user in users {
+            let facts = password_rules(user).into_iter().chain([LISTED.to_vec()]);
+            self.facts.extend(facts.map(|fact| listed(user.name(), &fact)));
+            self.note(user.name(), Some(user));
+        }
+    }
+
+    /// Notes a state of a user that is no edit; `None` if it was removed.
+    pub fn note(&mut self, name: &[u8], user: Option<&User>) {
+        self.facts.extend(state(name, user));
+    }
+
+    /// Notes that the files have no line for `default`, which is then `implied` with the password of `in_files`.
+    pub fn note_missing_default(&mut self, implied: &User, in_files: &User) {
+        // That must neither open the cluster nor widen the user's rights.
+        self.note(implied.name(), Some(implied));
+        if self.facts.has(SAVED) {
+            // A tool has dropped the line of a save. `requirepass` cannot name both passwords of a rotation.
+            let rules = password_rules(in_files);
+            let facts = Vec::from_iter(rules.iter().map(|rule| listed(in_files.name(), rule)));
+            self.facts.retain(|fact| facts.iter().all(|unlisted| unlisted != fact));
+        }
+    }
+
+    /// Whether the entry at this index is later than the files.
+    #[must_use]
+    pub fn covers(&self, index: u64) -> bool {
+        index >= self.since
     }
 
     /// Whether an edit has removed a user that the files lack.
     #[must_use]
     pub fn is_deleted(&self, name: &[u8]) -> bool {
-        self.0.get(&line(name, LISTED)) > self.0.get(&line(name, REMOVED))
+        let position = |fact: String| self.facts.position(&fact);
+        // Version 1 does not mark the facts about the files.
+        let listed = position(listed(name, LISTED)).or(position(digest(name, LISTED)));
+        listed > position(digest(name, REMOVED))
     }
+
+    /// The rules of the user in force with the edits of its files, or `None` if there are none.
+    #[must_use]
+    pub fn edit(&self, in_files: &User, in_force: Option<&User>) -> Option<Vec<Vec<u8>>> {
+        let Some(in_force) = in_force else { return self.return_of(in_files) };
+        // If a snapshot has brought the part in force, this member may have missed the state that its files have.
+        let is_edited = |part: fn(&User) -> String| {
+            !self.facts.has(&part(in_files)) && self.facts.has(&part(in_force))
+        };
+        let source = |part| if is_edited(part) { in_files } else { in_force };
+        let old_passwords = password_rules(in_force);
+        let passwords = match is_edited(all_passwords) {
+            true => self.edit_passwords(in_files, &old_passwords),
+            false => old_passwords.clone(),
+        };
+        (is_edited(switch) || is_edited(rights) || passwords != old_passwords)
+            .then(|| rules(source(switch), passwords, source(rights)))
+    }
+
+    /// Only a new password brings a removed user back.
+    fn return_of(&self, in_files: &User) -> Option<Vec<Vec<u8>>> {
+        let passwords = self.edit_passwords(in_files, &[]);
+        let is_edited = self.facts.has(&digest(in_files.name(), REMOVED))
+            && !self.facts.has(&all_passwords(in_files));
+        (is_edited && !passwords.is_empty()).then(|| rules(in_files, passwords, in_files))
+    }
+
+    fn edit_passwords(&self, in_files: &User, in_force: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        let (name, mut written) = (in_files.name(), password_rules(in_files));
+        let is_known = |rule: &Vec<u8>| self.facts.has(&password(name, rule));
+        let was_listed = |rule: &Vec<u8>| self.facts.has(&listed(name, rule));
+        let mut kept = in_force.to_vec();
+        if written.is_empty() || written.iter().any(|rule| !is_known(rule) && !kept.contains(rule))
+        {
+            written.retain(|rule| !is_known(rule) || kept.contains(rule));
+            return written;
+        }
+        // A file that has taken up a password of a command follows a rotation, which only a command ends.
+        if written.iter().all(was_listed) {
+            kept.retain(|rule| !was_listed(rule) || written.contains(rule));
+        }
+        kept
+    }
+}
+
+/// The rules of a user that is made of these parts.
+fn rules(switch: &User, passwords: Vec<Vec<u8>>, rights: &User) -> Vec<Vec<u8>> {
+    let mut rules = vec![switch_rule(switch).to_vec()];
+    rules.extend(passwords);
+    rules.extend(rights.rules().split(|byte| *byte == b' ').skip(1).map(<[u8]>::to_vec));
+    rules
 }

@@ -9,29 +9,26 @@ use holdfast_config::secrets::without_values;
 use holdfast_config::special::reason_of;
 use holdfast_config::{Config, Origin, Settings, UserLine, words};
 
-use super::{RuleError, User, Users, has_spaces, merge_selectors};
+use super::precedence::{self, Winner};
+use super::{InFiles, RuleError, User, Users, has_spaces, merge_selectors};
 
 /// Users by name, each with the number of its line.
 type Numbered = BTreeMap<Vec<u8>, (usize, Arc<User>)>;
+/// A user, and the line that it comes from.
+type Placed = (Origin, Arc<User>);
 
-/// The users of a file. If it does not name `default`, that user is `unnamed`.
+/// The users of a file, for ACL LOAD. If it does not name `default`, that user is `unnamed`.
 ///
 /// # Errors
 /// All errors in the file, in Redis's words.
 pub fn read(users: &Users, path: &Path, unnamed: User) -> Result<Vec<Arc<User>>, String> {
-    read_beside(users, path, unnamed, None)
-}
-
-/// As [`read`]. An error can name the place of `requirepass`.
-fn read_beside(
-    users: &Users,
-    path: &Path,
-    unnamed: User,
-    requirepass: Option<&Origin>,
-) -> Result<Vec<Arc<User>>, String> {
+    // A `requirepass` that a line has replaced at the start contradicts only a line that opens the server.
+    let is_in_force = !lacks_requirepass(users, &users.default_user());
     let mut all = Vec::new();
-    for (number, user) in read_numbered(users, path)? {
-        check_password(users, &user, &Origin::File(path.to_owned(), number), requirepass)?;
+    for (place, user) in read_placed(users, path)? {
+        if lacks_requirepass(users, &user) && (is_in_force || user.takes_any_password()) {
+            return Err(contradiction(&user, &place, None));
+        }
         all.push(user);
     }
     if !all.iter().any(|user| user.is_default()) {
@@ -40,22 +37,20 @@ fn read_beside(
     Ok(all)
 }
 
-/// Refuses a user `default` that contradicts `requirepass`. Redis's CONFIG REWRITE writes that user into the file, and
-/// whoever adds or changes `requirepass` later believes that it counts.
-fn check_password(
-    users: &Users,
-    user: &User,
-    place: &Origin,
-    requirepass: Option<&Origin>,
-) -> Result<(), String> {
-    let configured = users.configured_default();
-    let has_it = configured.passwords().iter().all(|hash| user.passwords().contains(hash));
-    if !user.is_default() || !user.is_enabled() || has_it {
-        return Ok(());
-    }
+/// Whether this is the user `default`, and is on without the password of `requirepass`.
+fn lacks_requirepass(users: &Users, user: &User) -> bool {
+    let password = users.configured_default().passwords().first().copied();
+    user.is_default()
+        && user.is_enabled()
+        && password.is_some_and(|hash| !user.passwords().contains(&hash))
+}
+
+/// The error for such a user. Redis's CONFIG REWRITE writes it into the file, and whoever adds or changes `requirepass`
+/// later believes that it counts.
+fn contradiction(user: &User, place: &Origin, requirepass: Option<&Origin>) -> String {
     let other = requirepass.map_or_else(|| "the running configuration".to_owned(), Origin::shown);
     let place = place.shown();
-    Err(match user.takes_any_password() {
+    match user.takes_any_password() {
         true => format!(
             "'user default on nopass' in {place} would let everybody in without the password of \
              'requirepass' in {other}. Remove that user's line, or replace its 'nopass' by \
@@ -63,15 +58,14 @@ fn check_password(
         ),
         // To remove it from a running server would let everybody in.
         false if requirepass.is_none() => format!(
-            "'user default' in {place} lacks the password of 'requirepass', so the next start would \
-             fail. Run CONFIG SET requirepass with a password of that line first, and give the \
-             configuration file the same"
+            "'user default' in {place} lacks the password of 'requirepass'. Run CONFIG SET \
+             requirepass with a password of that line first, or give the line the current one"
         ),
         false => format!(
             "'user default' in {place} lacks the password of 'requirepass' in {other}, which would \
              have no effect. Remove one of the two, or give both the same password"
         ),
-    })
+    }
 }
 
 /// The users that a file names.
@@ -79,11 +73,11 @@ fn check_password(
 /// # Errors
 /// As [`read`].
 pub fn read_named(users: &Users, path: &Path) -> Result<Vec<Arc<User>>, String> {
-    Ok(read_numbered(users, path)?.into_iter().map(|(_, user)| user).collect())
+    Ok(read_placed(users, path)?.into_iter().map(|(_, user)| user).collect())
 }
 
-/// The users that a file names, each with the number of its line.
-fn read_numbered(users: &Users, path: &Path) -> Result<Vec<(usize, Arc<User>)>, String> {
+/// The users that a file names, each with its line.
+fn read_placed(users: &Users, path: &Path) -> Result<Vec<Placed>, String> {
     let shown = path.display().to_string();
     let content = std::fs::read(path).map_err(|error| {
         format!("Error loading ACLs, opening file '{shown}': {}", reason_of(&error))
@@ -110,7 +104,8 @@ fn read_numbered(users: &Users, path: &Path) -> Result<Vec<(usize, Arc<User>)>, 
             + "WARNING: ACL errors detected, no change to the previously active ACL rules was \
                performed");
     }
-    Ok(by_name.into_values().collect())
+    let place = |(number, user)| (Origin::File(path.to_owned(), number), user);
+    Ok(by_name.into_values().map(place).collect())
 }
 
 fn read_line(
@@ -175,35 +170,46 @@ pub fn save(users: &Users, path: &Path) -> std::io::Result<()> {
 }
 
 /// Loads the users at the start: from `aclfile` if it is set, else from the configuration's `user`
-/// lines.
+/// lines. `dir` has the record of [`precedence`].
 ///
 /// # Errors
 /// An error in the users' rules. The server must not start then.
-pub fn begin(users: &Users, config: &Config) -> Result<(), String> {
+pub fn begin(users: &Users, config: &Config, dir: &Path) -> Result<(), String> {
     let aclfile = config.settings().aclfile();
-    let requirepass = config.place_of("requirepass");
-    if aclfile.is_empty() {
-        configure(users, config.users(), requirepass)?;
-    } else {
-        let path = holdfast_config::settings::path(&aclfile);
-        users.replace(&read_beside(users, &path, users.configured_default(), requirepass)?);
+    let named = match aclfile.is_empty() {
+        true => configured_users(users, config.users())?,
+        false => read_placed(users, &holdfast_config::settings::path(&aclfile))?,
+    };
+    let names_default = named.iter().any(|(_, user)| user.is_default());
+    for (place, user) in named {
+        users.insert(Arc::clone(&user));
+        if !lacks_requirepass(users, &user) {
+            continue;
+        }
+        match precedence::winner(dir, &users.configured_default(), &user) {
+            Some(Winner::Line) => {}
+            Some(Winner::Requirepass) => {
+                users.set_default_password(&config.settings().requirepass());
+                let place = place.shown();
+                tracing::warn!(
+                    "'requirepass' is later than the passwords of 'user default' in {place}, and replaces them"
+                );
+            }
+            None => return Err(contradiction(&user, &place, config.place_of("requirepass"))),
+        }
     }
-    users.note_start();
+    users.note_files(InFiles { users: users.all(), names_default });
     Ok(())
 }
 
-/// Applies `user` lines.
-fn configure(
-    users: &Users,
-    lines: &[UserLine],
-    requirepass: Option<&Origin>,
-) -> Result<(), String> {
+/// The users of `user` lines.
+fn configured_users(users: &Users, lines: &[UserLine]) -> Result<Vec<Placed>, String> {
+    let mut all = Vec::new();
     for UserLine { place, name, rules } in lines {
         let user = configured_user(users, name, rules).map_err(|reason| {
             let name = without_values(&String::from_utf8_lossy(name));
             format!("Error loading the ACL user '{name}': {reason} (in {})", place.shown())
         })?;
-        check_password(users, &user, place, requirepass)?;
         if !user.is_enabled() {
             tracing::info!(
                 "The user '{}' is disabled (there is no 'on' modifier in the user description). \
@@ -211,9 +217,9 @@ fn configure(
                 user.shown_name()
             );
         }
-        users.insert(Arc::new(user));
+        all.push((place.clone(), Arc::new(user)));
     }
-    Ok(())
+    Ok(all)
 }
 
 /// The user of a `user` line. An error gives the number of a rule, because a mistyped one may be a password.
@@ -248,12 +254,12 @@ pub fn replaces_requirepass(users: &Users, settings: &Settings) -> bool {
             || read_named(users, &holdfast_config::settings::path(&aclfile)).is_ok_and(is_saved))
 }
 
-/// The `user` lines for CONFIG REWRITE. `default` is omitted if `requirepass` alone yields the same
+/// The `user` lines of these users for CONFIG REWRITE. `default` is omitted if `requirepass` alone yields the same
 /// rules.
 #[must_use]
-pub fn configuration(users: &Users) -> Vec<Vec<u8>> {
+pub fn configuration(users: &Users, written: &[Arc<User>]) -> Vec<Vec<u8>> {
     let plain = users.configured_default().line();
-    let lines = users.all().into_iter().map(|user| user.line()).filter(|line| *line != plain);
+    let lines = written.iter().map(|user| user.line()).filter(|line| *line != plain);
     lines
         .map(|line| line.split(|byte| *byte == b' ').map(quoted).collect::<Vec<_>>().join(&b' '))
         .collect()

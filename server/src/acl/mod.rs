@@ -4,8 +4,8 @@
 //! - [`Selector`] and [`User`]: the result of applying rules. Neither changes once it is in use.
 //! - [`Users`]: all users by name, with a version that grows with every change. A connection keeps
 //!   its user and looks it up again only when the version has changed.
-//! - [`Log`]: ACL LOG. `file` reads and writes users as lines of text, and `edits` tells whether
-//!   somebody has changed those of a member.
+//! - [`Log`]: ACL LOG. `file` reads and writes users as lines of text, `precedence` decides between such a
+//!   line and `requirepass`, and `edits` tells whether somebody has changed the files of a member.
 //!
 //! Users are not journaled. In a cluster all members share them through the Raft log, see
 //! `settings::shared`. `route::rights` checks the permissions of commands; the ACL commands are in
@@ -14,10 +14,12 @@
 mod catalogue;
 mod databases;
 pub mod edits;
+mod facts;
 pub mod file;
 mod log;
 mod login;
 mod password;
+pub mod precedence;
 mod rules;
 mod selector;
 #[cfg(test)]
@@ -31,7 +33,7 @@ pub use login::Login;
 pub use rules::{RuleError, has_spaces, merge_selectors};
 pub use selector::Selector;
 pub use user::{Denied, User};
-pub use users::Users;
+pub use users::{InFiles, Users};
 
 /// The context in which rules are parsed.
 #[derive(Debug, Clone, Copy)]

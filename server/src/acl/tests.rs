@@ -242,3 +242,27 @@ fn proposed_rules_recreate_the_user_without_its_passwords() {
     }
     assert!(User::from_rules(b"u +nosuchcommand", users().catalogue()).is_none());
 }
+
+#[test]
+fn a_part_that_a_snapshot_has_changed_is_no_edit() {
+    let mut record = edits::Record::new(0);
+    record.list(&[user("on >a +get")]);
+    let rules = record.edit(&user("off >b +get"), Some(&user("on >c +get"))).expect("an edit");
+    let rules = String::from_utf8(rules.join(&b' ')).expect("printable");
+    assert_eq!(line(&rules), line("off >c +get"));
+}
+
+#[test]
+fn the_records_of_users_and_passwords_are_frozen() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let text = |name| std::fs::read_to_string(dir.path().join(name)).expect("a record");
+    let mut record = edits::Record::default().saved(7);
+    record.list(&[user("on >a +get")]);
+    record.write(dir.path());
+    edits::note_change(dir.path(), b"u", None);
+    assert_eq!(text("holdfast-users"), include_str!("../../../tests/releases/users-2.txt"));
+    let users = users();
+    users.set_default_password(b"a");
+    precedence::record(&users, dir.path()).expect("writable");
+    assert_eq!(text("holdfast-passwords"), include_str!("../../../tests/releases/passwords-1.txt"));
+}

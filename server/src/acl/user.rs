@@ -41,6 +41,8 @@ pub struct User {
 
 /// The name of the user that every connection starts as.
 pub(super) const DEFAULT: &[u8] = b"default";
+/// No other user can have this name, because it has a space.
+pub(super) const TOKEN: &[u8] = b"admin token";
 
 impl User {
     /// A new user: disabled and without permissions.
@@ -68,6 +70,16 @@ impl User {
             let _ = user.apply(rule.as_bytes(), reading);
         }
         user
+    }
+
+    /// A user with all permissions, as whom nobody can log in.
+    pub(super) fn of_token(reading: &Reading<'_>) -> Self {
+        Self {
+            name: TOKEN.into(),
+            enabled: false,
+            any_password: false,
+            ..Self::new_default(reading)
+        }
     }
 
     /// Its name.

@@ -7,13 +7,23 @@ use std::sync::{Arc, OnceLock};
 
 use holdfast_config::Settings;
 use holdfast_engine::CommandError;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
-use super::user::DEFAULT;
-use super::{Catalogue, Log, Reading, User, has_spaces, merge_selectors};
+use super::facts::Facts;
+use super::user::{DEFAULT, TOKEN};
+use super::{Catalogue, Log, Reading, User, has_spaces, merge_selectors, precedence};
 
 /// Users by name.
 type ByName = BTreeMap<Vec<u8>, Arc<User>>;
+
+/// What the files had at the start.
+#[derive(Debug, Default)]
+pub struct InFiles {
+    /// They always include `default`.
+    pub users: Vec<Arc<User>>,
+    /// Whether `default` has a line of its own.
+    pub names_default: bool,
+}
 
 /// The users of a server, and the log of denials.
 #[derive(Debug)]
@@ -25,7 +35,9 @@ pub struct Users {
     /// Whether new connections must authenticate.
     asks_password: AtomicBool,
     by_name: RwLock<ByName>,
-    at_start: OnceLock<Vec<Arc<User>>>,
+    in_files: OnceLock<InFiles>,
+    /// Those that `default` has had since the start.
+    past_passwords: Mutex<Facts>,
     /// ACL LOG.
     pub log: Log,
 }
@@ -40,7 +52,8 @@ impl Users {
             version: AtomicU64::new(1),
             asks_password: AtomicBool::new(false),
             by_name: RwLock::default(),
-            at_start: OnceLock::new(),
+            in_files: OnceLock::new(),
+            past_passwords: Mutex::default(),
             log: Log::default(),
         };
         users.change(|by_name| {
@@ -92,6 +105,9 @@ impl Users {
     /// The user with this name.
     #[must_use]
     pub fn get(&self, name: &[u8]) -> Option<Arc<User>> {
+        if name == TOKEN {
+            return Some(self.of_token());
+        }
         self.by_name.read().get(name).cloned()
     }
 
@@ -103,6 +119,12 @@ impl Users {
         known.unwrap_or_else(|| Arc::new(User::new(DEFAULT, &self.reading())))
     }
 
+    /// The user that `admin-token` stands for where no other can sign in. No list has it, and it admits no login.
+    #[must_use]
+    pub fn of_token(&self) -> Arc<User> {
+        Arc::new(User::of_token(&self.reading()))
+    }
+
     /// All users, by name.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<User>> {
@@ -112,8 +134,10 @@ impl Users {
     fn change<T>(&self, change: impl FnOnce(&mut ByName) -> T) -> T {
         let mut by_name = self.by_name.write();
         let result = change(&mut by_name);
-        let opens = by_name.get(DEFAULT).is_some_and(|user| user.admits_everybody());
-        self.asks_password.store(!opens, Release);
+        if let Some(default) = by_name.get(DEFAULT) {
+            self.asks_password.store(!default.admits_everybody(), Release);
+            self.past_passwords.lock().extend(precedence::facts_of(default));
+        }
         // Update the version last, so that a thread that sees it also finds the new users.
         self.version.fetch_add(1, Release);
         result
@@ -206,15 +230,20 @@ impl Users {
         self.change(|by_name| *by_name = users);
     }
 
-    /// Remembers the present users as those of the files.
-    pub(super) fn note_start(&self) {
-        self.at_start.get_or_init(|| self.all());
+    /// Remembers what the files have.
+    pub(super) fn note_files(&self, in_files: InFiles) {
+        self.in_files.get_or_init(|| in_files);
     }
 
-    /// The users that the files had at the start.
+    /// What the files had at the start.
     #[must_use]
-    pub fn at_start(&self) -> &[Arc<User>] {
-        self.at_start.get().map_or(&[], Vec::as_slice)
+    pub fn in_files(&self) -> &InFiles {
+        self.in_files.get_or_init(InFiles::default)
+    }
+
+    /// The lines for the record of [`precedence`].
+    pub(super) fn past_passwords(&self) -> String {
+        self.past_passwords.lock().text()
     }
 }
 

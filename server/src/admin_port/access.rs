@@ -107,7 +107,7 @@ pub(super) fn of(node: &Node, peer: &Peer, headers: &HeaderMap) -> Result<Access
     let basic = basic.unwrap_or_default();
     // The console has one field for a token and for a password, so a secret without a name may be either.
     let token = after_scheme(credentials, b"bearer ").or(basic.strip_prefix(b":"));
-    let access = match token.map(|secret| by_token(node, secret)) {
+    let access = match token.map(|secret| by_token(node, peer, secret)) {
         None | Some(Err(Denied::Unknown)) => match by_password(node, &basic) {
             // Its password proves nothing.
             Some(user) if user.takes_any_password() => {
@@ -126,7 +126,7 @@ pub(super) fn of(node: &Node, peer: &Peer, headers: &HeaderMap) -> Result<Access
     access
 }
 
-fn by_token(node: &Node, secret: &[u8]) -> Result<Access, Denied> {
+fn by_token(node: &Node, peer: &Peer, secret: &[u8]) -> Result<Access, Denied> {
     let is = |token: &[u8]| !token.is_empty() && Sha256::digest(secret) == Sha256::digest(token);
     // First, so that a secret which is given as both tokens is the weaker one.
     if is(&node.settings.metrics_token()) {
@@ -138,7 +138,11 @@ fn by_token(node: &Node, secret: &[u8]) -> Result<Access, Denied> {
     let user = node.acl.default_user();
     match user.is_enabled() {
         true => Ok(Access::User(user)),
-        false => Access::metrics_of(&user, Denied::DefaultOff),
+        false if has_client_port_for(&node.settings, peer) => {
+            Access::metrics_of(&user, Denied::DefaultOff)
+        }
+        // No password would let this peer in.
+        false => Ok(Access::User(node.acl.of_token())),
     }
 }
 

@@ -13,7 +13,7 @@ use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::run_long;
 
 use super::config::proposed;
-use crate::acl::{Entry, Selector, User, edits, file};
+use crate::acl::{Entry, Selector, User, file, precedence};
 use crate::node::{Node, random_hex};
 use crate::route::{Answer, At, Call, ServerCommand, rights};
 use crate::session::Kill;
@@ -253,10 +253,15 @@ fn save(call: &mut Call<'_>) -> Answer {
     if name.is_empty() {
         return NO_FILE.into();
     }
-    match run_long(|| file::save(&call.node.acl, &path(&name))) {
+    let users = &call.node.acl;
+    let saved = run_long(|| {
+        precedence::record(users, &call.node.persist.dir())?;
+        file::save(users, &path(&name))
+    });
+    match saved {
         Ok(()) => {
             profile::forget(call.node, profile::USERS);
-            shared::note_users_saved(call.node);
+            shared::note_aclfile(call.node, &users.all());
             Reply::Ok.into()
         }
         Err(error) => {
@@ -296,9 +301,9 @@ fn load(call: &mut Call<'_>) -> Answer {
         // Remove them first, so that their clients are disconnected.
         locked_out.iter().for_each(|user| items.user(&[user.name()]));
         read.iter().for_each(|user| shared::add_user(&mut items, user));
-        let dir = call.node.settings.dir();
+        let node = Arc::clone(call.node);
         return share(call, raft, items, move || {
-            edits::note_loaded(&dir, &read);
+            shared::note_aclfile(&node, &read);
             Reply::Ok
         });
     }

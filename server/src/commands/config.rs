@@ -151,7 +151,8 @@ fn rewrite(call: &mut Call<'_>) -> Answer {
     let Some(raft) = call.node.mode().member().filter(|_| rewritten.is_ok()).map(Arc::clone) else {
         return rewritten.into();
     };
-    let others = async move { spread::rewrite_others(&raft).await };
+    let node = Arc::clone(call.node);
+    let others = async move { spread::rewrite_others(&node, &raft).await };
     if !call.in_transaction {
         return proposed(others);
     }

@@ -5,15 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Release;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
 use holdfast_cluster::{Restart, marks};
 use holdfast_store::sharing::keeps_data;
 use holdfast_store::tenant;
 use tokio::time::timeout;
 
 use super::signals::Ends;
-use crate::acl::edits;
-use crate::member::{failure, forming, import, logins, raft, tasks, users};
+use crate::member::{edits, failure, forming, import, logins, raft, tasks};
 use crate::net::bind::Listeners;
 use crate::net::workers::Workers;
 use crate::node::Node;
@@ -107,7 +105,7 @@ fn load_data(node: &Arc<Node>) -> Result<(), String> {
         // The rest may wait for members that a script starts only after this one.
         foreground::note_started();
     }
-    tokio::runtime::Handle::current().block_on(catch_up(node))?;
+    tokio::runtime::Handle::current().block_on(catch_up(node));
     task::spawn(logins::follow_contact(Arc::clone(node)));
     replicaof::follow_settings(node);
     last_cut_over::keep(node);
@@ -135,50 +133,27 @@ fn load_data(node: &Arc<Node>) -> Result<(), String> {
 }
 
 /// A member answers `LOADING`, as Redis does, until it has the cluster's data and settings. Clients can log in earlier.
-async fn catch_up(node: &Arc<Node>) -> Result<(), String> {
-    let returning = node.mode().raft().and_then(Restart::of);
-    let work = async {
-        match &returning {
-            Some(member) if member.learn_users().await => accept_files(node)?,
-            Some(_) => {
-                // Its own log may lack a change that its files have, so the check waits for a majority, unless
-                // everybody could log in until then.
-                if !node.acl.asks_password() {
-                    users::check_edits(node)?;
-                }
-                task::spawn(review_start(Arc::clone(node)));
-            }
-            None if node.settings.raft() => edits::begin(&node.settings.dir(), node.acl.at_start()),
-            None => {}
-        }
-        node.replica.has_users.store(true, Release);
-        OptionFuture::from(returning.as_ref().map(Restart::catch_up)).await;
-        Ok(())
-    };
-    let mut work = pin!(work);
-    loop {
-        if let Ok(result) = timeout(FAILURE_POLL_INTERVAL, &mut work).await {
-            return result;
-        }
+async fn catch_up(node: &Arc<Node>) {
+    let mut work = pin!(rejoin(node));
+    while timeout(FAILURE_POLL_INTERVAL, &mut work).await.is_err() {
         // It has acknowledged no write of a client yet.
         failure::end_if_stopped(node, || Box::pin(async {})).await;
     }
 }
 
-/// Checks the edits of a member's files against the cluster's users. From then on they count as old.
-fn accept_files(node: &Node) -> Result<(), String> {
-    users::check_edits(node)?;
-    let dir = node.settings.dir();
-    edits::begin(&dir, node.acl.at_start());
-    node.acl.all().iter().for_each(|user| edits::note_change(&dir, user.name(), Some(user)));
-    Ok(())
-}
-
-/// Completes the start of a member that has found nobody to ask for the users.
-async fn review_start(node: Arc<Node>) {
-    logins::review(Arc::clone(&node)).await;
-    if let Err(error) = accept_files(&node) {
-        tracing::error!("{error}");
-        std::process::exit(1);
+/// Without a majority, a member goes on with what it has, and does the rest later.
+async fn rejoin(node: &Arc<Node>) {
+    let raft = node.mode().raft();
+    let returning = raft.and_then(Restart::of);
+    if let Some(member) = &returning
+        && !member.learn_users().await
+    {
+        task::spawn(logins::review(Arc::clone(node)));
+    }
+    node.replica.has_users.store(true, Release);
+    let Some(raft) = raft else { return };
+    let Some(member) = returning else { return edits::forget(node) };
+    if !member.catch_up().await || edits::apply(node, raft).await.is_err() {
+        task::spawn(edits::apply_later(Arc::clone(node)));
     }
 }

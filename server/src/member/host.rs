@@ -28,7 +28,7 @@ use holdfast_raft::types::NodeId;
 use parking_lot::Mutex;
 
 use super::peers::{forwarded, uses};
-use super::propose;
+use super::{edits, propose};
 use crate::acl::{User, Users};
 use crate::context;
 use crate::node::{CHANGES, Node, steady_us};
@@ -347,5 +347,9 @@ impl holdfast_cluster::host::Host for ReplicaHost {
 
     fn change_user(&self, name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
         shared::change_user(&self.node, name_and_rules)
+    }
+
+    fn note_user_entry(&self, index: u64, name_and_rules: &[&[u8]]) {
+        edits::note_entry(&self.node, index, name_and_rules);
     }
 }

@@ -9,6 +9,7 @@
 pub mod classify;
 pub(crate) mod clock_watch;
 pub(crate) mod disagreement;
+pub(crate) mod edits;
 pub mod factory;
 pub(crate) mod failure;
 pub mod forming;

@@ -17,8 +17,8 @@ use tokio::net::TcpListener;
 
 use super::factory::{NodeFactory, attach};
 use super::host::ReplicaHost;
-use super::peers;
 use super::users::Configured;
+use super::{edits, peers};
 use crate::node::{Node, sentinel};
 use crate::observe::elections::Election;
 use crate::process::bind_error::advice;
@@ -102,6 +102,7 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     let listeners = bind(node, raft_port, &secret)?;
     warn_if_tcp_is_opaque();
     // Before the log is applied, which changes the users.
+    edits::begin(node);
     task::spawn(Configured::of(node).compare_when_caught_up(Arc::clone(node)));
     let enrollment =
         Enrollment::open(options, Arc::clone(applied), ReplicaHost::environment(node)).await?;

@@ -1,53 +1,16 @@
 //! Tells the operator of a member which users of its files are not in effect, and what to run.
 //!
-//! A user that a command has changed is in the cluster's log, and from then on only the log counts.
-//! If files overrode it, a member with an old file would bring back a revoked password.
-//! So an old file gets a warning, and an edit that would have no effect stops the start.
+//! A user that a command has changed is in the cluster's log, and the files then count only by their
+//! [edits](super::edits). Otherwise a member with an old file would bring back a revoked password.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::acl::User;
-use crate::acl::edits::Record;
 use crate::node::Node;
 
 /// How often to look whether the node has caught up.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-
-/// Checks that the users in force have every edit of this member's files.
-///
-/// # Errors
-/// Names the users, and the command that changes them.
-pub(crate) fn check_edits(node: &Node) -> Result<(), String> {
-    let in_files = node.acl.at_start();
-    let mut ignored = in_files.to_vec();
-    match Record::read(&node.settings.dir()) {
-        Some(record) => {
-            ignored.retain(|user| record.is_edited(user, node.acl.get(user.name()).as_deref()));
-            let is_missing = |user: &User| in_files.iter().all(|own| own.name() != user.name());
-            let deleted = |user: &Arc<User>| record.is_deleted(user.name()) && is_missing(user);
-            ignored.extend(node.acl.all().into_iter().filter(deleted));
-        }
-        // Any difference may be old, but a password must not hide that the cluster is open to all.
-        None => ignored.retain(|user| {
-            user.is_default() && !user.admits_everybody() && !node.acl.asks_password()
-        }),
-    }
-    if ignored.is_empty() {
-        return Ok(());
-    }
-    let commands = match node.settings.aclfile().is_empty() {
-        true => "ACL SETUSER NAME reset RULES, or ACL DELUSER NAME",
-        false => "ACL LOAD",
-    };
-    Err(format!(
-        "what this node's files say of {} would have no effect, because a command has changed \
-         that in the cluster. Make the same change on a running member, with CONFIG SET \
-         requirepass PASSWORD or {commands}, and start this node again. If no member runs, undo \
-         the edit until then",
-        names(&ignored)
-    ))
-}
 
 /// The users that a node's own configuration and `aclfile` define.
 pub(super) struct Configured(Vec<Arc<User>>);
@@ -60,7 +23,9 @@ impl Configured {
 
     /// Waits until the node has the cluster's users, and logs how they differ from these.
     pub(super) async fn compare_when_caught_up(self, node: Arc<Node>) {
-        while !node.mode().raft().is_some_and(|raft| raft.monitor.has_caught_up()) {
+        while !node.mode().raft().is_some_and(|raft| raft.monitor.has_caught_up())
+            || node.replica.earlier_users.lock().is_some()
+        {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         let aclfile = node.settings.aclfile();

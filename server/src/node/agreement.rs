@@ -192,19 +192,19 @@ impl Agreement {
         }
     }
 
-    /// Whether the cluster's log has set this user, so that no member's files count for it.
+    /// Whether the cluster's log has set or removed this user, so that no member's files count for it.
     pub fn is_user_logged(&self, name: &[u8]) -> bool {
         self.state.lock().logged_users.contains(name)
     }
 
-    /// Notes that the cluster's log has set a user.
+    /// Notes that the cluster's log has set or removed a user.
     pub fn note_user_logged(&self, name: &[u8]) {
         self.state.lock().logged_users.insert(name.to_vec());
     }
 
-    /// Notes that the cluster's log has removed a user.
-    pub fn note_user_removed(&self, name: &[u8]) {
-        self.state.lock().logged_users.remove(name);
+    /// The names of all such users.
+    pub fn logged_users(&self) -> BTreeSet<Vec<u8>> {
+        self.state.lock().logged_users.clone()
     }
 
     /// The `run_id` of each node with which this process has founded its cluster, if it has.

@@ -15,6 +15,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::time::DbIndex;
 
 use super::mode::Mode;
+use crate::acl::edits::Record;
 
 /// When a member last knew that it had missed no change of users.
 #[derive(Debug, Default)]
@@ -50,6 +51,8 @@ pub struct GroupData {
     pub has_restored_profile: AtomicBool,
     /// Whether this member has learned the cluster's users since its start, or has found nobody to ask.
     pub has_users: AtomicBool,
+    /// What a member knew of its users before this start, until the edits of its files are in force.
+    pub earlier_users: parking_lot::Mutex<Option<Record>>,
     /// Whether this node has begun to join, and has not yet checked its clients against the cluster's users.
     pub distrusts_logins: AtomicBool,
     /// Whether its users are current.
@@ -74,6 +77,7 @@ impl GroupData {
             early_settings,
             has_restored_profile,
             has_users: AtomicBool::default(),
+            earlier_users: parking_lot::Mutex::default(),
             distrusts_logins: AtomicBool::default(),
             contact: Contact::default(),
             used,

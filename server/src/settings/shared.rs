@@ -15,7 +15,8 @@ use holdfast_engine::job_keys::NO_BUILT_IN;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::run_long;
 
-use crate::acl::{User, edits};
+use crate::acl::User;
+use crate::acl::edits::{self, Record};
 use crate::node::{Node, import};
 use crate::route::table::{At, CommandEntry};
 use crate::session::{Client, Kill};
@@ -168,8 +169,7 @@ pub fn change_user(node: &Node, name_and_rules: &[&[u8]]) -> Result<(), CommandE
     match name_and_rules {
         [] => Ok(()),
         [name] => {
-            node.agreement.note_user_removed(name);
-            edits::note_change(&node.settings.dir(), name, None);
+            note_logged(node, name, None);
             if node.acl.remove(name) {
                 end_clients(node, name);
             }
@@ -181,8 +181,7 @@ pub fn change_user(node: &Node, name_and_rules: &[&[u8]]) -> Result<(), CommandE
             if let Some(since) = node.replica.contact.lost_since() {
                 end_logins_since(node, since);
             }
-            node.agreement.note_user_logged(name);
-            edits::note_change(&node.settings.dir(), name, Some(&user));
+            note_logged(node, name, Some(&user));
             if user.is_default() && !user.has_password(&node.settings.requirepass()) {
                 // CONFIG GET must not show a password that does not work.
                 node.config.note_requirepass(b"");
@@ -194,29 +193,33 @@ pub fn change_user(node: &Node, name_and_rules: &[&[u8]]) -> Result<(), CommandE
     }
 }
 
-/// Notes that this node's files now have the users in force, so that going back to their old text is an edit.
-pub fn note_users_saved(node: &Node) {
-    if node.settings.raft() {
-        run_long(|| edits::begin(&node.settings.dir(), &node.acl.all()));
+fn note_logged(node: &Node, name: &[u8], user: Option<&User>) {
+    node.agreement.note_user_logged(name);
+    run_long(|| edits::note_change(&node.settings.dir(), name, user));
+}
+
+/// Notes that ACL SAVE has written these users, or that ACL LOAD has read them, so that a change of that file is an edit.
+pub fn note_aclfile(node: &Node, users: &[Arc<User>]) {
+    if let Some(raft) = node.mode().raft() {
+        run_long(|| {
+            let earlier = Record::read(&node.settings.dir()).unwrap_or_default();
+            record_users(node, earlier.saved(raft.applied().next_index()), users);
+        });
     }
 }
 
-/// Notes what a CONFIG REWRITE leaves for the next start.
-pub fn note_rewritten(node: &Node) {
-    if !node.settings.raft() {
-        return;
+/// Completes a record with the users of this node's files and those of the log, and writes it.
+pub fn record_users(node: &Node, mut record: Record, in_files: &[Arc<User>]) {
+    record.list(in_files);
+    // A line may override it now, and be gone at the next start.
+    if let Some(password) = node.agreement.configured("requirepass") {
+        let default = node.acl.default_with_password(password);
+        record.note(default.name(), Some(&default));
     }
-    let default = if node.settings.aclfile().is_empty() {
-        note_users_saved(node);
-        // A `requirepass` on the command line stays as it was, and overrides the file.
-        node.acl.at_start().iter().find(|user| user.is_default()).map(Arc::clone)
-    } else {
-        // The file loses `requirepass` if this member knows only its hash.
-        Some(Arc::new(node.acl.configured_default()))
-    };
-    if let Some(user) = default {
-        run_long(|| edits::note_change(&node.settings.dir(), user.name(), Some(&user)));
+    for name in node.agreement.logged_users() {
+        record.note(&name, node.acl.get(&name).as_deref());
     }
+    record.write(&node.settings.dir());
 }
 
 /// Disconnects clients of a user that are subscribed to channels which it may no longer use.

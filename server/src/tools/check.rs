@@ -37,6 +37,6 @@ fn warnings_of(config: &Config) -> Result<Vec<String>, String> {
     }
     let of_certificates = tls::check(settings)?;
     let users = Users::new(Catalogue::new(table().rows()), Arc::clone(settings));
-    acl::file::begin(&users, config)?;
+    acl::file::begin(&users, config, &settings.dir())?;
     Ok([of_certificates, warnings::of_check(config, &users)].concat())
 }

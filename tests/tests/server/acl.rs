@@ -197,3 +197,35 @@ fn a_default_user_without_a_password_cannot_cancel_requirepass() {
     server.start_again(&[conf]).unwrap();
     assert!(server.client().line("GET a").is_nil());
 }
+
+#[test]
+fn a_save_leaves_files_that_start_with_the_new_password() {
+    for (lines, options, commands) in [
+        ("requirepass old\naclfile users.acl", &[][..], "CONFIG SET requirepass new;ACL SAVE"),
+        ("aclfile users.acl", &["--requirepass", "old"], "ACL SETUSER default >new <old;ACL SAVE"),
+        (
+            "requirepass old\naclfile users.acl",
+            &[],
+            "ACL SAVE;CONFIG SET requirepass new;CONFIG REWRITE",
+        ),
+        ("", &["--requirepass", "old"], "ACL SETUSER default >new <old;CONFIG REWRITE"),
+    ] {
+        let mut server = Server::start_with_files(Kind::Ours, &[], &[("users.acl", b"")]);
+        let path = server.dir().join("redis.conf");
+        std::fs::write(&path, format!("{lines}\n")).unwrap();
+        let args = [&[path.to_str().unwrap()], options].concat();
+        server.start_again(&args).unwrap();
+        holdfast_tests::feeds::run(&mut server.client(), &format!("AUTH old;{commands}"));
+        let mut works = |args: &[&str]| {
+            server.start_again(args).unwrap();
+            ["old", "new", "edited"].map(|one| server.client().cmd(&["AUTH", one]).is_ok())
+        };
+        let edited = [&args[..1], &["--requirepass", "edited"]].concat();
+        for _ in 0..2 {
+            assert_eq!(works(&args), [false, true, false], "{commands}");
+        }
+        for _ in 0..2 {
+            assert_eq!(works(&edited), [false, false, true], "{commands}");
+        }
+    }
+}

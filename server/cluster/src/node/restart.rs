@@ -56,13 +56,11 @@ impl Restart {
     /// Puts the leader's users in force, ahead of this node's log. Returns false if it has given up.
     pub fn learn_users(&self) -> BoxFuture<'_, bool> {
         Box::pin(async {
-            let mut has_users = false;
-            self.unless_alone(async {
-                has_users = self.ask_for_users().await
-                    || timeout(LEADER_TIMEOUT, self.apply_committed()).await.is_ok();
-            })
-            .await;
-            has_users
+            let learn = async {
+                self.ask_for_users().await
+                    || timeout(LEADER_TIMEOUT, self.apply_committed()).await.is_ok()
+            };
+            self.unless_alone(learn).await == Some(true)
         })
     }
 
@@ -90,11 +88,12 @@ impl Restart {
         }
     }
 
-    /// Waits until this node has loaded its data, and has applied what was committed by then.
-    pub fn catch_up(&self) -> BoxFuture<'_, ()> {
+    /// Waits until this node has loaded its data, and has applied what was committed by then. Returns false if it has
+    /// given up.
+    pub fn catch_up(&self) -> BoxFuture<'_, bool> {
         Box::pin(async {
             park_while(|| self.home.applied().is_restarting()).await;
-            self.unless_alone(self.apply_committed()).await;
+            self.unless_alone(self.apply_committed()).await.is_some()
         })
     }
 
@@ -108,11 +107,11 @@ impl Restart {
         }
     }
 
-    async fn unless_alone(&self, work: impl Future<Output = ()>) {
+    async fn unless_alone<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            () = work => {}
-            () = self.left_alone() => {}
+            done = work => Some(done),
+            () = self.left_alone() => None,
         }
     }
 

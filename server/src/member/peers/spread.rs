@@ -96,10 +96,11 @@ fn judge(limit: u64, own: Capacity, other: Capacity) -> Verdict {
     }
 }
 
-/// Another member that is running.
+/// Another member.
 struct Other {
     id: NodeId,
     addr: String,
+    is_lost: bool,
 }
 
 impl fmt::Display for Other {
@@ -111,12 +112,17 @@ impl fmt::Display for Other {
 impl Other {
     fn all(raft: &LocalGroup) -> Vec<Self> {
         let status = raft.monitor.status();
-        let others = status.members.iter().filter(|one| one.id != status.id && !one.is_lost);
-        others.map(|one| Self { id: one.id, addr: one.member.to_string() }).collect()
+        let others = status.members.iter().filter(|one| one.id != status.id);
+        others
+            .map(|one| Self { id: one.id, addr: one.member.to_string(), is_lost: one.is_lost })
+            .collect()
     }
 
     /// `None` if it is silent, or refuses.
     async fn ask(&self, raft: &LocalGroup, request: Vec<Vec<u8>>) -> Option<Reply> {
+        if self.is_lost {
+            return None;
+        }
         raft.call(self.id, &RunCommand(request), TIMEOUT).await.ok()
     }
 }
@@ -217,19 +223,32 @@ pub(crate) fn rewrite(node: &Node) -> Reply {
         .unwrap_or_else(|error| Reply::bulk(error.text().as_bytes()))
 }
 
-/// Has the other members save the values that were spread.
+/// Has the other members save the values that were spread. This node has saved them.
 ///
 /// # Errors
-/// Names a member that could not.
-pub async fn rewrite_others(raft: &LocalGroup) -> CommandResult {
+/// Names a member that could not, or those that are silent although there is something to save.
+pub async fn rewrite_others(node: &Node, raft: &LocalGroup) -> CommandResult {
     let others = Other::all(raft);
     let calls = others.iter().map(|other| other.ask(raft, vec![REWRITE.to_vec()]));
+    let mut silent = Vec::new();
     for (other, reply) in others.iter().zip(join_all(calls).await) {
-        if let Some(Reply::Bulk(reason)) = reply {
-            let reason = String::from_utf8_lossy(&reason);
-            return Err(CommandError::new(format!("{reason} ({other})")));
+        match reply {
+            Some(Reply::Bulk(reason)) => {
+                let reason = String::from_utf8_lossy(&reason);
+                return Err(CommandError::new(format!("{reason} ({other})")));
+            }
+            Some(_) => {}
+            None => silent.push(other.to_string()),
         }
     }
+    if !silent.is_empty() && node.agreement.has_unsaved_spread() {
+        return Err(CommandError::new(format!(
+            "ERR Rewriting config file: no answer from {}. A member starts with the values of its own file, and the \
+             lowest maxmemory holds for all. Edit that file before it starts. The other members have saved theirs",
+            silent.join(" and ")
+        )));
+    }
+    node.agreement.note_saved();
     Ok(Reply::Ok)
 }
 

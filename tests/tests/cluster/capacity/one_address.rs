@@ -91,7 +91,7 @@ fn node_by_node_works_beside_the_previous_release() {
 #[test]
 fn config_rewrite_saves_the_limit_on_all_members_and_touches_no_other_file() {
     const LINES: &str = "raft yes\nraft-secret shared\nmaxmemory 16mb\n";
-    let servers = [(); 2].map(|()| {
+    let mut servers = [(); 2].map(|()| {
         let mut server = Server::start(Kind::Ours, &[]);
         let path = server.dir().join("member.conf");
         fs::write(&path, LINES).unwrap();
@@ -116,4 +116,14 @@ fn config_rewrite_saves_the_limit_on_all_members_and_touches_no_other_file() {
     let reply = client.line("CONFIG REWRITE");
     assert!(reply.is_error("ERR Rewriting config file"), "{reply:?}");
     assert!(reply.text().contains("(node 2 at"), "{reply:?}");
+
+    servers[1].crash();
+    run(&mut client, "CONFIG SET maxmemory 48mb");
+    let reply = client.line("CONFIG REWRITE");
+    assert!(
+        reply.text().contains(&format!("no answer from node 2 at {}", servers[1].addr())),
+        "{reply:?}"
+    );
+    let own = fs::read_to_string(servers[0].dir().join("member.conf")).unwrap();
+    assert!(own.contains("maxmemory 48mb"), "{own}");
 }

@@ -7,7 +7,7 @@ use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place, SECRET};
 use holdfast_tests::feeds::run;
 use holdfast_tests::server::{Kind, Server, free_port};
-use holdfast_tests::wait::{TIME_LIMIT, wait_until};
+use holdfast_tests::wait::wait_until;
 
 use super::upgrade::previous_release;
 
@@ -66,55 +66,64 @@ fn the_password_is_replaced_on_all_members_while_both_work() {
     assert_eq!(shown, "", "the log has only the hash");
 }
 
-/// Restarts a node with other arguments. It must refuse, and name the user and the command.
+/// Which of these passwords of `default` work on every node. None may work on only some.
 #[track_caller]
-fn assert_refuses(node: &mut Node, args: &[&str], user: &str, command: &str) {
-    if node.is_alive() {
-        assert_eq!(node.stop(), Some(0));
-    }
-    node.set_args(args);
-    node.spawn();
-    assert_eq!(node.wait_exit(TIME_LIMIT), Some(1));
-    let log = node.log();
-    let last = log.lines().rfind(|line| line.contains("would have no effect")).unwrap();
-    assert!(last.contains(&format!("the user '{user}' ")) && last.contains(command), "{log}");
+fn working<'a>(cluster: &Cluster, passwords: &[&'a str]) -> Vec<&'a str> {
+    let on = |node| passwords.iter().copied().filter(|one| admits(node, "default", one)).collect();
+    let each: Vec<Vec<&str>> = cluster.nodes.iter().map(on).collect();
+    assert!(each.iter().all(|found| *found == each[0]), "{each:?}");
+    each[0].clone()
 }
 
-/// Starts a node that has refused to, and waits until it serves.
-fn resume(node: &mut Node, args: &[&str], password: &str) {
-    node.set_args(args);
-    node.start();
-    wait_until("it serves", || {
-        let mut client = node.client();
-        client.cmd(&["AUTH", "default", password]);
-        client.succeeds("SET k v")
-    });
+const EDITED: &str = "an edit of this node's files has";
+
+#[test]
+fn a_new_requirepass_changes_all_members_also_after_a_power_cut() {
+    let mut cluster = Cluster::new(3, &[]);
+    run(&mut cluster.client(), "ACL SETUSER default -flushall");
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.nodes[0].set_args(&["--requirepass", "new"]);
+    // The first one finds no majority.
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes[0].wait_logged(&format!("{EDITED} changed the user 'default' on all members"));
+    for node in &cluster.nodes {
+        wait_until("it asks for a password", || node.client().line("PING").is_error("NOAUTH"));
+        assert!(log_in(node, "default", "new").line("FLUSHALL").is_error("NOPERM"));
+    }
 }
 
 #[test]
-fn a_new_requirepass_that_the_log_overrides_stops_the_start_until_the_command_has_run() {
+fn a_file_that_commands_have_left_behind_brings_no_password_back() {
+    const ALL: [&str; 5] = ["first", "second", "third", "fourth", "fifth"];
     let mut cluster = Cluster::new(3, &[]);
-    let new = ["--requirepass", "new"];
-    run(&mut cluster.client(), "ACL SETUSER default -flushall");
-    cluster.catch_up();
-    // The refusal holds at every attempt, and without a majority.
-    for place in [0, 0, 1, 2] {
-        assert_refuses(&mut cluster.nodes[place], &new, "default", "CONFIG SET requirepass");
-    }
-    cluster.nodes[1].set_args(&[]);
-    cluster.nodes[1].start();
-    resume(&mut cluster.nodes[2], &[], "");
-    run(&mut cluster.nodes[2].client(), "CONFIG SET requirepass new");
-    resume(&mut cluster.nodes[0], &new, "new");
-    assert!(cluster.nodes[0].client().line("GET k").is_error("NOAUTH"));
+    let addr = cluster.nodes[2].addr();
+    let change = |line: &str| {
+        wait_until("it is changed", || {
+            let mut operator = Client::connect(addr).unwrap();
+            ALL.iter().any(|one| operator.cmd(&["AUTH", "default", one]).is_ok())
+                && operator.succeeds(line)
+        });
+    };
+    change("CONFIG SET requirepass first");
+    change("CONFIG SET requirepass second");
+    restart(&mut cluster.nodes[0], &["--requirepass", "first"], ("default", "second"));
+    assert_eq!(working(&cluster, &ALL), ["second"]);
 
-    // A file that has missed a rotation is no edit, although no start has seen it.
-    let operator = &mut log_in(&cluster.nodes[2], "default", "new");
-    run(operator, "CONFIG SET requirepass second;CONFIG SET requirepass third");
-    restart(&mut cluster.nodes[0], &["--requirepass", "second"], ("default", "third"));
-    for args in [&["--requirepass", "fourth"][..], &[]] {
-        assert_refuses(&mut cluster.nodes[0], args, "default", "CONFIG SET requirepass");
-    }
+    // The member is down while both commands run.
+    cluster.nodes[0].kill();
+    change("CONFIG SET requirepass third");
+    change("CONFIG SET requirepass fourth");
+    cluster.nodes[0].set_args(&["--requirepass", "third"]);
+    cluster.nodes[0].start();
+    assert_eq!(working(&cluster, &ALL), ["fourth"]);
+
+    // Members and clients read one Secret, which gets the new password while both must work.
+    change("ACL SETUSER default >fifth");
+    restart(&mut cluster.nodes[0], &["--requirepass", "fifth"], ("default", "fifth"));
+    assert_eq!(working(&cluster, &ALL), ["fourth", "fifth"]);
+
+    restart(&mut cluster.nodes[0], &[], ("default", "fifth"));
+    assert_eq!(working(&cluster, &ALL), ["fourth", "fifth"], "a missing line opens nothing");
 }
 
 #[test]
@@ -158,59 +167,109 @@ fn config_rewrite_after_a_rotation_is_no_edit() {
     }
 }
 
-#[test]
-fn every_edit_of_a_user_takes_effect_or_stops_the_start() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("users.acl");
-    let args = ["--aclfile", path.to_str().unwrap()];
-    let first = "user ann on >a +get\nuser bob on >b +get\n";
-    fs::write(&path, first).unwrap();
-    let mut cluster = Cluster::new(1, &args);
-    run(&mut cluster.client(), "ACL SETUSER bob +set;ACL SETUSER eve on >e;ACL DELUSER joe");
-    let node = &mut cluster.nodes[0];
-    for (user, edited) in [
-        ("bob", first.replace("bob on", "bob off")),
-        ("bob", first.replace(">b", ">other")),
-        ("bob", first.replace(">b +get", ">b")),
-        ("bob", first.replace("user bob", "#")),
-        ("eve", format!("{first}user eve off\n")),
-        ("joe", format!("{first}user joe on >j\n")),
-    ] {
-        fs::write(&path, edited).unwrap();
-        assert_refuses(node, &args, user, "ACL LOAD");
-    }
-    fs::write(&path, first.replace(">a", ">other")).unwrap();
-    resume(node, &args, "");
-    assert!(admits(node, "ann", "other") && !admits(node, "ann", "a"));
-
-    // What ACL SAVE has written may be left behind, but not edited.
-    run(&mut node.client(), "ACL SAVE;ACL SETUSER eve +get");
-    let saved = fs::read_to_string(&path).unwrap();
-    fs::write(&path, saved.replace("user eve", "#")).unwrap();
-    assert_refuses(node, &args, "eve", "ACL LOAD");
-    fs::write(&path, &saved).unwrap();
-    resume(node, &args, "");
-
-    // The same goes for what ACL LOAD has read.
-    fs::write(&path, format!("{first}user kim on >k\n")).unwrap();
-    run(&mut node.client(), "ACL LOAD");
-    fs::write(&path, first).unwrap();
-    assert_refuses(node, &args, "kim", "ACL LOAD");
+/// What a user is, with the first digits of its hashes; empty if it is missing.
+fn shown(node: &Node, name: &str) -> String {
+    let lines = node.client().line("ACL LIST").texts();
+    let line = lines.iter().find_map(|line| line.strip_prefix(&format!("user {name} ")));
+    let words = line.unwrap_or_default().split(' ');
+    let words = words.filter(|word| !["sanitize-payload", "resetchannels", "-@all"].contains(word));
+    words.map(|word| format!("{word:.5}")).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn an_upgrade_stops_only_a_member_whose_password_hides_an_open_cluster() {
+fn every_edit_of_a_user_takes_effect_on_all_members() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("users.acl");
+    let args = ["--aclfile", path.to_str().unwrap()];
+    fs::write(&path, "user ann on >a +get\nuser bob on >b +get\n").unwrap();
+    let mut cluster = Cluster::new(2, &args);
+    let edit = |cluster: &mut Cluster, from: &str, to: &str| {
+        let text = fs::read_to_string(&path).unwrap();
+        assert!(text.contains(from), "{text}");
+        fs::write(&path, text.replace(from, to)).unwrap();
+        restart(&mut cluster.nodes[1], &args, ("default", ""));
+    };
+    run(&mut cluster.client(), "ACL SETUSER bob +set;ACL SETUSER eve on >e;ACL DELUSER joe");
+    // The hashes of b, c and e begin with 3e23, 2e7d and 3f79.
+    for (from, to, user, expected) in [
+        ("bob on", "bob off", "bob", "off #3e23 +get +set"),
+        ("bob off", "bob on", "bob", "on #3e23 +get +set"),
+        (">b", ">b >c", "bob", "on #3e23 #2e7d +get +set"),
+        (">b >c", ">c", "bob", "on #2e7d +get +set"),
+        (">c +get", ">c +del", "bob", "on #2e7d +del"),
+        ("user bob on >c +del", "user eve off", "bob", ""),
+        ("user eve off", "user eve off\nuser joe on >e", "joe", "on #3f79"),
+    ] {
+        edit(&mut cluster, from, to);
+        assert!(cluster.nodes[1].log().contains(EDITED), "{to}");
+        cluster.nodes.iter().for_each(|node| assert_eq!(shown(node, user), expected, "{to}"));
+    }
+    assert_eq!(shown(&cluster.nodes[0], "eve"), "off");
+
+    // No command has changed her, so each member's file counts.
+    edit(&mut cluster, ">a", ">other");
+    assert!(admits(&cluster.nodes[1], "ann", "other") && admits(&cluster.nodes[0], "ann", "a"));
+
+    // The line of a removed user stays without effect.
+    run(&mut cluster.client(), "ACL DELUSER joe");
+    edit(&mut cluster, "joe on >e", "joe on >e +get");
+    assert_eq!(shown(&cluster.nodes[1], "joe"), "");
+
+    // What ACL SAVE has written or ACL LOAD has read can be edited too.
+    run(&mut cluster.nodes[1].client(), "ACL SETUSER kim on >k;ACL SAVE");
+    edit(&mut cluster, "user kim", "#");
+    assert_eq!(shown(&cluster.nodes[0], "kim"), "");
+    fs::write(&path, "user lee on >l\n").unwrap();
+    run(&mut cluster.nodes[1].client(), "ACL LOAD");
+    edit(&mut cluster, "user lee", "#");
+    assert_eq!(shown(&cluster.nodes[0], "lee"), "");
+}
+
+#[test]
+fn a_tool_that_writes_the_file_anew_after_a_rewrite_changes_no_user() {
+    const LINES: &str = "raft yes\nrequirepass old\nuser ann on >a +get\n";
+    let mut server = Server::start(Kind::Ours, &[]);
+    let (path, port) = (server.dir().join("member.conf"), free_port().to_string());
+    let args = [path.to_str().unwrap(), "--raft-port", &port];
+    fs::write(&path, LINES).unwrap();
+    server.start_again(&args).unwrap();
+    let mut client = server.client();
+    run(
+        &mut client,
+        "AUTH old;RAFT.CLUSTER INIT;ACL SETUSER shop on >s;ACL SETUSER ann <a >b -get",
+    );
+    run(&mut client, "CONFIG SET requirepass new;CONFIG SET maxmemory 1gb;CONFIG REWRITE");
+    let (users, rewritten) = (client.line("ACL LIST"), fs::read_to_string(&path).unwrap());
+    assert!(
+        rewritten.contains("user ann on sanitize") && !rewritten.contains("shop"),
+        "{rewritten}"
+    );
+    for text in [&rewritten, &rewritten, LINES, LINES] {
+        fs::write(&path, text).unwrap();
+        server.start_again(&args).unwrap();
+        let mut client = server.client();
+        run(&mut client, "AUTH new");
+        assert_eq!(client.line("ACL LIST"), users, "{text}");
+    }
+}
+
+#[test]
+fn the_first_start_after_an_upgrade_tells_an_edit_from_an_old_file() {
     let Some(program) = previous_release() else { return };
-    let (place, old) =
-        (Place { program: Some(program), ..Place::default() }, ["--requirepass", "old"]);
-    for (rule, starts) in [(">new", true), ("-flushall", false)] {
-        let mut cluster = Cluster::at(std::slice::from_ref(&place), &[]);
-        run(&mut cluster.client(), &format!("ACL SETUSER default {rule}"));
+    let place = Place { program: Some(program), ..Place::default() };
+    for (in_files, expected) in [("old", "new"), ("edited", "edited")] {
+        let mut cluster =
+            Cluster::at(std::slice::from_ref(&place), &["--user", "ann", "on", ">old"]);
+        run(&mut cluster.client(), "ACL SETUSER ann <old >new");
         let node = &mut cluster.nodes[0];
         node.use_program(None);
-        match starts {
-            true => restart(node, &old, ("default", "new")),
-            false => assert_refuses(node, &old, "default", "CONFIG SET requirepass"),
+        restart(node, &["--user", "ann", "on", &format!(">{in_files}")], ("default", ""));
+        for password in ["old", "new", "edited"] {
+            assert_eq!(
+                admits(node, "ann", password),
+                password == expected,
+                "{in_files} {password}"
+            );
         }
     }
 }

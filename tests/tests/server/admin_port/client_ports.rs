@@ -52,6 +52,11 @@ fn only_the_token_replaces_a_certificate_or_the_unix_socket() {
         assert_only_metrics(&admin, &[PASSWORD]);
         assert!(client.line("CONFIG SET admin-token s3cret").is_ok());
         assert_eq!(admin.run(&[BEARER], SET), (200, r#"["OK"]"#.to_owned()));
+        assert!(client.line("ACL SETUSER default off -@all +@admin").is_ok());
+        assert_eq!(admin.run(&[BEARER], SET), (200, r#"["OK"]"#.to_owned()));
+        assert!(admin.get("/access", &[BEARER]).1.contains(r#""denied":[]"#));
+        assert!(client.cmd(&["AUTH", "admin token", ""]).is_error("WRONGPASS"));
+        assert!(client.line("ACL SETUSER default on +@all").is_ok());
         assert!(client.line("CONFIG SET tls-auth-clients optional").is_ok());
         assert_eq!(admin.run(&[PASSWORD], SET).0, if has_tls_port { 200 } else { 403 });
     }
