@@ -86,7 +86,7 @@ pub(super) fn generate(seed: u64, nodes: usize, count: usize) -> Vec<Act> {
             9..13 => Act::Edit { node, user, change },
             13..16 => Act::Follow { user },
             16..18 => Act::Regenerate { node },
-            18 => Act::Limit { node, megabytes: 1000 + number },
+            18 => Act::Limit { node, megabytes: 500 + number },
             19..21 => Act::Rewrite { node },
             21..23 => Act::AclSave { node },
             23 => Act::Save { node },

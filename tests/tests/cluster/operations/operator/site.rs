@@ -164,7 +164,8 @@ impl Site {
         let older = passwords.len() - 1;
         let in_force = passwords.clone();
         passwords.drain(..older);
-        if self.is_single() && older > 0 {
+        if self.is_single() && older > 0 && self.down().is_none() {
+            // The running server keeps both.
             let user = User { passwords: in_force, keys: 0 };
             self.model.changed.entry(DEFAULT).or_insert(Some(user));
         }
