@@ -26,9 +26,13 @@ pub(super) fn needs_line(config: &Config, name: &str) -> Option<bool> {
     let settings = config.settings();
     let has_rules = !settings.save_points().is_empty();
     match name {
-        "save" => Some(has_rules || !settings.raft() && !settings.appendonly()),
+        "save" => {
+            // Without the line, a dump beside the journal would follow Redis's rules.
+            let is_off = !settings.appendonly() || config.has_set_save.load(Relaxed);
+            Some(has_rules || !settings.raft() && is_off)
+        }
         "appendonly" => {
-            let is_implied_off = settings.raft() || has_rules || config.is_given("save");
+            let is_implied_off = settings.raft() || has_rules || config.is_told_of_save();
             // An included file may have another value.
             Some(config.is_given(name) || settings.appendonly() && is_implied_off)
         }
@@ -103,6 +107,8 @@ mod tests {
                 config.on_change(&["appendonly"], |_| Ok(()));
                 set(&config, &change.map(str::as_bytes), Origin::Local).unwrap();
                 rewrite(&config, &[]).unwrap();
+                let may_be_told = config_of(&[path]).is_told_of_save() || config.settings().raft();
+                assert!(change[0] != "save" || may_be_told, "{file} {options:?} {change:?}");
                 assert_eq!(
                     kept(&config_of(&[path])),
                     kept(&config),

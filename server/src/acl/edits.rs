@@ -2,7 +2,7 @@
 //!
 //! Both look the same: a user differs from the cluster's. A member therefore records what its files had at its last
 //! start, and each state that the log has given a user since. Anything else is an edit.
-//! Invariant: a password that the record has, and that is not in force, never comes back through a file.
+//! Invariant: a password that a command has removed stays in the record, and never comes back through a file.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use holdfast_store::files;
 
-use super::User;
 use super::facts::{Facts, all_passwords, digest, password_rules};
+use super::{Selector, User};
 
 const FILE: &str = "holdfast-users";
 /// The index of the first entry that the record does not cover follows it.
@@ -49,11 +49,16 @@ fn rights(user: &User) -> String {
     digest(user.name(), &user.rules())
 }
 
+/// People write the same rights in other words than a command has left them.
+fn effect(user: &User) -> String {
+    digest(user.name(), &Vec::from_iter(user.all_selectors().map(Selector::effect)).join(&b'\n'))
+}
+
 /// The parts of a user count separately, because a file can have the current password beside outdated rights.
 fn state(name: &[u8], user: Option<&User>) -> Vec<String> {
     let Some(user) = user else { return vec![digest(name, REMOVED)] };
     let passwords = password_rules(user).into_iter().map(|rule| password(name, &rule));
-    passwords.chain([switch(user), all_passwords(user), rights(user)]).collect()
+    passwords.chain([switch(user), all_passwords(user), rights(user), effect(user)]).collect()
 }
 
 /// Adds a state that the log has given a user to the record in `dir`; `None` if it was removed.
@@ -91,12 +96,6 @@ pub struct Record {
 }
 
 impl Record {
-    /// An empty record, for files that are later than the entries below `since`.
-    #[must_use]
-    pub fn new(since: u64) -> Self {
-        Self { since, facts: Facts::default() }
-    }
-
     /// `None` if there is none.
     #[must_use]
     pub fn read(dir: &Path) -> Option<Self> {
@@ -113,12 +112,27 @@ impl Record {
         report(files::replace(&dir.join(FILE), |file| file.write_all(text.as_bytes())));
     }
 
-    /// The record after ACL SAVE or LOAD. It keeps the passwords, because a tool may bring the earlier text back.
+    /// The record for files that are later than the entries below `since`. It keeps only the passwords, because an old
+    /// file may come back.
     #[must_use]
-    pub fn saved(mut self, since: u64) -> Self {
+    pub fn renewed(mut self, since: u64) -> Self {
         self.facts.retain(|fact| fact.starts_with(PASSWORD));
-        self.facts.extend([SAVED.to_owned()]);
         Self { since, ..self }
+    }
+
+    /// As [`Record::renewed`], after ACL SAVE or LOAD.
+    #[must_use]
+    pub fn saved(self, since: u64) -> Self {
+        let mut record = self.renewed(since);
+        record.facts.extend([SAVED.to_owned()]);
+        record
+    }
+
+    /// Forgets the passwords of a user that an edit has replaced, so that another edit can undo that.
+    pub fn forget_passwords(&mut self, user: &User) {
+        password_rules(user)
+            .iter()
+            .for_each(|rule| self.facts.remove(&password(user.name(), rule)));
     }
 
     /// Whether these users of the files may be those that a command has saved, so that the record must go on.
@@ -149,9 +163,9 @@ impl Record {
         self.note(implied.name(), Some(implied));
         if self.facts.has(SAVED) {
             // A tool has dropped the line of a save. `requirepass` cannot name both passwords of a rotation.
-            let rules = password_rules(in_files);
-            let facts = Vec::from_iter(rules.iter().map(|rule| listed(in_files.name(), rule)));
-            self.facts.retain(|fact| facts.iter().all(|unlisted| unlisted != fact));
+            for rule in password_rules(in_files) {
+                self.facts.remove(&listed(in_files.name(), &rule));
+            }
         }
     }
 
@@ -178,14 +192,15 @@ impl Record {
         let is_edited = |part: fn(&User) -> String| {
             !self.facts.has(&part(in_files)) && self.facts.has(&part(in_force))
         };
-        let source = |part| if is_edited(part) { in_files } else { in_force };
+        let has_other_rights = is_edited(rights) && !self.facts.has(&effect(in_files));
+        let source = |is_edited| if is_edited { in_files } else { in_force };
         let old_passwords = password_rules(in_force);
         let passwords = match is_edited(all_passwords) {
             true => self.edit_passwords(in_files, &old_passwords),
             false => old_passwords.clone(),
         };
-        (is_edited(switch) || is_edited(rights) || passwords != old_passwords)
-            .then(|| rules(source(switch), passwords, source(rights)))
+        (is_edited(switch) || has_other_rights || passwords != old_passwords)
+            .then(|| rules(source(is_edited(switch)), passwords, source(has_other_rights)))
     }
 
     /// Only a new password brings a removed user back.

@@ -59,6 +59,10 @@ impl Facts {
         }
     }
 
+    pub(super) fn remove(&mut self, fact: &str) {
+        self.positions.remove(fact);
+    }
+
     pub(super) fn retain(&mut self, keeps: impl Fn(&str) -> bool) {
         self.positions.retain(|fact, _| keeps(fact));
     }

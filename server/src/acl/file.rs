@@ -181,12 +181,13 @@ pub fn begin(users: &Users, config: &Config, dir: &Path) -> Result<(), String> {
         false => read_placed(users, &holdfast_config::settings::path(&aclfile))?,
     };
     let names_default = named.iter().any(|(_, user)| user.is_default());
+    let record = precedence::read(dir);
     for (place, user) in named {
         users.insert(Arc::clone(&user));
         if !lacks_requirepass(users, &user) {
             continue;
         }
-        match precedence::winner(dir, &users.configured_default(), &user) {
+        match precedence::winner(&record, &users.configured_default(), &user) {
             Some(Winner::Line) => {}
             Some(Winner::Requirepass) => {
                 users.set_default_password(&config.settings().requirepass());
@@ -198,7 +199,7 @@ pub fn begin(users: &Users, config: &Config, dir: &Path) -> Result<(), String> {
             None => return Err(contradiction(&user, &place, config.place_of("requirepass"))),
         }
     }
-    users.note_files(InFiles { users: users.all(), names_default });
+    users.note_files(InFiles { users: users.all(), names_default }, record);
     Ok(())
 }
 

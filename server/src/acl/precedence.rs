@@ -28,14 +28,18 @@ fn each_password(user: &User) -> Vec<String> {
 }
 
 /// What the record gets when `default` has changed.
-pub(super) fn facts_of(default: &User) -> impl Iterator<Item = String> {
+pub(super) fn facts_of(default: &User) -> impl Iterator<Item = String> + use<> {
     each_password(default).into_iter().chain([all_passwords(default)])
 }
 
-/// `configured` is `default` as `requirepass` alone makes it. `None` if the record in `dir` does not tell.
-pub(super) fn winner(dir: &Path, configured: &User, line: &User) -> Option<Winner> {
-    let text = fs::read_to_string(dir.join(FILE)).ok()?;
-    let record = Facts::parse(text.strip_prefix(HEADER)?);
+/// The record in `dir`; empty if there is none.
+pub(super) fn read(dir: &Path) -> Facts {
+    let text = fs::read_to_string(dir.join(FILE)).unwrap_or_default();
+    Facts::parse(text.strip_prefix(HEADER).unwrap_or_default())
+}
+
+/// `configured` is `default` as `requirepass` alone makes it. `None` if the record does not tell.
+pub(super) fn winner(record: &Facts, configured: &User, line: &User) -> Option<Winner> {
     let position = |fact: &str| record.position(fact).unwrap_or(usize::MAX);
     let of_line = position(&all_passwords(line));
     match position(each_password(configured).first()?).cmp(&of_line) {

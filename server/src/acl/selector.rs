@@ -364,6 +364,15 @@ impl Selector {
         self.databases.describe()
     }
 
+    /// What it allows, in a form that is the same however its rules are written. Only this release understands it.
+    pub(super) fn effect(&self) -> Vec<u8> {
+        let patterns = [self.keys(), self.channels()].join(&b' ');
+        let mut patterns = Vec::from_iter(patterns.split(|byte| *byte == b' '));
+        patterns.sort_unstable();
+        let commands = format!("{:?} {:?} {} ", self.allowed, self.first_args, self.databases());
+        [commands.into_bytes(), patterns.join(&b' ')].concat()
+    }
+
     /// All its rules, in an order that recreates the selector.
     #[must_use]
     pub fn describe(&self) -> Vec<u8> {

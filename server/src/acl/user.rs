@@ -201,7 +201,7 @@ impl User {
         self.passwords.contains(&password::hash(password))
     }
 
-    fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
+    pub(super) fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
         std::iter::once(&self.root).chain(&self.selectors)
     }
 

@@ -36,7 +36,7 @@ pub struct Users {
     asks_password: AtomicBool,
     by_name: RwLock<ByName>,
     in_files: OnceLock<InFiles>,
-    /// Those that `default` has had since the start.
+    /// Those that `default` has had, in order.
     past_passwords: Mutex<Facts>,
     /// ACL LOG.
     pub log: Log,
@@ -230,9 +230,15 @@ impl Users {
         self.change(|by_name| *by_name = users);
     }
 
-    /// Remembers what the files have.
-    pub(super) fn note_files(&self, in_files: InFiles) {
+    /// Remembers what the files have, and continues the record of [`precedence`].
+    pub(super) fn note_files(&self, in_files: InFiles, mut record: Facts) {
         self.in_files.get_or_init(|| in_files);
+        let in_force = precedence::facts_of(&self.default_user());
+        let mut past = self.past_passwords.lock();
+        // A password that has lost at this start must keep its place.
+        past.retain(|fact| !record.has(fact));
+        record.extend(past.text().lines().map(str::to_owned).chain(in_force));
+        *past = record;
     }
 
     /// What the files had at the start.

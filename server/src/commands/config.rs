@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_cluster::LocalGroup;
 use holdfast_cluster::entry::batch::Items;
 use holdfast_config::commands::{self, Split};
+use holdfast_config::directive::Directive;
 use holdfast_config::settings::Origin;
 use holdfast_config::table::is_sensitive;
 use holdfast_engine::command::{Args, Flags, Group};
@@ -85,6 +86,7 @@ async fn set_in_cluster(
 ) -> CommandResult {
     let spread = Spread::plan(node, raft, &split.spread).await?;
     let limit = MemoryLimit::of(&node.settings);
+    let before = node.config.changed(Directive::is_spread);
     // These come first, so that no member evicts before it has the `evictable-keys` of the same command.
     if !split.shared.is_empty() {
         set_shared(node, raft, client, split.shared).await?;
@@ -94,7 +96,7 @@ async fn set_in_cluster(
         commands::set(&node.config, &pairs, origin)?;
     }
     if !split.spread.is_empty() {
-        node.agreement.note_spread();
+        spread::note_change(node, &before);
         spread.send(raft).await;
     }
     if MemoryLimit::of(&node.settings) != limit {

@@ -40,8 +40,8 @@ pub(super) fn note_entry(node: &Node, index: u64, name_and_rules: &[&[u8]]) {
 
 /// For a node that belongs to no cluster. It takes the users of the one that it joins, whatever its files have.
 pub(crate) fn forget(node: &Node) {
-    shared::record_users(node, Record::default(), &node.acl.in_files().users);
-    *node.replica.earlier_users.lock() = None;
+    let earlier = node.replica.earlier_users.lock().take().unwrap_or_default();
+    shared::record_users(node, earlier.renewed(0), &node.acl.in_files().users);
 }
 
 /// As [`apply`], for a member that has not caught up yet. It tries until it has succeeded.
@@ -62,6 +62,7 @@ pub(crate) async fn apply_later(node: Arc<Node>) {
 /// If the cluster has not confirmed them. It is safe to try again.
 pub(crate) async fn apply(node: &Node, raft: &Arc<LocalGroup>) -> Result<(), CommandError> {
     let changes = changes(node);
+    let replaced = Vec::from_iter(changes.iter().filter_map(|(name, _)| node.acl.get(name)));
     if !changes.is_empty() {
         let mut items = Items::default();
         for (name, rules) in &changes {
@@ -80,11 +81,11 @@ pub(crate) async fn apply(node: &Node, raft: &Arc<LocalGroup>) -> Result<(), Com
         shared::spread_users(raft).await;
     }
     let in_files = &node.acl.in_files().users;
-    let earlier = node.replica.earlier_users.lock().take();
-    let record = match earlier {
-        Some(record) if changes.is_empty() && record.is_saved(in_files) => record,
-        _ => Record::new(raft.applied().next_index()),
-    };
+    let mut record = node.replica.earlier_users.lock().take().unwrap_or_default();
+    if !changes.is_empty() || !record.is_saved(in_files) {
+        record = record.renewed(raft.applied().next_index());
+    }
+    replaced.iter().for_each(|user| record.forget_passwords(user));
     run_long(|| shared::record_users(node, record, in_files));
     Ok(())
 }

@@ -479,8 +479,6 @@ pub(crate) fn save_flush(node: &Arc<Node>) {
     if has_rules && !node.persist.journal.is_on() && kept_by_raft(node).is_none() {
         // A failure is logged, and the rules try again.
         let _ = run_long(|| save_once(node));
-    } else if refreshes_dump(node) {
-        node.persist.schedule(Job::BackgroundSave);
     }
 }
 

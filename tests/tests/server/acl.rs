@@ -229,3 +229,18 @@ fn a_save_leaves_files_that_start_with_the_new_password() {
         }
     }
 }
+
+#[test]
+fn an_old_requirepass_does_not_override_a_saved_password() {
+    let mut server = Server::start_with_files(Kind::Ours, &[], &[("users.acl", b"")]);
+    let args = |password| ["--aclfile", "users.acl", "--requirepass", password];
+    server.start_again(&args("old")).unwrap();
+    holdfast_tests::feeds::run(
+        &mut server.client(),
+        "AUTH old;CONFIG SET requirepass new;ACL SAVE",
+    );
+    for in_file in ["new", "old", "old"] {
+        server.start_again(&args(in_file)).unwrap();
+        assert!(server.client().line("AUTH new").is_ok(), "{in_file}");
+    }
+}

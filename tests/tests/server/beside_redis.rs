@@ -11,7 +11,7 @@ use holdfast_tests::feeds::run;
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server, free_port, is_available};
 use holdfast_tests::skip;
-use holdfast_tests::wait::{TIME_LIMIT, wait_until};
+use holdfast_tests::wait::TIME_LIMIT;
 
 /// A server of either kind that gets none of the harness's directives but its address.
 struct Plain {
@@ -78,8 +78,7 @@ fn only_a_dump_that_exists_and_is_this_servers_stays_fresh() {
 
     let backup = fs::read(dump).unwrap();
     let mut server = Plain::spawn(&[], Kind::Ours, dir, &[]);
-    run(&mut server.client(), "FLUSHALL");
-    wait_until("the flush is saved", || n_in(dump).is_none());
+    run(&mut server.client(), "SAVE");
     fs::write(dump, &backup).unwrap();
     assert_eq!(server.process.stop(), Some(0));
     assert!(fs::read(dump).unwrap() == backup, "somebody wants to restore it");
@@ -92,16 +91,15 @@ fn only_a_dump_that_exists_and_is_this_servers_stays_fresh() {
 }
 
 #[test]
-fn a_dump_that_cannot_be_refreshed_stops_neither_writes_nor_a_stop() {
+fn a_dump_that_cannot_be_refreshed_does_not_prevent_a_stop() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = Plain::spawn(&[], Kind::Ours, dir.path(), &[]);
     let mut client = server.client();
     run(&mut client, "SAVE");
     fs::create_dir(dir.path().join(format!("temp-{}-dump.rdb", server.process.pid()))).unwrap();
-    run(&mut client, "FLUSHALL");
-    wait_until("it has failed", || client.info("persistence", "rdb_last_bgsave_status") == "err");
     run(&mut client, "SET n 1");
     assert_eq!(server.process.stop(), Some(0));
+    assert!(server.process.log().contains("Error saving"));
     assert_eq!(Plain::spawn(&[], Kind::Ours, dir.path(), &[]).client().line("GET n").text(), "1");
 }
 

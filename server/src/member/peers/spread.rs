@@ -199,14 +199,22 @@ async fn keeps_limit(
     }
 }
 
+/// Notes that there is something to save, unless a CONFIG SET has left these values as they were.
+pub fn note_change(node: &Node, before: &[(&'static str, Vec<u8>)]) {
+    if node.config.changed(Directive::is_spread) != before {
+        node.agreement.note_spread();
+    }
+}
+
 /// Answers [`SET`].
 pub(crate) async fn accept(node: &Node, args: &[Vec<u8>]) -> CommandResult {
     if !args.iter().step_by(2).all(|name| directive(name).is_some_and(Directive::is_spread)) {
         return Err(CommandError::known("ERR members do not pass this directive on"));
     }
     let limit = MemoryLimit::of(&node.settings);
+    let before = node.config.changed(Directive::is_spread);
     commands::set(&node.config, &Vec::from_iter(args.iter().map(Vec::as_slice)), Origin::Local)?;
-    node.agreement.note_spread();
+    note_change(node, &before);
     if MemoryLimit::of(&node.settings) != limit {
         agreement::announce(node).await;
     }

@@ -122,6 +122,10 @@ fn a_file_that_commands_have_left_behind_brings_no_password_back() {
     restart(&mut cluster.nodes[0], &["--requirepass", "fifth"], ("default", "fifth"));
     assert_eq!(working(&cluster, &ALL), ["fourth", "fifth"]);
 
+    // A rollback of the deployment brings an old file back.
+    restart(&mut cluster.nodes[0], &["--requirepass", "first"], ("default", "fifth"));
+    assert_eq!(working(&cluster, &ALL), ["fourth", "fifth"]);
+
     restart(&mut cluster.nodes[0], &[], ("default", "fifth"));
     assert_eq!(working(&cluster, &ALL), ["fourth", "fifth"], "a missing line opens nothing");
 }
@@ -196,6 +200,8 @@ fn every_edit_of_a_user_takes_effect_on_all_members() {
         ("bob off", "bob on", "bob", "on #3e23 +get +set"),
         (">b", ">b >c", "bob", "on #3e23 #2e7d +get +set"),
         (">b >c", ">c", "bob", "on #2e7d +get +set"),
+        (">c", ">b", "bob", "on #3e23 +get +set"),
+        (">b", ">c", "bob", "on #2e7d +get +set"),
         (">c +get", ">c +del", "bob", "on #2e7d +del"),
         ("user bob on >c +del", "user eve off", "bob", ""),
         ("user eve off", "user eve off\nuser joe on >e", "joe", "on #3f79"),

@@ -5,10 +5,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 
-use holdfast_tests::client::Client;
+use holdfast_tests::client::{Client, Received};
 use holdfast_tests::power;
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, free_port};
+use holdfast_tests::wait::TIME_LIMIT;
+use holdfast_tests::wire::Reply;
 
 use super::acts::DEFAULT;
 use super::model::{User, Users};
@@ -36,6 +38,16 @@ fn user_lines(users: &Users) -> String {
         format!("user {name} {} {}\n", rights(user.keys), passwords.join(" "))
     };
     users.iter().filter(|(name, _)| **name != DEFAULT).map(line).collect()
+}
+
+/// A reply that is no error.
+pub(super) fn ask(client: &mut Client, line: &str) -> Result<Reply, String> {
+    let sent = client.send(&Vec::from_iter(line.split_whitespace()));
+    match sent.map(|()| client.receive(TIME_LIMIT)) {
+        Ok(Received::Reply(reply)) if !reply.is_any_error() => Ok(reply),
+        Ok(Received::Reply(error)) => Err(format!("{line}: {error:?}")),
+        _ => Err(format!("{line}: no reply")),
+    }
 }
 
 pub(super) struct Machine {
@@ -99,10 +111,7 @@ impl Machine {
 
     pub(super) fn log_in(&self, user: &str, number: usize) -> Result<Client, String> {
         let mut client = Client::connect(self.addr).map_err(|error| error.to_string())?;
-        match client.attempt(&format!("AUTH {user} {}", password(number))) {
-            Some(reply) if reply.is_ok() => Ok(client),
-            reply => Err(format!("{user} cannot log in with {}: {reply:?}", password(number))),
-        }
+        ask(&mut client, &format!("AUTH {user} {}", password(number))).map(|_| client)
     }
 }
 

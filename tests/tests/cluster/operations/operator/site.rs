@@ -4,18 +4,10 @@ use std::fs;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within};
-use holdfast_tests::wire::Reply;
 
 use super::acts::{Act, Change, DEFAULT, NAMES};
-use super::machine::{Layout, Machine, password, rights};
+use super::machine::{Layout, Machine, ask, password, rights};
 use super::model::{Model, User};
-
-fn ask(client: &mut Client, line: &str) -> Result<Reply, String> {
-    match client.attempt(line) {
-        Some(reply) if !reply.is_any_error() => Ok(reply),
-        reply => Err(format!("{line}: {reply:?}")),
-    }
-}
 
 fn ensure(holds: bool, fault: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(fault()) }
@@ -266,22 +258,26 @@ impl Site {
 
     /// Waits until every node that should run agrees with the model.
     fn compare(&mut self) -> Result<(), String> {
-        for node in 0..self.machines.len() {
-            if !self.machines[node].process.is_started() {
-                continue;
+        let mut nodes = Vec::from_iter(0..self.machines.len());
+        nodes.retain(|node| self.machines[*node].process.is_started());
+        let mut result = Ok(());
+        let _ = is_true_within(TIME_LIMIT, || {
+            if let Some(node) = nodes.iter().find(|node| !self.machines[**node].process.is_alive())
+            {
+                let log = self.machines[*node].process.log();
+                result = Err(format!(
+                    "node {node} has exited: {}",
+                    log.lines().last().unwrap_or_default()
+                ));
+                return true;
             }
-            let mut result = Ok(());
-            let _ = is_true_within(TIME_LIMIT, || {
-                result = self.compare_node(node);
-                result.is_ok() || !self.machines[node].process.is_alive()
-            });
-            let process = &mut self.machines[node].process;
-            let log = process.log();
-            let last_line = log.lines().last().unwrap_or_default();
-            ensure(process.is_alive(), || format!("node {node} has exited: {last_line}"))?;
-            result.map_err(|fault| format!("node {node}: {fault}"))?;
-        }
-        Ok(())
+            let compare = |node: &usize| {
+                self.compare_node(*node).map_err(|fault| format!("node {node}: {fault}"))
+            };
+            result = nodes.iter().try_for_each(compare);
+            result.is_ok()
+        });
+        result
     }
 
     fn compare_node(&self, node: usize) -> Result<(), String> {
