@@ -3,50 +3,15 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Values of a client's counters since it was built.
-///
-/// They are read one after the other, so events in between can make them inconsistent.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Stats {
-    /// Attempts made, retries included.
-    pub attempts: u64,
-    /// Locks acquired.
-    pub acquired: u64,
-    /// Attempts that found the resource held.
-    pub contended: u64,
-    /// Attempts that failed because too few nodes answered.
-    pub unreachable: u64,
-    /// Attempts whose quorum came after the lease's validity had ended.
-    pub too_slow: u64,
-    /// Attempts refused by nodes in quarantine.
-    pub quarantined: u64,
-    /// Acquisitions that waited in the queue of this client or in those of the nodes.
-    pub queued: u64,
-    /// Waits that ended in a split vote and were started again.
-    pub split: u64,
-    /// Acquisitions dropped by the caller before they were decided.
-    pub cancelled: u64,
-    /// Successful extensions, renewals of `run` included.
-    pub extended: u64,
-    /// Extensions that failed, whether or not the lock was lost.
-    pub extend_failed: u64,
-    /// Nodes that had forgotten a held lock and were sent it again.
-    pub topped_up: u64,
-    /// Locks lost before they were released.
-    pub lost: u64,
-    /// Locks released by `release`, by drop, or at the end of `run`.
-    pub released: u64,
-    /// Connections opened to nodes.
-    pub connected: u64,
-    /// Attempts to connect that failed.
-    pub connect_failed: u64,
-    /// Connections that broke, or were closed because they stayed silent.
-    pub disconnected: u64,
-}
-
 macro_rules! counters {
-    ($($name:ident),+ $(,)?) => {
+    ($($(#[$doc:meta])* $name:ident,)+) => {
+        /// Values of a client's counters since it was built.
+        ///
+        /// They are read one after the other, so events in between can make them inconsistent.
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub struct Stats { $($(#[$doc])* pub $name: u64),+ }
+
         #[derive(Default)]
         pub(crate) struct Counters { $($name: AtomicU64),+ }
 
@@ -83,22 +48,39 @@ macro_rules! counters {
 }
 
 counters!(
+    /// Attempts made, retries included.
     attempts,
+    /// Locks acquired.
     acquired,
+    /// Attempts that found the resource held.
     contended,
+    /// Attempts that failed because too few nodes answered.
     unreachable,
+    /// Attempts whose quorum came after the lease's validity had ended.
     too_slow,
+    /// Attempts refused by nodes in quarantine.
     quarantined,
+    /// Acquisitions that waited in the queue of this client or in those of the nodes.
     queued,
+    /// Waits that ended in a split vote and were started again.
     split,
+    /// Acquisitions dropped by the caller before they were decided.
     cancelled,
+    /// Successful extensions, renewals of `run` included.
     extended,
+    /// Extensions that failed, whether or not the lock was lost.
     extend_failed,
+    /// Nodes that had forgotten a held lock and were sent it again.
     topped_up,
+    /// Locks lost before they were released.
     lost,
+    /// Locks released by `release`, by drop, or at the end of `run`.
     released,
+    /// Connections opened to nodes.
     connected,
+    /// Attempts to connect that failed.
     connect_failed,
+    /// Connections that broke, or were closed because they stayed silent.
     disconnected,
 );
 
