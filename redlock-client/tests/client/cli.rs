@@ -5,6 +5,7 @@
 //! too.
 
 mod jobs;
+mod migration;
 #[cfg(target_os = "linux")]
 mod names;
 mod shell;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use redlock_client::{Builder, Error, Guarantee, RedLock, Retry, Risk};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -38,15 +38,25 @@ async fn assert_refused(builder: Builder, server: &Server, risk: Risk) {
     assert!(text.contains(".best_effort()"), "{text}");
 }
 
-/// Starts a replica, and waits until `master` lists it.
+/// Starts a replica, and waits until `master` lists it as online.
 async fn replica_of(master: &Server, binary: &Path, args: &[&str]) -> Server {
+    operate(master, "CONFIG SET repl-diskless-sync-delay 0").await;
     let port = master.port.to_string();
     let replica =
         Server::start(binary, &[args, &["--replicaof", "127.0.0.1", &port]].concat()).await;
-    let listed = format!("port={},", replica.port);
+    let listed = format!("port={},state=online", replica.port);
     let is_listed = async || master.call("INFO replication").await.contains(&listed);
     eventually_async("the replica is attached", is_listed).await;
     replica
+}
+
+/// Asks for a snapshot by `request`, with these `options` of REPLCONF and without naming a port.
+async fn ask_for_snapshot(server: &Server, options: &str, request: &str) -> TcpStream {
+    let mut link = TcpStream::connect(("127.0.0.1", server.port)).await.unwrap();
+    link.write_all(format!("REPLCONF {options}\r\n").as_bytes()).await.unwrap();
+    link.read_exact(&mut [0; b"+OK\r\n".len()]).await.unwrap();
+    link.write_all(format!("{request}\r\n").as_bytes()).await.unwrap();
+    link
 }
 
 async fn restart_empty(server: &mut Server) {
@@ -215,12 +225,13 @@ async fn a_replica_that_can_take_over_stops_new_clients_but_no_running_one() {
 
         // These are the target of a migration, and a backup tool.
         let _copy = replica_of(&servers[0], &our_binary(), &["--replica-priority", "0"]).await;
-        let mut backup = TcpStream::connect(("127.0.0.1", servers[0].port)).await.unwrap();
-        backup.write_all(b"SYNC\r\n").await.unwrap();
+        operate(&servers[0], "CONFIG SET repl-diskless-sync-delay 600").await;
+        let backup = ask_for_snapshot(&servers[0], "capa eof", "SYNC").await;
         let has_both = async || servers[0].call("INFO replication").await.contains("slave1:");
         eventually_async("the backup has begun", has_both).await;
         let guard = client(defaults(&servers)).lock("new", LONG).acquire().await.unwrap();
         assert!(guard.guarantee() >= Guarantee::Lease, "{name}");
+        drop(backup);
 
         let mut replica = replica_of(&servers[0], &binary, &[]).await;
         assert_refused(defaults(&servers), &servers[0], Risk::Replica).await;
@@ -235,6 +246,38 @@ async fn a_replica_that_can_take_over_stops_new_clients_but_no_running_one() {
 
         replica.kill();
         eventually_async("the client notices", async || late.try_acquire().await.is_ok()).await;
+    }
+}
+
+#[tokio::test]
+async fn a_replica_that_names_no_port_counts() {
+    for (_, binary) in binaries() {
+        let servers = Server::many(&binary, 1).await;
+        let mut replica = ask_for_snapshot(&servers[0], "capa psync2", "PSYNC ? -1").await;
+        eventually_async("it is online", async || {
+            replica.write_all(b"*3\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n$1\r\n0\r\n").await.unwrap();
+            servers[0].call("INFO replication").await.contains("port=0,state=online")
+        })
+        .await;
+        assert_refused(defaults(&servers), &servers[0], Risk::Replica).await;
+    }
+}
+
+#[tokio::test]
+async fn a_restart_after_a_backup_is_no_failover() {
+    for (name, binary) in binaries().into_iter().filter(|(_, binary)| *binary != our_binary()) {
+        let mut servers = Server::many(&binary, 1).await;
+        let redlock = client(defaults(&servers));
+        redlock.lock("k", LONG).acquire().await.unwrap().release().await.unwrap();
+        let mut backup = ask_for_snapshot(&servers[0], "rdb-only 1", "SYNC").await;
+        backup.read_to_end(&mut Vec::new()).await.unwrap();
+        servers[0].call("SHUTDOWN SAVE").await;
+        servers[0].kill();
+        servers[0].start_again().await;
+        let info = servers[0].call("INFO replication").await;
+        assert!(!info.contains("second_repl_offset:-1"), "{name} looks promoted no more: {info}");
+        let guard = redlock.lock("k", LONG).acquire_for(BOUND).await.unwrap();
+        assert_eq!(guard.guarantee(), Guarantee::Lease, "{name}");
     }
 }
 

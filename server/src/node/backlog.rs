@@ -29,7 +29,7 @@ pub struct Named {
     pub host: String,
     /// The port at which it serves clients.
     pub port: u16,
-    /// Whether its connection has the name [`Named::COPY`].
+    /// Whether it has called itself a copy, by [`Named::COPY`] or [`Named::COPY_PREFIX`].
     pub is_copy: bool,
 }
 
@@ -37,12 +37,8 @@ impl Named {
     /// The name that a replica gives its connection if it declines every failover. The lock libraries
     /// look for it in CLIENT LIST, so that they go on locking at the source of a migration.
     pub const COPY: &[u8] = b"holdfast-copy";
-
-    /// Whether it could replace this server in a failover. A backup tool names no port.
-    #[must_use]
-    pub fn can_take_over(&self) -> bool {
-        self.port != 0 && !self.is_copy
-    }
+    /// Redis cannot name that connection, so `--migrate-back` puts this before its `replica-announce-ip`.
+    pub const COPY_PREFIX: &str = "holdfast-copy.";
 }
 
 /// A replica that is being fed.
@@ -56,6 +52,14 @@ pub struct RedisReplica {
     pub acknowledged: u64,
     /// When it last said so, in monotonic µs; `None` before it has loaded its snapshot.
     pub heard_us: Option<u64>,
+}
+
+impl RedisReplica {
+    /// Whether it could replace this server in a failover. A download is never online.
+    #[must_use]
+    pub fn can_take_over(&self) -> bool {
+        self.heard_us.is_some() && !self.named.is_copy
+    }
 }
 
 /// A place in the changes.

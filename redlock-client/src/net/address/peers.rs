@@ -36,6 +36,11 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
+    /// Whether it is a member of a Raft cluster.
+    pub(crate) fn is_raft(&self) -> bool {
+        self.cluster.is_some() && self.state != Some(RaftState::Off)
+    }
+
     /// Reads the id of the cluster, which may be empty.
     pub(crate) fn read_cluster(&mut self, id: &str) {
         self.cluster = id_of(id).or(self.cluster);

@@ -304,6 +304,7 @@ impl Actor {
                     Ok(Progress::Read(0)) => return End::Broken("closed by the server".to_owned()),
                     Ok(Progress::Read(_)) => {
                         heard = Instant::now();
+                        config.retention.note_answer();
                         search = None;
                         has_searched = false;
                         if let Err(end) = self.receive_all(&mut link.input, output) {

@@ -199,11 +199,12 @@ fn greeting(address: &Address, questions: Questions, out: &mut BytesMut) -> Vec<
         encode(out, &[b"SELECT", address.database.to_string().as_bytes()]);
     }
     if questions == Questions::DialectAndIdentity {
-        names.extend(["COMMAND", "INFO", "INFO", "INFO", "RAFT.CLUSTER"]);
+        names.extend(["COMMAND", "INFO", "INFO", "INFO", "INFO", "RAFT.CLUSTER"]);
         encode(out, &[b"COMMAND", b"INFO", b"LOCK.ACQUIRE"]);
         encode(out, &[b"INFO", b"server"]);
         encode(out, &[b"INFO", b"memory"]);
         encode(out, &[b"INFO", b"replication"]);
+        encode(out, &[b"INFO", b"stats"]);
         // Holdfast answers this to every user.
         encode(out, &[b"RAFT.CLUSTER", b"IDENTIFY"]);
     }

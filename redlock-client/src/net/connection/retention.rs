@@ -7,11 +7,13 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use crate::base::{BootInstant, Risk, locked};
-use crate::net::address::{Identity, NodeKind, RaftState, ServerId};
+use crate::net::address::{Identity, NodeKind, ServerId};
 use crate::net::protocol::Dialect;
 
 /// How CLIENT LIST shows a Holdfast replica that declines every failover, as during a migration.
 const COPY: &str = " name=holdfast-copy ";
+/// How it shows a download, such as that of `redis-cli --rdb`. Replicas send PSYNC.
+const DOWNLOAD: &str = " cmd=sync ";
 
 /// What a server has said in the handshake.
 #[derive(Clone, Copy, Default)]
@@ -21,13 +23,16 @@ pub(crate) struct Report {
     classic_age: Option<Duration>,
     has_memory_limit: Option<bool>,
     has_eviction_policy: Option<bool>,
-    /// The replicas in INFO that serve clients. A backup tool names no port.
-    listed_replicas: usize,
+    online_replicas: usize,
+    /// The others in INFO, which still receive their snapshot. A download never gets further.
+    syncing_replicas: usize,
     /// The replicas that can take over, if the server has counted them itself.
     failover_replicas: Option<usize>,
     is_replica: bool,
-    /// Whether it continues the history of another master.
-    has_taken_over: bool,
+    /// Whether it continues the history of another process, after a promotion or from a snapshot.
+    continues_history: bool,
+    /// Whether this process has been a replica. Redis 6 does not tell.
+    has_replicated: bool,
 }
 
 impl Report {
@@ -46,9 +51,12 @@ impl Report {
                 "maxmemory_policy" => self.has_eviction_policy = Some(value != "noeviction"),
                 "failover_replicas" => self.failover_replicas = value.parse().ok(),
                 "role" => self.is_replica = value != "master",
-                "second_repl_offset" => self.has_taken_over = number().is_some(),
+                "second_repl_offset" => self.continues_history = number().is_some(),
+                "total_net_repl_input_bytes" => self.has_replicated = number() > Some(0),
                 _ if name.starts_with("slave") && value.starts_with("ip=") => {
-                    self.listed_replicas += usize::from(!value.contains(",port=0,"));
+                    let is_online = value.contains(",state=online");
+                    self.online_replicas += usize::from(is_online);
+                    self.syncing_replicas += usize::from(!is_online);
                 }
                 _ => {}
             }
@@ -57,13 +65,16 @@ impl Report {
 
     /// Whether only CLIENT LIST can tell which replicas can take over.
     pub(crate) fn has_unknown_replicas(&self) -> bool {
-        self.failover_replicas.is_none() && self.listed_replicas > 0
+        self.failover_replicas.is_none() && self.online_replicas > 0
     }
 
     /// Reads the reply to `CLIENT LIST TYPE replica`.
     pub(crate) fn read_replicas(&mut self, clients: &str) {
-        let copies = clients.lines().filter(|line| line.contains(COPY)).count();
-        self.failover_replicas = Some(self.listed_replicas.saturating_sub(copies));
+        let count = |field| clients.matches(field).count();
+        // The list has no states, and a copy that is not online must not excuse a replica that is.
+        let may_be_copies = self.syncing_replicas.saturating_sub(count(DOWNLOAD));
+        let online_copies = count(COPY).saturating_sub(may_be_copies);
+        self.failover_replicas = Some(self.online_replicas.saturating_sub(online_copies));
     }
 
     fn age(&self, dialect: Dialect) -> Option<Duration> {
@@ -84,7 +95,13 @@ impl Report {
     }
 
     fn has_replicas(&self) -> bool {
-        self.failover_replicas.unwrap_or(self.listed_replicas) > 0
+        self.failover_replicas.unwrap_or(self.online_replicas) > 0
+    }
+
+    /// Whether it is a former replica, if the server that it replaces has not answered for `silence`.
+    /// One that has started since then has only loaded a snapshot.
+    fn was_promoted(&self, silence: Duration) -> bool {
+        self.continues_history && (self.has_replicated || self.uptime > Some(silence))
     }
 }
 
@@ -98,6 +115,7 @@ pub(crate) struct Known {
     master: Option<ServerId>,
     age: Duration,
     pub(crate) seen_at: BootInstant,
+    answered_at: BootInstant,
     /// When the client found that a replica had taken the place of the server that it knew.
     pub(crate) failed_over_at: Option<BootInstant>,
     /// Why it can drop a held lock at any time.
@@ -130,7 +148,7 @@ impl Retention {
         let mut known = locked(&self.0);
         let same_process = known.filter(|earlier| master.is_some() && earlier.master == master);
         // A Raft cluster can answer as Sentinels, a Redis Cluster or a master do, but loses no write.
-        let is_raft = identity.cluster.is_some() && identity.state != Some(RaftState::Off);
+        let is_raft = identity.is_raft();
         let is_replicated =
             report.has_replicas() && same_process.is_none_or(|earlier| earlier.is_replicated);
         let risk = match report.own_risk(dialect) {
@@ -138,17 +156,75 @@ impl Retention {
             _ if kind.may_forget() => Some(Risk::Failover),
             own => own.or(is_replicated.then_some(Risk::Replica)),
         };
-        let failed_over_at = match same_process {
-            Some(earlier) => earlier.failed_over_at,
-            None => (known.is_some() && report.has_taken_over && !is_raft).then_some(now),
-        };
+        let failed_over_at = known.and_then(|earlier| {
+            let is_new = same_process.is_none() && !is_raft;
+            let is_promoted = is_new && report.was_promoted(now.since(earlier.answered_at));
+            is_promoted.then_some(now).or(earlier.failed_over_at)
+        });
         let counted = same_process.map(|earlier| earlier.age(now));
         let age = report.age(dialect).max(counted).unwrap_or_default();
-        *known = Some(Known { master, age, seen_at: now, failed_over_at, risk, is_replicated });
+        *known = Some(Known {
+            master,
+            age,
+            seen_at: now,
+            answered_at: now,
+            failed_over_at,
+            risk,
+            is_replicated,
+        });
+    }
+
+    /// Records that the server has answered on the main connection.
+    pub(crate) fn note_answer(&self) {
+        if let Some(known) = &mut *locked(&self.0) {
+            known.answered_at = BootInstant::now();
+        }
     }
 
     /// `None` until the node has answered.
     pub(crate) fn get(&self) -> Option<Known> {
         *locked(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_replicas_that_are_online_and_no_copies_count() {
+        let copy = "id=5 name=holdfast-copy flags=S cmd=psync user=default\n";
+        let download = "id=6 name= flags=S cmd=sync user=default\n";
+        for (states, clients, counts) in [
+            (&["online"][..], &[][..], true),
+            (&["online"], &[download], true),
+            (&["online"], &[copy], false),
+            (&["wait_bgsave", "send_bulk"], &[], false),
+            (&["online", "send_bulk"], &[copy, download], false),
+            (&["online", "send_bulk"], &[copy], true),
+            (&["online", "send_bulk", "send_bulk"], &[copy, download], true),
+        ] {
+            let mut report = Report::default();
+            for state in states {
+                report.read(&format!("slave0:ip=0.0.0.0,port=0,state={state},offset=0,lag=0"));
+            }
+            report.read_replicas(&clients.concat());
+            assert_eq!(report.has_replicas(), counts, "{states:?} {clients:?}");
+        }
+    }
+
+    #[test]
+    fn a_process_that_has_started_since_the_last_answer_is_promoted_only_if_it_has_replicated() {
+        for (info, is_promoted) in [
+            ("second_repl_offset:15\nuptime_in_seconds:60", false),
+            ("second_repl_offset:15\nuptime_in_seconds:62", true),
+            ("second_repl_offset:-1\nuptime_in_seconds:62", false),
+            ("second_repl_offset:15\nuptime_in_seconds:9\ntotal_net_repl_input_bytes:0", false),
+            ("second_repl_offset:15\nuptime_in_seconds:9\ntotal_net_repl_input_bytes:99", true),
+        ] {
+            let mut report = Report::default();
+            report.read(info);
+            assert_eq!(report.was_promoted(Duration::from_secs(60)), is_promoted, "{info}");
+        }
     }
 }

@@ -47,7 +47,7 @@ fn risks(node: &Node) -> String {
     // A cluster fails over only to its members, which have every lock.
     let replicas = match node.mode().raft() {
         Some(_) => 0,
-        None => fed.iter().filter(|replica| replica.named.can_take_over()).count(),
+        None => fed.iter().filter(|replica| replica.can_take_over()).count(),
     };
     format!("maxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\nfailover_replicas:{replicas}\r\n")
 }

@@ -63,8 +63,10 @@ fn begin(call: &Call<'_>, tells_place: bool) -> Answer {
 fn named(call: &Call<'_>) -> Named {
     let copier = &call.session.copier;
     let seen = HostPort::split(&call.session.client.addr).unwrap_or_default().host;
-    let host = if copier.host.is_empty() { seen } else { &copier.host };
-    let is_copy = call.session.client.names().name == Named::COPY;
+    let host_of_copy = copier.host.strip_prefix(Named::COPY_PREFIX);
+    let announced = host_of_copy.unwrap_or(&copier.host);
+    let host = if announced.is_empty() { seen } else { announced };
+    let is_copy = host_of_copy.is_some() || call.session.client.names().name == Named::COPY;
     Named { host: host.trim_matches(['[', ']']).to_owned(), port: copier.port, is_copy }
 }
 
