@@ -10,6 +10,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from contextvars import copy_context
 from typing import Literal, NamedTuple
 from weakref import ref
 
@@ -45,11 +46,15 @@ class Callbacks:
         self._native = native
         self._on_event = on_event
         self._providers = providers
+        self._creator_context = copy_context()
+        self._caller_context = self._creator_context
         self._process: int | None = None
         self._reporting = threading.RLock()
 
     def start(self) -> None:
         """Makes sure that the thread runs, also in a forked child."""
+        if self._providers:
+            self._caller_context = copy_context()
         if (self._on_event is None and not self._providers) or self._process == os.getpid():
             return
         self._process = os.getpid()
@@ -73,9 +78,15 @@ class Callbacks:
     def give_credentials(self) -> None:
         for node in self._native.nodes_without_credentials():
             try:
-                self._native.give_credentials(node, *self._providers[node].login())
+                self._native.give_credentials(node, *self._creator_context.copy().run(self._login, node))
             except Exception as error:
                 self._native.deny_credentials(node, f"{type(error).__name__}: {error}")
+
+    def _login(self, node: int) -> tuple[str | None, str]:
+        """A provider may read context variables, which either the client's creator or its latest caller has."""
+        for variable, value in self._caller_context.items():
+            variable.set(value)
+        return self._providers[node].login()
 
 
 def _run(client: Callable[[], Callbacks | None]) -> None:

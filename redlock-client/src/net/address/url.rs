@@ -8,7 +8,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use crate::net::address::credentials::Provider;
+use crate::net::address::credentials::{Credentials, Provider};
 use crate::net::address::options::{TlsOptions, is_ignored};
 
 const PORT_DEFAULT: u16 = 6379;
@@ -50,13 +50,11 @@ impl Address {
         Self { endpoint, user, password, database: 0, protocol, tls, provider: None }
     }
 
-    /// This address with the credentials that a new connection should use.
-    pub(crate) async fn with_current_credentials(&self) -> Result<Self, String> {
-        let Some(provider) = &self.provider else { return Ok(self.clone()) };
-        let credentials = provider.ask().await?;
+    /// This address with an answer of its provider.
+    pub(crate) fn with_credentials(&self, credentials: Credentials) -> Self {
         let user = credentials.user.or_else(|| self.user.clone());
         let password = Some(credentials.password).filter(|text| user.is_some() || !text.is_empty());
-        Ok(Self { user, password, ..self.clone() })
+        Self { user, password, ..self.clone() }
     }
 
     /// Whether both lead to the same socket, with or without TLS.

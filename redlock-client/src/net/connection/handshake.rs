@@ -1,14 +1,20 @@
 //! Opens a connection: log-in, discovery of the server's dialect and identity, and proof that it
 //! answers.
 
+use std::time::Duration;
+
 use bytes::BytesMut;
-use tokio::time::Instant;
+use futures_util::FutureExt;
+use tokio::time::{Instant, timeout};
 
 use crate::net::address::{Address, Protocol, RaftState, Route};
 use crate::net::connection::link::Link;
 use crate::net::denial::{LinkError, refused, refuses_connection};
 use crate::net::protocol::{Dialect, Reply, encode};
 use crate::net::transport::Tls;
+
+/// A provider that is silent for longer may depend on a thread that computes, as in Node.js.
+const PROVIDER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// What a handshake asks, after the log-in and before the PING.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,7 +44,7 @@ impl From<Failure> for LinkError {
 /// could take effect much later.
 pub(crate) async fn greet(route: &Route, tls: Option<&Tls>) -> Result<Link, LinkError> {
     let mut link = Link::open(route, tls).await?;
-    exchange(&mut link, Questions::DialectAndIdentity).await?;
+    set_up(&mut link, tls, Questions::DialectAndIdentity).await?;
     Ok(link)
 }
 
@@ -49,12 +55,12 @@ pub(crate) async fn greet_server_or_proxy(
     tls: Option<&Tls>,
 ) -> Result<Link, LinkError> {
     let mut link = Link::open(route, tls).await?;
-    let mut asked = exchange(&mut link, Questions::DialectAndIdentity).await;
+    let mut asked = set_up(&mut link, tls, Questions::DialectAndIdentity).await;
     if matches!(asked, Err(Failure::Closed(_))) {
         // A server that restarts closes connections too. Only a proxy does so again, on a
         // connection that has just worked.
         link = log_in(route, tls).await?;
-        asked = exchange(&mut link, Questions::DialectAndIdentity).await;
+        asked = set_up(&mut link, tls, Questions::DialectAndIdentity).await;
     }
     if matches!(asked, Err(Failure::Closed(_))) {
         link = log_in(route, tls).await?;
@@ -72,7 +78,7 @@ async fn log_in(route: &Route, tls: Option<&Tls>) -> Result<Link, LinkError> {
     let address = &route.address;
     let has_extras =
         address.database != 0 || address.user.is_some() || address.protocol == Protocol::Resp3;
-    match exchange(&mut link, Questions::None).await {
+    match set_up(&mut link, tls, Questions::None).await {
         Ok(()) => Ok(link),
         Err(Failure::Closed(why)) if has_extras => {
             Err(format!("{why}: for a proxy, name no database, user or protocol in the URL").into())
@@ -81,12 +87,31 @@ async fn log_in(route: &Route, tls: Option<&Tls>) -> Result<Link, LinkError> {
     }
 }
 
+/// Sets the connection up with the current credentials. If their provider fails or is slow, its last
+/// answer serves for as long as the server accepts it.
+async fn set_up(link: &mut Link, tls: Option<&Tls>, questions: Questions) -> Result<(), Failure> {
+    let address = link.route.address.clone();
+    let Some(provider) = &address.provider else {
+        return exchange(link, &address, questions).await;
+    };
+    let answer = provider.ask().shared();
+    if let Some(last) = provider.last_answer()
+        && !matches!(timeout(PROVIDER_TIMEOUT, answer.clone()).await, Ok(Ok(_)))
+    {
+        let outcome = exchange(link, &address.with_credentials(last), questions).await;
+        if !matches!(outcome, Err(Failure::Refused(_))) {
+            return outcome;
+        }
+        *link = Link::open(&link.route, tls).await.map_err(Failure::Refused)?;
+    }
+    let credentials = answer.await.map_err(|why| Failure::Refused(why.into()))?;
+    exchange(link, &address.with_credentials(credentials), questions).await
+}
+
 /// Sends the set-up commands, and records in `link` what their replies say.
-async fn exchange(link: &mut Link, questions: Questions) -> Result<(), Failure> {
+async fn exchange(link: &mut Link, address: &Address, questions: Questions) -> Result<(), Failure> {
     let mut out = BytesMut::new();
-    let address = link.route.address.with_current_credentials().await;
-    let address = address.map_err(|why| Failure::Refused(why.into()))?;
-    let names = greeting(&address, questions, &mut out);
+    let names = greeting(address, questions, &mut out);
     let sent_at = Instant::now();
     link.send(&mut out).await.map_err(Failure::Closed)?;
     let mut knows_dialect = true;
