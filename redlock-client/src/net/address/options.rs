@@ -4,51 +4,17 @@
 
 use std::path::PathBuf;
 
-/// These tune the connections of redis-py, valkey-py, ioredis and go-redis. The client makes its own,
-/// whose timeouts follow the TTL of each lock. Case and underscores do not count.
-const IGNORED: [&str; 37] = [
-    "client_name",
-    "command_timeout",
-    "conn_max_idle_time",
-    "conn_max_lifetime",
-    "connect_timeout",
-    "connection_name",
-    "decode_responses",
-    "dial_timeout",
-    "enable_offline_queue",
-    "enable_ready_check",
-    "encoding",
-    "encoding_errors",
-    "family",
-    "health_check_interval",
-    "keep_alive",
-    "lazy_connect",
-    "lib_name",
-    "lib_version",
-    "max_connections",
-    "max_idle_conns",
-    "max_retries",
-    "max_retries_per_request",
-    "min_idle_conns",
-    "no_delay",
-    "pool_size",
-    "pool_timeout",
-    "read_timeout",
-    "retry_on_error",
-    "retry_on_timeout",
-    "socket_connect_timeout",
-    "socket_keepalive",
-    "socket_keepalive_options",
-    "socket_read_size",
-    "socket_timeout",
-    "ssl_check_hostname",
-    "timeout",
-    "write_timeout",
-];
+/// A parameter with one of these in its name tunes the connections of another library. The client
+/// makes its own, whose timeouts follow the TTL of each lock. Case and underscores do not count.
+const IGNORED: &str = "\
+    backoff buffer checkhostname clientinfo clientname connectionname connmax dial disableidentity \
+    encoding errorstack family healthcheck identitysuffix idle keepalive lazyconnect libname \
+    libversion maint maxactive maxconn nodelay pipelin pool queue readsize readycheck redirects \
+    replymapping resend responses resubscribe retries retry stringnumbers timeout";
 
 pub(crate) fn is_ignored(name: &str) -> bool {
-    let name = name.replace('_', "");
-    IGNORED.iter().any(|known| known.replace('_', "").eq_ignore_ascii_case(&name))
+    let name = name.replace('_', "").to_ascii_lowercase();
+    IGNORED.split(' ').any(|word| name.contains(word))
 }
 
 /// The settings for TLS in a URL, under the names of redis-py.
