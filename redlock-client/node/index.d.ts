@@ -102,7 +102,7 @@ export interface Settings extends UsingSettings {
   keyPrefix?: string;
   /** The certificates to trust instead of those of the system, as PEM text. It turns TLS on for all nodes. */
   ca?: string;
-  /** Asked for each new connection, so that credentials can rotate. It has 1 s to answer. */
+  /** Asked for each new connection, so that credentials can rotate. If it fails or is slow, its last answer is tried. */
   credentials?: () => Credentials | Promise<Credentials>;
   /** Told how each wait and each held lock has ended. */
   onEvent?: (event: LockEvent) => void;
@@ -142,8 +142,12 @@ export interface Simulator {
   occupy(resource: string): void;
   /** Frees the lock. Its holders have lost it. */
   takeAway(resource: string): void;
-  /** Lets `duration` ms pass, as in a pause of the process: every lock with less time left is lost. */
+  /** Lets `duration` ms pass, as in a pause of the process: every lock has that much less left, or is lost. */
   advance(duration: number): void;
+  /** Begins an outage of the servers: every request fails, so no lock is renewed. */
+  disconnect(): void;
+  /** Ends the outage. The servers have kept the locks that have not expired. */
+  reconnect(): void;
 }
 
 export interface Holder {

@@ -5,64 +5,35 @@ const { EventEmitter } = require('node:events');
 const { isGeneratorFunction } = require('node:util/types');
 
 const { Callbacks } = require('./callbacks.js');
-const { resolveNodes } = require('./ioredis.js');
+const {
+  RedlockError, ExecutionError, ResourceLockedError, LockLostError, ConfigurationError, translated,
+} = require('./errors.js');
+const { databaseOf, resolveNodes } = require('./ioredis.js');
 const { Scope } = require('./nesting.js');
-const { isNodeRedis } = require('./node-redis.js');
+const { askDatabases, isNodeRedis } = require('./node-redis.js');
 const native = require('./redlock-client.node');
 const { checkSettings } = require('./settings.js');
-
-/** The base of all errors of this package. */
-class RedlockError extends Error {
-  constructor(message, options) {
-    super(message, options);
-    this.name = this.constructor.name;
-  }
-}
-/** No majority did what was asked. Without a subclass: too few nodes answered in time. */
-class ExecutionError extends RedlockError {
-  attempts = [];
-}
-/** Somebody else holds the lock, and the retries are used up. */
-class ResourceLockedError extends ExecutionError {}
-/** The lock is no longer held. */
-class LockLostError extends ExecutionError {}
-/** A setting is wrong, or these nodes cannot give such a lock. */
-class ConfigurationError extends RedlockError {}
-
-const KINDS = {
-  locked: ResourceLockedError,
-  lost: LockLostError,
-  unavailable: ExecutionError,
-  unsupported: ConfigurationError,
-  config: ConfigurationError,
-};
 
 const DEFAULTS = {
   driftFactor: 0.01, retryCount: 10, retryDelay: 200, retryJitter: 100, automaticExtensionThreshold: 500,
 };
 /** npm's redlock has no limit, so its programs can have servers that are far away. */
 const IOREDIS_NODE_TIMEOUT_MS = 1000;
-/** How often a waiting acquisition is asked for a warning. */
+/** How often an acquisition that waits or is renewed is asked for a warning. */
 const WARNING_INTERVAL_MS = 500;
 
 /** The acquisitions that were given up while they were still held. */
 const released = new WeakSet();
 /** For each acquisition, a function that gives its `attempts`. Few programs read them. */
 const attemptsOf = new WeakMap();
+/** For each acquisition, a function that emits its latest warning. */
+const passWarningOf = new WeakMap();
 
-/** Turns an error of the binding into one of the classes above. */
-function translated(error) {
-  const colon = error.message.indexOf(':');
-  const Kind = KINDS[error.message.slice(0, colon)];
-  return Kind ? new Kind(error.message.slice(colon + 1)) : error;
-}
-
+/** The binding resolves to its errors, because a rejection could not have their kind. */
 async function call(promise) {
-  try {
-    return await promise;
-  } catch (error) {
-    throw translated(error);
-  }
+  const result = await promise;
+  if (Error.isError(result)) throw translated(result);
+  return result;
 }
 
 /** Like `call`, for what returns at once. */
@@ -72,10 +43,6 @@ function now(step) {
   } catch (error) {
     throw translated(error);
   }
-}
-
-function checked(settings, place) {
-  return now(() => checkSettings(settings, place));
 }
 
 function lost() {
@@ -91,9 +58,9 @@ function attempts(acquisition, nodes, error) {
   return acquisition.attempts().map(({ quorum, votes }) => {
     const stats = { membershipSize: votes.length, quorumSize: quorum, votesFor: new Set(), votesAgainst: new Map() };
     votes.forEach((vote, place) => {
-      if (vote === '') stats.votesFor.add(nodes[place]);
+      if (vote === true) stats.votesFor.add(nodes[place]);
       // A node whose queue has not reached the caller has not answered.
-      else if (vote || error) stats.votesAgainst.set(nodes[place], vote ? translated(new Error(vote)) : error);
+      else if (vote || error) stats.votesAgainst.set(nodes[place], vote ? translated(vote) : error);
     });
     return Promise.resolve(stats);
   });
@@ -148,6 +115,7 @@ class Lock {
 
   async extend(duration) {
     await this.#watched(call(this.#held.extend(duration)));
+    passWarningOf.get(this.#held)();
     return this;
   }
 
@@ -179,10 +147,14 @@ class Redlock extends EventEmitter {
   #hasRetryCount;
   /** The nodes that are clients of ioredis. A program that has any was written for npm's redlock. */
   #ioredis;
+  /** The database that is used on each node. */
+  #databases;
+  /** Settles once the first call has looked for a `select`. */
+  #firstCall;
 
   constructor(nodes, settings = {}) {
     super();
-    const chosen = checked(settings, 'the constructor');
+    const chosen = checkSettings(settings, 'the constructor');
     this.#settings = { ...DEFAULTS, ...chosen };
     this.#hasRetryCount = 'retryCount' in chosen;
     const given = typeof nodes === 'string' ? [nodes] : [...nodes];
@@ -194,27 +166,41 @@ class Redlock extends EventEmitter {
       clients: { value: new Set(given), writable: true, configurable: true },
       settings: { value: this.#settings, writable: true, configurable: true },
     });
-    try {
-      const { urls, tls, keyPrefix, providers: ofClients } = resolveNodes(given);
-      const { cluster, classic, bestEffort, ca, credentials, onEvent, inMemory } = this.#settings;
-      const providers = ofClients.map((provider) => credentials ?? provider);
-      if (inMemory) this.#nodes = ['memory'];
-      const timeout = this.#ioredis.length > 0 && !cluster ? IOREDIS_NODE_TIMEOUT_MS : undefined;
-      this.#client = new native.Client(urls, {
-        ...tls,
-        ...(ca !== undefined && { ca: String(ca), verify: true }),
-        cluster,
-        classic,
-        bestEffort,
-        inMemory,
-        reportsEvents: onEvent !== undefined,
-        withProvider: [...providers.keys()].filter((place) => providers[place]),
-        nodeTimeout: this.#settings.nodeTimeout ?? timeout,
-        keyPrefix: keyPrefix + (this.#settings.keyPrefix ?? ''),
-      });
-      this.#callbacks = new Callbacks(this.#client, onEvent, providers);
-    } catch (error) {
-      throw translated(error);
+    if (this.#settings.inMemory) this.#nodes = ['memory'];
+    this.#connect(given);
+  }
+
+  /** Makes the client of the binding, with what the given nodes say now. */
+  #connect(given) {
+    const { urls, tls, keyPrefix, providers: ofClients } = resolveNodes(given);
+    const { cluster, classic, bestEffort, ca, credentials, onEvent, inMemory } = this.#settings;
+    const providers = ofClients.map((provider) => credentials ?? provider);
+    const timeout = this.#ioredis.length > 0 && !cluster ? IOREDIS_NODE_TIMEOUT_MS : undefined;
+    this.#client = now(() => new native.Client(urls, {
+      ...tls,
+      ...(ca !== undefined && { ca: String(ca), verify: true }),
+      cluster,
+      classic,
+      bestEffort,
+      inMemory,
+      reportsEvents: onEvent !== undefined,
+      withProvider: [...providers.keys()].filter((place) => providers[place]),
+      nodeTimeout: this.#settings.nodeTimeout ?? timeout,
+      keyPrefix: keyPrefix + (this.#settings.keyPrefix ?? ''),
+    }));
+    this.#callbacks = new Callbacks(this.#client, onEvent, providers);
+    this.#databases = this.#nodes.map(databaseOf);
+  }
+
+  /** Locks go where the application's clients are at the first call. Later ones must exclude the earlier ones. */
+  async #followSelect() {
+    const hasMoved = () => this.#nodes.some((node, place) => databaseOf(node) !== this.#databases[place]);
+    await (this.#firstCall ??= askDatabases(this.#nodes).then(() => {
+      if (hasMoved()) this.#connect(this.#nodes);
+    }));
+    if (hasMoved()) {
+      throw new ConfigurationError('a client has selected another database since the first lock: '
+        + 'give Redlock a client that stays in one, or a URL');
     }
   }
 
@@ -235,7 +221,7 @@ class Redlock extends EventEmitter {
 
   /** The settings of one call, with those of the client. */
   #settingsFor(settings, place) {
-    const chosen = checked(settings, place);
+    const chosen = checkSettings(settings, place);
     const all = { ...this.#settings, ...chosen };
     if (all.permits !== undefined && all.limit === undefined) {
       throw new ConfigurationError('permits counts only in a semaphore: give its limit too');
@@ -246,6 +232,7 @@ class Redlock extends EventEmitter {
   }
 
   async #acquire(resources, duration, { signal, ...others }, renewed) {
+    await this.#followSelect();
     const isEndless = others.retryCount < 0 || others.retryCount >= 2 ** 32;
     for (const outer of isEndless && !signal ? Scope.around(this, resources) : []) {
       if (await outer.blocksForEver(others)) {
@@ -274,6 +261,7 @@ class Redlock extends EventEmitter {
     try {
       const held = await this.#watched(run());
       attemptsOf.set(held, () => attempts(acquisition, this.#nodes));
+      passWarningOf.set(held, passWarning);
       return held;
     } catch (error) {
       signal?.throwIfAborted();
@@ -293,13 +281,13 @@ class Redlock extends EventEmitter {
 
   /** Does the same as `lock.extend(duration)`. */
   async extend(lock, duration, settings) {
-    checked(settings, 'extend');
+    checkSettings(settings, 'extend');
     return lock.extend(duration);
   }
 
   /** Does the same as `lock.release()`. */
   async release(lock, settings) {
-    checked(settings, 'release');
+    checkSettings(settings, 'release');
     return lock.release();
   }
 
@@ -335,7 +323,11 @@ class Redlock extends EventEmitter {
     // npm's redlock has the reason there.
     Object.defineProperty(controller.signal, 'error', { get: () => controller.signal.reason });
     this.#scopes.add(scope);
-    held.lost().then(() => this.#end(scope));
+    const warnings = setInterval(passWarningOf.get(held), WARNING_INTERVAL_MS).unref();
+    held.lost().then(() => {
+      clearInterval(warnings);
+      this.#end(scope);
+    });
     return scope;
   }
 
@@ -350,10 +342,10 @@ class Redlock extends EventEmitter {
   stats() {
     const camelCase = (name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
     const counters = now(() => this.#client.stats());
-    return Object.fromEntries(counters.map(({ name, value }) => [camelCase(name), value]));
+    return Object.fromEntries(counters.map(([name, value]) => [camelCase(name), value]));
   }
 
-  /** Lets a test make a lock busy, take it away, or let its time run out. Needs `inMemory`. */
+  /** Lets a test make a lock busy, take it away, let its time run out, or cut the servers off. Needs `inMemory`. */
   get simulator() {
     const simulator = now(() => this.#client.simulator());
     const noticed = (change) => (argument) => {
@@ -363,12 +355,13 @@ class Redlock extends EventEmitter {
       }
       this.#callbacks.report();
     };
-    return { occupy: noticed('occupy'), takeAway: noticed('takeAway'), advance: noticed('advance') };
+    const changes = ['occupy', 'takeAway', 'advance', 'disconnect', 'reconnect'];
+    return Object.fromEntries(changes.map((change) => [change, noticed(change)]));
   }
 
   /** A decorator that runs each call of a function or method as the routine of `using`. */
   synchronized(resources, duration, settings = {}) {
-    checked(settings, 'using');
+    checkSettings(settings, 'using');
     const redlock = this;
     return (routine) => {
       if (typeof routine !== 'function' || isGeneratorFunction(routine)) {
@@ -383,17 +376,20 @@ class Redlock extends EventEmitter {
 
   /** Who holds a resource, if a majority of the nodes names the same one; otherwise `null`. */
   async holder(resource) {
+    await this.#followSelect();
     return (await call(this.#client.holder(resource))) ?? null;
   }
 
   /** Takes a resource away from its holders. Returns whether there were any. */
   async breakLock(resource) {
+    await this.#followSelect();
     return call(this.#client.breakLock(resource));
   }
 
   /** Closes the connections, once the locks that are still held have ended. Also quits the clients of
    * ioredis that it was given, as npm's redlock does. */
   async quit() {
+    await (this.#firstCall ??= Promise.resolve());
     this.#client.close();
     await Promise.all(this.#ioredis.map((client) => client.quit()));
   }

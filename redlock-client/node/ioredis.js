@@ -5,12 +5,14 @@
 // lock on any other server would exclude nobody.
 
 const { resolve } = require('node:path');
+const { getCACertificates } = require('node:tls');
 
-const { asIoredis, isNodeRedis } = require('./node-redis.js');
+const { ConfigurationError } = require('./errors.js');
+const { asIoredis, isNodeRedis, selected } = require('./node-redis.js');
 
 /**
  * @typedef {Record<string, any>} Options
- * @typedef {{ ca?: string, cert?: string, key?: string, verify: boolean }} Tls
+ * @typedef {{ ca?: string, cert?: string, key?: string, verify?: boolean, authorities?: string }} Tls
  * @typedef {import('./callbacks.js').Provider} Provider
  * @typedef {{ url: string, tls?: Tls, keyPrefix: string, provider?: Provider }} Node
  */
@@ -20,8 +22,7 @@ const TLS_OPTIONS = ['ca', 'cert', 'key', 'rejectUnauthorized', 'servername'];
 
 /** @param {string} what */
 function refusal(what) {
-  // The prefix is the kind of error, as in those of the binding.
-  return new Error(`config:${what}: name the server by a URL such as redis://host:6379 instead`);
+  return new ConfigurationError(`${what}: name the server by a URL such as redis://host:6379 instead`);
 }
 
 /**
@@ -85,6 +86,16 @@ function masterOf(options, query) {
 }
 
 /**
+ * The database that a client is in, also after a `select`.
+ * @param {any} client
+ * @returns {number | undefined}
+ */
+function databaseOf(client) {
+  if (isNodeRedis(client)) return selected.get(client) ?? Number(client.options.database ?? 0);
+  return client.condition?.select ?? client.options?.db;
+}
+
+/**
  * @param {any} client
  * @returns {Node}
  */
@@ -92,12 +103,12 @@ function nodeOf(client) {
   if (typeof client === 'string') return { url: client, keyPrefix: '' };
   if (isNodeRedis(client)) {
     const options = asIoredis(client.options);
-    return { ...nodeWith(options), provider: options.provider };
+    return { ...nodeWith({ ...options, db: databaseOf(client) }), provider: options.provider };
   }
   if (client?.isCluster) throw refusal('a Cluster of ioredis is not supported');
   // Clients of other packages and mocks have `options` too, but no connector.
   if (!client?.connector || !client.options) throw refusal('a node is a URL or a client of one server, of ioredis or node-redis');
-  return nodeWith(client.options);
+  return nodeWith({ ...client.options, db: databaseOf(client) });
 }
 
 /**
@@ -129,14 +140,19 @@ function resolveNodes(clients) {
   const nodes = clients.map(nodeOf).filter(({ url }) => url.trim() !== '');
   const encrypted = nodes.filter(({ url }) => /^(redis|valkey)s/.test(url.trim()));
   if (new Set(encrypted.map(({ tls }) => JSON.stringify(tls ?? { verify: true }))).size > 1) {
-    throw new Error('config:all nodes must have the same settings for TLS');
+    throw new ConfigurationError('all nodes must have the same settings for TLS');
   }
   if (new Set(nodes.map(({ keyPrefix }) => keyPrefix)).size > 1) {
-    throw new Error('config:all nodes must have the same keyPrefix');
+    throw new ConfigurationError('all nodes must have the same keyPrefix');
   }
   const urls = nodes.map(({ url }) => url);
   const providers = nodes.map(({ provider }) => provider);
-  return { urls, providers, tls: encrypted[0]?.tls, keyPrefix: nodes[0]?.keyPrefix ?? '' };
+  const tls = { ...encrypted[0]?.tls };
+  // These include NODE_EXTRA_CA_CERTS. They would turn TLS on for every node, and clash with a URL's own settings.
+  if (tls.cert || (nodes.length > 0 && encrypted.length === nodes.length && !urls.some((url) => /[?&]ssl_(ca|cert|key)/.test(url)))) {
+    tls.authorities = getCACertificates().join('\n');
+  }
+  return { urls, providers, tls, keyPrefix: nodes[0]?.keyPrefix ?? '' };
 }
 
-module.exports = { resolveNodes };
+module.exports = { databaseOf, resolveNodes };

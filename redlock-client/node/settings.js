@@ -1,6 +1,8 @@
 'use strict';
 // Refuses settings that would have no effect. A misspelt one would silently give a weaker lock.
 
+const { ConfigurationError } = require('./errors.js');
+
 /** Those of npm's redlock, whose programs pass them to every call. */
 const OF_NPM = ['retryCount', 'retryDelay', 'retryJitter', 'driftFactor', 'automaticExtensionThreshold'];
 const OF_ACQUIRE = [...OF_NPM, 'signal', 'shared', 'limit', 'permits', 'value', 'fenced', 'atLeast'];
@@ -21,16 +23,15 @@ const KNOWN = {
  * @returns {Record<string, unknown>}
  */
 function checkSettings(settings, place) {
-  // The prefix is the kind of error, as in those of the binding.
-  if (typeof (settings ?? {}) !== 'object') throw new Error(`config:the settings of ${place} must be an object`);
+  if (typeof (settings ?? {}) !== 'object') throw new ConfigurationError(`the settings of ${place} must be an object`);
   const given = Object.entries(settings ?? {}).filter(([, value]) => value !== undefined && value !== null);
   const [notCallable] = given.find(([name, value]) => FUNCTIONS.includes(name) && typeof value !== 'function') ?? [];
-  if (notCallable) throw new Error(`config:${notCallable} must be a function`);
+  if (notCallable) throw new ConfigurationError(`${notCallable} must be a function`);
   const [wrong] = given.find(([name]) => !KNOWN[place].includes(name)) ?? [];
   if (wrong === undefined) return Object.fromEntries(given);
   const [right] = Object.entries(KNOWN).reverse().find(([, names]) => names.includes(wrong)) ?? [];
   const remedy = right ? `give it to ${right}` : `use ${KNOWN[place].join(', ')}`;
-  throw new Error(`config:${wrong} is no setting of ${place}: ${remedy}`);
+  throw new ConfigurationError(`${wrong} is no setting of ${place}: ${remedy}`);
 }
 
 module.exports = { checkSettings };

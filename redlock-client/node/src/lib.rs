@@ -1,13 +1,14 @@
 //! What Node.js needs of `redlock-client`: acquire, extend, release. `index.js` makes the classes of
 //! it that users see.
 //!
-//! The text of an error begins with its kind and a colon.
+//! The `code` of an error is its kind. napi cannot reject a promise with such a code, so an async
+//! function resolves to its error.
 
 use std::io;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
-use napi::{Error, Result};
+use napi::Either;
 use napi_derive::napi;
 use parking_lot::Mutex as SyncMutex;
 use redlock_client::{
@@ -17,6 +18,13 @@ use redlock_client::{
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, Notify};
 
+type Error = napi::Error<&'static str>;
+type Result<T> = std::result::Result<T, Error>;
+
+async fn settle<T>(work: impl Future<Output = Result<T>>) -> Either<T, Error> {
+    work.await.map_or_else(Either::B, Either::A)
+}
+
 fn failure(error: &LockError) -> Error {
     let kind = match error {
         LockError::Contended { .. } => "locked",
@@ -25,12 +33,12 @@ fn failure(error: &LockError) -> Error {
         LockError::InvalidTtl { .. } | LockError::Config(_) => "config",
         _ => "unavailable",
     };
-    Error::from_reason(format!("{kind}:{error}"))
+    Error::new(kind, error)
 }
 
 fn milliseconds(value: f64) -> Result<Duration> {
     Duration::try_from_secs_f64(value / 1000.0)
-        .map_err(|_| Error::from_reason(format!("config:{value} is no length of time in ms")))
+        .map_err(|_| Error::new("config", format!("{value} is no length of time in ms")))
 }
 
 fn in_milliseconds(time: Duration) -> f64 {
@@ -40,7 +48,7 @@ fn in_milliseconds(time: Duration) -> f64 {
 /// A count from JavaScript. The usual conversion would turn `Infinity` into 0, and cut fractions.
 fn whole(name: &str, value: f64) -> Result<u32> {
     if value.fract() != 0.0 || !(0.0..=f64::from(u32::MAX)).contains(&value) {
-        return Err(Error::from_reason(format!("config:{name} is {value}: use a whole number")));
+        return Err(Error::new("config", format!("{name} is {value}: use a whole number")));
     }
     Ok(value as u32)
 }
@@ -59,7 +67,7 @@ fn keeper() -> Result<&'static Runtime> {
     static KEEPER: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
         Builder::new_multi_thread().worker_threads(1).thread_name("redlock").enable_all().build()
     });
-    KEEPER.as_ref().map_err(|error| Error::from_reason(format!("unavailable:no thread: {error}")))
+    KEEPER.as_ref().map_err(|error| Error::new("unavailable", format!("no thread: {error}")))
 }
 
 /// The settings of a client. `index.d.ts` describes them.
@@ -75,6 +83,8 @@ pub struct ClientSettings {
     pub node_timeout: Option<f64>,
     pub key_prefix: Option<String>,
     pub ca: Option<String>,
+    /// Those that Node.js trusts by default. They turn TLS on for all nodes.
+    pub authorities: Option<String>,
     /// The client's certificate and key.
     pub cert: Option<String>,
     pub key: Option<String>,
@@ -85,11 +95,11 @@ pub struct ClientSettings {
 impl ClientSettings {
     /// `None` if nothing differs from the default.
     fn tls(&self) -> std::result::Result<Option<Tls>, LockError> {
-        let tls = match &self.ca {
+        let tls = match (&self.ca, &self.authorities) {
             _ if self.verify == Some(false) => Tls::insecure_without_verification()?,
-            Some(pem) => Tls::with_ca_pem(pem)?,
-            None if self.cert.is_some() => Tls::system()?,
-            None => return Ok(None),
+            (Some(pem), _) => Tls::with_ca_pem(pem)?,
+            (None, Some(pem)) => Tls::system_with(pem)?,
+            (None, None) => return Ok(None),
         };
         match &self.cert {
             Some(cert) => tls.with_client_cert(cert, self.key.as_ref().unwrap_or(cert)).map(Some),
@@ -132,18 +142,12 @@ pub struct LockEvent {
     pub error: Option<String>,
 }
 
-#[napi(object)]
-pub struct Counter {
-    pub name: String,
-    pub value: f64,
-}
-
 /// The answers to one attempt.
-#[napi(object)]
+#[napi(object, object_from_js = false)]
 pub struct Attempt {
     pub quorum: u32,
-    /// By node: an empty text for a grant, that of an error for a refusal, `None` for no answer.
-    pub votes: Vec<Option<String>>,
+    /// By node: true for a grant, an error for a refusal, `None` for no answer.
+    pub votes: Vec<Option<Either<bool, Error>>>,
 }
 
 /// The nodes.
@@ -157,9 +161,7 @@ pub struct Client {
 impl Client {
     fn redlock(&self) -> Result<RedLock> {
         let redlock = self.redlock.lock();
-        redlock
-            .clone()
-            .ok_or_else(|| Error::from_reason("unavailable:quit() has closed this client"))
+        redlock.clone().ok_or_else(|| Error::new("unavailable", "quit() has closed this client"))
     }
 }
 
@@ -199,10 +201,8 @@ impl Client {
     }
 
     #[napi]
-    pub fn stats(&self) -> Result<Vec<Counter>> {
-        let counter =
-            |(name, value): (&str, u64)| Counter { name: name.to_owned(), value: value as f64 };
-        Ok(self.redlock()?.stats().by_name().map(counter).collect())
+    pub fn stats(&self) -> Result<Vec<(&'static str, f64)>> {
+        Ok(self.redlock()?.stats().by_name().map(|(name, value)| (name, value as f64)).collect())
     }
 
     #[napi]
@@ -282,7 +282,11 @@ impl Client {
     }
 
     #[napi]
-    pub async fn holder(&self, resource: String) -> Result<Option<Holder>> {
+    pub async fn holder(&self, resource: String) -> Either<Option<Holder>, Error> {
+        settle(self.find_holder(resource)).await
+    }
+
+    async fn find_holder(&self, resource: String) -> Result<Option<Holder>> {
         let holder = self.redlock()?.holder(resource).await.map_err(|error| failure(&error))?;
         Ok(holder.map(|holder| Holder {
             owner: holder.owner,
@@ -298,8 +302,8 @@ impl Client {
     }
 
     #[napi]
-    pub async fn break_lock(&self, resource: String) -> Result<bool> {
-        self.redlock()?.break_lock(resource).await.map_err(|error| failure(&error))
+    pub async fn break_lock(&self, resource: String) -> Either<bool, Error> {
+        settle(async { self.redlock()?.break_lock(resource).await.map_err(|e| failure(&e)) }).await
     }
 }
 
@@ -326,6 +330,16 @@ impl Simulator {
         self.simulator.advance(milliseconds(duration)?);
         Ok(())
     }
+
+    #[napi]
+    pub fn disconnect(&self) {
+        self.simulator.disconnect();
+    }
+
+    #[napi]
+    pub fn reconnect(&self) {
+        self.simulator.reconnect();
+    }
 }
 
 /// One acquisition, which can be cancelled.
@@ -342,13 +356,17 @@ pub struct Acquisition {
 impl Acquisition {
     /// Acquires the lock. With `renewed` it is renewed in the background.
     #[napi]
-    pub async fn run(&self, renewed: bool) -> Result<Held> {
+    pub async fn run(&self, renewed: bool) -> Either<Held, Error> {
+        settle(self.acquire(renewed)).await
+    }
+
+    async fn acquire(&self, renewed: bool) -> Result<Held> {
         let runtime = keeper()?;
         let lock = self.lock.lock().take();
-        let lock = lock.ok_or_else(|| Error::from_reason("an acquisition runs only once"))?;
+        let lock = lock.ok_or_else(|| Error::new("config", "an acquisition runs only once"))?;
         let guard = tokio::select! {
             guard = lock.acquire() => guard.map_err(|error| failure(&error))?,
-            () = self.cancelled.notified() => return Err(Error::from_reason("cancelled:")),
+            () = self.cancelled.notified() => return Err(Error::new("cancelled", "the wait was cancelled")),
         };
         let lease = guard.lease();
         let _entered = runtime.enter();
@@ -358,19 +376,21 @@ impl Acquisition {
 
     #[napi]
     pub fn attempts(&self) -> Vec<Attempt> {
-        let text = |vote: std::result::Result<(), NodeCause>| match vote {
-            Ok(()) => String::new(),
-            Err(cause @ NodeCause::Held) => format!("locked:the node {cause}"),
-            Err(cause) => format!("unavailable:{cause}"),
+        let convert = |vote: std::result::Result<(), NodeCause>| match vote {
+            Ok(()) => Either::A(true),
+            Err(cause @ NodeCause::Held) => {
+                Either::B(Error::new("locked", format!("the node {cause}")))
+            }
+            Err(cause) => Either::B(Error::new("unavailable", cause)),
         };
         let attempts = self.attempts.votes().into_iter().map(|attempt| Attempt {
             quorum: attempt.quorum as u32,
-            votes: attempt.nodes.into_iter().map(|vote| vote.map(text)).collect(),
+            votes: attempt.nodes.into_iter().map(|vote| vote.map(convert)).collect(),
         });
         attempts.collect()
     }
 
-    /// Returns the latest warning about the nodes, if there is a new one.
+    /// Returns the latest warning about the nodes or a long hold, if there is a new one.
     #[napi]
     pub fn take_warning(&self) -> Option<String> {
         self.warning.lock().take()
@@ -423,13 +443,20 @@ impl Held {
 
     /// Waits until at most `margin` ms of the lock are left.
     #[napi]
-    pub async fn ending(&self, margin: f64) -> Result<()> {
-        self.lease.ending(milliseconds(margin)?).await;
-        Ok(())
+    pub async fn ending(&self, margin: f64) -> Either<(), Error> {
+        let waiting = async {
+            self.lease.ending(milliseconds(margin)?).await;
+            Ok(())
+        };
+        settle(waiting).await
     }
 
     #[napi]
-    pub async fn extend(&self, duration: f64) -> Result<()> {
+    pub async fn extend(&self, duration: f64) -> Either<(), Error> {
+        settle(self.prolong(duration)).await
+    }
+
+    async fn prolong(&self, duration: f64) -> Result<()> {
         let duration = milliseconds(duration)?;
         let extended = match &mut *self.state.lock().await {
             Some(State::Once(guard)) => guard.extend(duration).await,
@@ -440,13 +467,13 @@ impl Held {
     }
 
     #[napi]
-    pub async fn release(&self) -> Result<()> {
+    pub async fn release(&self) -> Either<(), Error> {
         let released = match self.state.lock().await.take() {
             Some(State::Once(guard)) => guard.release().await,
             Some(State::Renewed(kept)) => kept.release().await,
             None => Err(LockError::Lost),
         };
-        released.map_err(|error| failure(&error))
+        released.map_or_else(|error| Either::B(failure(&error)), Either::A)
     }
 }
 

@@ -2,6 +2,7 @@
 // What an application needs around its locks: tests, metrics, names, its own clients, and rotating passwords.
 
 const assert = require('node:assert/strict');
+const { once: nextEvent } = require('node:events');
 const { readFileSync } = require('node:fs');
 const { join } = require('node:path');
 const { after, before, test } = require('node:test');
@@ -10,9 +11,10 @@ const { inspect } = require('node:util');
 const { compileFunction } = require('node:vm');
 
 const { register } = require('@prometheus-io/client');
+const Redis = require('ioredis');
 const { createClient, createClientPool } = require('redis');
 
-const { ConfigurationError, LockLostError, Redlock, ResourceLockedError } = require('..');
+const { ConfigurationError, ExecutionError, LockLostError, Redlock, ResourceLockedError } = require('..');
 const { binary, options, startServer, stopServers } = require('./servers.js');
 
 const urls = [];
@@ -52,6 +54,42 @@ test('a routine notices at once what the simulator does', async () => {
   const waiting = locks.acquire(['renewed'], 1000, { retryCount: -1, retryDelay: 5 });
   locks.simulator.takeAway('renewed');
   await waiting;
+});
+
+test('a simulated pause gives the warning, and an outage stops the renewals', async () => {
+  const locks = new Redlock([], { inMemory: true });
+  await assert.rejects(locks.using(['k'], 600000, async (signal, lock) => {
+    locks.simulator.advance(400000);
+    assert.ok(lock.remaining < 200000);
+    await lock.ending(200000);
+    locks.simulator.disconnect();
+    await assert.rejects(locks.acquire(['other'], 1000), (error) => error.constructor === ExecutionError);
+    locks.simulator.advance(400000);
+    assert.ok(!signal.aborted);
+    locks.simulator.advance(400000);
+  }), LockLostError);
+  locks.simulator.reconnect();
+  await locks.acquire(['k'], 60000);
+});
+
+test('a hold of a hundred durations emits a warning', { timeout: 120000 }, async () => {
+  const locks = new Redlock([], { inMemory: true });
+  let message = '';
+  // A busy machine loses so short a lock, which emits a warning too, and then gets a longer one.
+  for (let duration = 15; !message.includes('"long" has been held for 100 times'); duration *= 2) {
+    const warned = nextEvent(process, 'warning');
+    await locks.using(['long'], duration, () => warned).catch((error) => assert.ok(error instanceof LockLostError));
+    [{ message }] = await warned;
+  }
+});
+
+test('the binding passes the kind of an error as its code', async () => {
+  const { Client } = require('../redlock-client.node');
+  const settings = { reportsEvents: false, withProvider: [] };
+  assert.throws(() => new Client([], settings), { code: 'config', message: /^no nodes/ });
+  const client = new Client([], { ...settings, inMemory: true });
+  client.simulator().occupy('k');
+  assert.equal((await client.lock(['k'], 1000, { retryDelay: 1 }).run(false)).code, 'locked');
 });
 
 test('events and counters show contention and loss', options, async () => {
@@ -131,4 +169,38 @@ test('a held lock outlasts a rotation of the password', options, async (t) => {
   }
   const sealed = new Redlock([url], { ...patient, retryCount: 0, credentials: () => Promise.reject(new Error('sealed')) });
   await assert.rejects(sealed.acquire(['k'], 1000), /sealed/);
+});
+
+test('a lock outlasts a broken connection while its routine computes', options, async (t) => {
+  const port = await startServer('--requirepass', 'admin');
+  const url = `redis://127.0.0.1:${port}`;
+  const admin = await connected(t, { url, password: 'admin' });
+  await admin.aclSetUser('app', ['on', '>p@ss', '~*', '+@all']);
+  const login = { username: 'app', password: 'p@ss' };
+  const credentialsProvider = { type: 'async-credentials-provider', credentials: async () => login };
+  const kinds = [{ url: url.replace('//', '//app:p%40ss@') }, { url, ...login }, { url, credentialsProvider }];
+  for (const settings of kinds) {
+    const locks = new Redlock([createClient(settings)], patient);
+    await locks.using(['k'], 3000, async (signal, lock) => {
+      await admin.sendCommand(['CLIENT', 'KILL', 'USER', 'app']);
+      // Nothing is awaited, so JavaScript answers no question.
+      while (locks.stats().connected < 2 && lock.remaining > 0) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+    });
+  }
+});
+
+test('locks go to the database that a client has selected', options, async (t) => {
+  const ioredis = new Redis(urls[0]);
+  t.after(() => ioredis.disconnect());
+  for (const redis of [await connected(t, { url: urls[0] }), ioredis]) {
+    const early = new Redlock([redis], patient);
+    await redis.select(2);
+    for (const locks of [early, new Redlock([redis], patient)]) {
+      assert.equal(await locks.using(['selected'], 60000, () => redis.exists('selected')), 1);
+    }
+  }
+  const locks = new Redlock([ioredis], patient);
+  await locks.holder('selected');
+  await ioredis.select(3);
+  await assert.rejects(locks.acquire(['selected'], 1000), { name: 'ConfigurationError', message: /another database/ });
 });

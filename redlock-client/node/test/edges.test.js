@@ -48,8 +48,8 @@ function program(body) {
   `;
 }
 
-function run(source) {
-  return promisify(execFile)(process.execPath, ['--expose-gc', '-e', source], { timeout: 60000 });
+function run(source, variables = {}) {
+  return promisify(execFile)(process.execPath, ['--expose-gc', '-e', source], { timeout: 60000, env: { ...process.env, ...variables } });
 }
 
 /** Runs `body` in a worker thread, and ends that when it posts a message. */
@@ -188,6 +188,15 @@ test('the settings of a client for TLS are used', withIoredis, async (t) => {
   assert.ok(lock.token > 0);
   assert.equal(await client(t, { port: plain }).exists('k'), 1);
   await assert.rejects(async () => locks({ cert, key }).acquire(['other'], 1000, { retryCount: 0 }));
+  await client(t, { port: plain }).config('SET', 'tls-auth-clients', 'optional');
+  await run(program(`
+    const Redis = require('ioredis');
+    const tls = ${JSON.stringify({ cert: String(cert), key: String(key) })};
+    const url = 'rediss://127.0.0.1:${secure}';
+    for (const node of [url, new Redis(url, { lazyConnect: true }), new Redis(url, { tls, lazyConnect: true })]) {
+      await new Redlock([node], { nodeTimeout: 10000 }).using(['trusted'], 60000, () => {});
+    }
+  `), { NODE_EXTRA_CA_CERTS: files[0] });
   // An authority turns TLS on, which the plain port does not speak.
   const withAuthority = new Redlock([`redis://127.0.0.1:${plain}`], { ca: String(ca), retryCount: 0 });
   await assert.rejects(withAuthority.acquire(['other'], 1000), /rediss:/);

@@ -1,6 +1,8 @@
 """Knows which thread or task holds which lock, so that it can enter again, or is told that it cannot."""
 
+import logging
 import os
+import time
 from weakref import WeakValueDictionary
 
 from . import _native
@@ -8,6 +10,9 @@ from ._callbacks import Callbacks
 from ._owners import Owner, Request, enclosing
 from ._settings import Settings
 from .errors import LockError, LockNotOwnedError
+
+LONG_HOLD_TIMEOUTS = 100
+"""A lock that is held for this many times its `timeout` may have been forgotten, and is logged."""
 
 # No error advises `reentrant=True`: requests that share a thread without contexts would then overlap.
 WAITS_FOR_ITSELF = (
@@ -30,6 +35,16 @@ class Acquisition:
         """A renewal may need credentials, also after the program has dropped the client."""
         self.entries = 1
         self.process = os.getpid()
+        self._is_long_at: float | None = time.monotonic() + LONG_HOLD_TIMEOUTS * settings.timeout
+
+    def log_long_hold(self) -> None:
+        if self._is_long_at is not None and time.monotonic() > self._is_long_at:
+            self._is_long_at = None
+            logging.getLogger("redlock_client").warning(
+                "the lock %r has been held for %d times its timeout: if it can be abandoned, give it a max_hold",
+                self.name,
+                LONG_HOLD_TIMEOUTS,
+            )
 
     def is_over(self) -> bool:
         """Whether it was released or lost."""

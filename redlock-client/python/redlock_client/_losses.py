@@ -1,4 +1,4 @@
-"""Logs the loss of a lock at once, whatever its holder is doing.
+"""Logs the loss of a lock at once, and a long hold, whatever its holder is doing.
 
 The binding never calls Python, so a thread looks at the locks. It runs only while there are some.
 """
@@ -46,6 +46,8 @@ def _run(watching: threading.Lock) -> None:
         for acquisition in _watched.copy():
             if acquisition.is_over():
                 settle(acquisition)
+            else:
+                acquisition.log_long_hold()
         if not _watched:
             watching.release()
             # A lock that has come just now has found the thread still running.

@@ -5,10 +5,13 @@ on any other server would exclude nobody.
 """
 
 import ssl
+import threading
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
+from weakref import WeakKeyDictionary
 
 from .errors import LockConfigError
 
@@ -22,6 +25,11 @@ _UNSUPPORTED = (
     "ssl_validate_ocsp",
     "ssl_validate_ocsp_stapled",
 )
+
+_SELECTED_TIMEOUT = 1.0
+"""How long a client may take to name its database, in seconds. A server that hangs must not stop the lock."""
+_selected: WeakKeyDictionary[object, int] = WeakKeyDictionary()
+"""The database in which a connection of each pool was found."""
 
 
 class Tls(NamedTuple):
@@ -143,6 +151,24 @@ def _sentinels(pool: Any, tls: Tls | None) -> tuple[str, str]:
     return f"{places}/{pool.service_name}", f"?{query}" if query else ""
 
 
+def _refuse_select(master: Any, pool: Any, database: int) -> None:
+    """Only the server knows of a SELECT. It moves one connection until that breaks, so no lock can follow it."""
+
+    def ask() -> None:
+        with suppress(Exception):
+            _selected[pool] = master.client_info()["db"]
+
+    # The pools for asyncio, which cannot be asked here, have neither attribute.
+    has_connected = getattr(pool, "_created_connections", 0) or getattr(pool, "_connections", ())
+    if has_connected and pool not in _selected:
+        _selected[pool] = database
+        asking = threading.Thread(target=ask, daemon=True)
+        asking.start()
+        asking.join(_SELECTED_TIMEOUT)
+    if (selected := _selected.get(pool, database)) != database:
+        raise LockConfigError(f"select() moves only one connection of a client: create the client with db={selected}")
+
+
 def node_of(master: Any) -> Node:
     """The server of a URL, or of a client or pool of redis-py."""
     if isinstance(master, Node):
@@ -155,7 +181,8 @@ def node_of(master: Any) -> Node:
     options, tls = pool.connection_kwargs, _tls(pool)
     user, password = _login(options)
     provider = _provider(options)
-    database = options.get("db") or 0
+    database = int(options.get("db") or 0)
+    _refuse_select(master, pool, database)
     if "path" in options:
         login = f"&user={user}" * bool(user) + f"&pass={password}" * bool(user or password)
         return Node(f"unix://{quote(str(Path(options['path']).absolute()))}?db={database}{login}", None, provider)

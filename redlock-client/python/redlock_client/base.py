@@ -236,6 +236,8 @@ class BaseLock:
             raise LockNotOwnedError("the lock is not held any more", lock_name=self.name)
         if self._with(None).renew:
             return None
+        if hold := self._find():
+            hold.acquisition.log_long_hold()
         duration = additional_time if replace_ttl else remaining + additional_time
         return held, max(duration, _EXTENSION_MIN)
 
@@ -335,7 +337,7 @@ class BaseClient[L: BaseLock]:
 
     @property
     def simulator(self) -> Simulator:
-        """Lets a test make a lock busy, take it away, or let its time run out. Needs `in_memory=True`."""
+        """Lets a test make a lock busy, take it away, let its time run out, or cut the servers off. Needs `in_memory=True`."""
         try:
             return Simulator(self._native.simulator(), self._callbacks)
         except _native.Failure as failure:

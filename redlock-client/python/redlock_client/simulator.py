@@ -23,6 +23,14 @@ class Simulator:
         self._callbacks.report()
 
     def advance(self, seconds: float) -> None:
-        """Lets time pass, as in a pause of the process: every lock with less time left is lost."""
+        """Lets time pass, as in a pause of the process: every lock has that much less left, or is lost."""
         self._native.advance(seconds)
         self._callbacks.report()
+
+    def disconnect(self) -> None:
+        """Begins an outage of the servers: every request fails, so no lock is renewed."""
+        self._native.disconnect()
+
+    def reconnect(self) -> None:
+        """Ends the outage. The servers have kept the locks that have not expired."""
+        self._native.reconnect()

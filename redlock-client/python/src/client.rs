@@ -282,4 +282,12 @@ impl Simulator {
         self.0.advance(seconds(duration)?);
         Ok(())
     }
+
+    fn disconnect(&self) {
+        self.0.disconnect();
+    }
+
+    fn reconnect(&self) {
+        self.0.reconnect();
+    }
 }

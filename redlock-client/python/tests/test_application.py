@@ -1,6 +1,7 @@
 """What an application needs around its locks: tests, metrics, names, its own clients, and rotating passwords."""
 
 import asyncio
+import contextvars
 import os
 import socket
 import sys
@@ -11,7 +12,14 @@ import redis
 import valkey
 from support import eventually, run, server
 
-from redlock_client import Client, LockConfigError, LockContendedError, LockNotOwnedError, LockUnavailableError
+from redlock_client import (
+    Client,
+    LockConfigError,
+    LockContendedError,
+    LockNotOwnedError,
+    LockUnavailableError,
+    _acquisitions,
+)
 from redlock_client.asyncio import Client as AsyncClient
 from redlock_client.redis_py import Lock
 
@@ -27,7 +35,7 @@ def readme_block(marker):
 
 def test_the_tests_in_the_readme_pass():
     tests = [test for name, test in readme_block("simulator").items() if name.startswith("test_")]
-    assert len(tests) == 3
+    assert len(tests) == 4
     for test in tests:
         test()
 
@@ -37,7 +45,7 @@ def test_time_passes_for_locks_in_memory():
     once, renewed = client.lock("once", 600, renew=False), client.lock("renewed", 600)
     assert once.acquire() and renewed.acquire()
     client.simulator.advance(400)
-    assert 100 < once.remaining < 200 and renewed.remaining > 500
+    assert 100 < once.remaining < 200 and renewed.ending(200).is_set()
     client.simulator.advance(400)
     assert not once.owned() and renewed.owned() and client.holder("renewed")
     assert client.lock("once").acquire(blocking=False)
@@ -46,6 +54,41 @@ def test_time_passes_for_locks_in_memory():
     assert not client.lock("cron").acquire(blocking=False)
     client.simulator.advance(3600)
     assert client.lock("cron").acquire(blocking=False)
+
+
+def test_no_lock_is_renewed_during_a_simulated_outage():
+    client = Client(in_memory=True)
+    with pytest.raises(LockNotOwnedError), client.lock("k", 600):
+        client.simulator.disconnect()
+        client.simulator.advance(400)
+        client.simulator.advance(400)
+    client.simulator.reconnect()
+    assert client.lock("k").acquire(blocking=False)
+
+
+@pytest.mark.parametrize("renew", [True, False])
+def test_a_long_hold_is_logged_once(renew, caplog, monkeypatch):
+    monkeypatch.setattr(_acquisitions, "LONG_HOLD_TIMEOUTS", 0)
+    lock = Client(in_memory=True).lock("forgotten", 600, renew=renew)
+    assert lock.acquire()
+    eventually(lambda: lock.extend(1) and "max_hold" in caplog.text, 30)
+    lock.extend(1)
+    lock.release()
+    assert caplog.text.count("'forgotten' has been held") == 1
+
+
+def test_the_lock_of_an_abandoned_download_ends():
+    client = Client(in_memory=True)
+
+    def download():
+        with client.lock("export", 1, max_hold=1):
+            yield b"first"
+
+    stream = download()
+    assert next(stream) == b"first"
+    eventually(lambda: client.holder("export") is None, 30)
+    with pytest.raises(LockNotOwnedError):
+        list(stream)
 
 
 def test_a_task_whose_lock_is_taken_away_is_cancelled():
@@ -157,3 +200,45 @@ def test_the_failure_of_a_provider_is_named(urls):
 
     with pytest.raises(LockUnavailableError, match="the vault is sealed"):
         Client(urls, node_timeout=2, credential_provider=provider).lock("k").acquire(blocking=False)
+
+
+def test_a_held_lock_outlasts_a_failure_of_its_provider():
+    with server("--requirepass", "admin") as port:
+        admin = redis.Redis("127.0.0.1", port, password="admin")
+        answers = ["admin"]
+        client = Client(f"redis://127.0.0.1:{port}", node_timeout=2, credential_provider=answers.pop)
+        with client.lock("k", 4):
+            assert admin.client_kill_filter(_type="normal", skipme=True)
+            eventually(lambda: client.stats()["connected"] == 2, 30)
+
+
+@pytest.mark.parametrize("has_context", ["creator", "caller"])
+def test_a_provider_can_read_a_context_variable(has_context):
+    password = contextvars.ContextVar("password")
+    contexts = {"creator": contextvars.Context(), "caller": contextvars.Context()}
+    contexts[has_context].run(password.set, "admin")
+    with server("--requirepass", "admin") as port:
+        url = f"redis://127.0.0.1:{port}"
+        client = contexts["creator"].run(Client, url, node_timeout=2, credential_provider=password.get)
+        assert contexts["caller"].run(client.lock("k").acquire, blocking_timeout=10)
+
+
+@pytest.mark.parametrize("library", [redis.Redis, valkey.Valkey])
+@pytest.mark.parametrize("is_single", [False, True])
+def test_a_client_that_has_selected_another_database_is_refused(urls, library, is_single, monkeypatch):
+    monkeypatch.setattr("redlock_client._redis._SELECTED_TIMEOUT", 30)
+    port = int(urls[0].rpartition(":")[2])
+    moved, settled = (library("127.0.0.1", port, db=db, single_connection_client=is_single) for db in (0, 2))
+    assert moved.select(2) and settled.select(2)
+    with pytest.raises(LockConfigError, match="db=2"):
+        Lock(moved, "selected")
+    with Lock(settled, "selected"):
+        assert moved.exists("selected")
+
+
+def test_sentinels_that_are_a_holdfast_cluster_give_tokens():
+    with server("--raft", "yes", "--sentinel", "yes") as port:
+        redis.Redis("127.0.0.1", port).execute_command("RAFT.CLUSTER INIT")
+        master = redis.Sentinel([("127.0.0.1", port)]).master_for("mymaster")
+        with Client(master, node_timeout=2).lock("k", blocking_timeout=30) as lock:
+            assert lock.token

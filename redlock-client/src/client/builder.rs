@@ -35,7 +35,7 @@ impl RedLock {
 }
 
 /// Builds a [`RedLock`].
-#[derive(Clone)]
+#[derive(Clone, Default)]
 #[must_use]
 pub struct Builder {
     urls: Vec<String>,
@@ -45,37 +45,15 @@ pub struct Builder {
     listener: Option<Listener>,
     cluster: bool,
     classic: bool,
-    require: Guarantee,
+    best_effort: bool,
     node_timeout: Option<Duration>,
-    connect_timeout: Duration,
+    connect_timeout: Option<Duration>,
     silence_timeout: Option<Duration>,
     retry: Option<Retry>,
     key_prefix: Vec<u8>,
-    queueing: bool,
+    avoids_queues: bool,
     tls: Option<Tls>,
     in_memory: bool,
-}
-
-impl Default for Builder {
-    fn default() -> Self {
-        Self {
-            urls: Vec::new(),
-            node_providers: HashMap::new(),
-            provider: None,
-            listener: None,
-            cluster: false,
-            classic: false,
-            require: Guarantee::Lease,
-            node_timeout: None,
-            connect_timeout: CONNECT_TIMEOUT_DEFAULT,
-            silence_timeout: None,
-            retry: None,
-            key_prefix: Vec::new(),
-            queueing: true,
-            tls: None,
-            in_memory: false,
-        }
-    }
 }
 
 impl fmt::Debug for Builder {
@@ -85,13 +63,13 @@ impl fmt::Debug for Builder {
             .field("urls", &self.urls.iter().map(|url| shown(url)).collect::<Vec<_>>())
             .field("cluster", &self.cluster)
             .field("classic", &self.classic)
-            .field("require", &self.require)
+            .field("best_effort", &self.best_effort)
             .field("node_timeout", &self.node_timeout)
             .field("connect_timeout", &self.connect_timeout)
             .field("silence_timeout", &self.silence_timeout)
             .field("retry", &self.retry)
             .field("key_prefix", &self.key_prefix)
-            .field("queueing", &self.queueing)
+            .field("avoids_queues", &self.avoids_queues)
             .field("tls", &self.tls)
             .field("in_memory", &self.in_memory)
             .finish_non_exhaustive()
@@ -112,7 +90,7 @@ impl Builder {
     /// Several servers can be one node: `redis+sentinel://host,host/master` is the master that
     /// these Sentinels name, and `redis+cluster://host,host` a Redis Cluster. A replica that takes
     /// over there may lack the latest locks, so such a node counts only with
-    /// [`best_effort`](Self::best_effort).
+    /// [`best_effort`](Self::best_effort), unless it is a Holdfast cluster.
     pub fn node(mut self, url: impl Into<String>) -> Self {
         self.urls.push(url.into());
         self
@@ -128,8 +106,8 @@ impl Builder {
     /// Asks `provider` for the credentials of each new connection, so that they can rotate. They
     /// replace those in the URLs.
     ///
-    /// Its answer counts against the [connect timeout](Self::connect_timeout), so it should keep a
-    /// copy of what is slow to fetch. If it fails, so does that attempt to connect.
+    /// If it fails or takes longer than 100 ms, the client tries its last answer. Unless the server
+    /// accepts that, the provider must answer within the [connect timeout](Self::connect_timeout).
     pub fn credentials<F, E>(mut self, provider: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Credentials, E>> + Send + 'static,
@@ -172,7 +150,7 @@ impl Builder {
     /// [`Error::Config`].
     ///
     /// If there is only one URL, it may also be that of a single server. So the same program runs
-    /// in production and on a laptop.
+    /// in production and on a laptop. It may also name the cluster's members as Sentinels.
     pub fn cluster(mut self) -> Self {
         self.cluster = true;
         self
@@ -195,7 +173,7 @@ impl Builder {
     /// Accepts locks that are only [`Guarantee::BestEffort`], and so can have two holders. Choose it
     /// if a lock only saves duplicate work.
     pub fn best_effort(mut self) -> Self {
-        self.require = Guarantee::BestEffort;
+        self.best_effort = true;
         self
     }
 
@@ -220,7 +198,7 @@ impl Builder {
     ///
     /// Keep it below a third of the TTL, so that a holder can reconnect before its lock ends.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = timeout;
+        self.connect_timeout = Some(timeout);
         self
     }
 
@@ -255,7 +233,7 @@ impl Builder {
     /// Without queues the client asks again and again, as with Redis. Then it needs only one
     /// connection to each node, but the order is random.
     pub fn queueing(mut self, queueing: bool) -> Self {
-        self.queueing = queueing;
+        self.avoids_queues = !queueing;
         self
     }
 
@@ -308,6 +286,7 @@ impl Builder {
             None if wants_tls => Some(Tls::system()?),
             None => None,
         };
+        let connect_timeout = self.connect_timeout.unwrap_or(CONNECT_TIMEOUT_DEFAULT);
         let silence_timeout = self.silence_timeout.unwrap_or(node_timeout.silence());
         let counters = Arc::new(Counters::default());
         let peers = Arc::new(Peers::new(targets.iter().map(Target::label)));
@@ -318,7 +297,7 @@ impl Builder {
             service: target.service,
             place,
             peers: Arc::clone(&peers),
-            names: Names::new(self.connect_timeout),
+            names: Names::new(connect_timeout),
             routes: Routes::default(),
             membership: Membership::default(),
             is_classic: self.classic,
@@ -328,7 +307,7 @@ impl Builder {
             round_trip: RoundTrip::default(),
             memory: None,
             tls: tls.clone(),
-            connect_timeout: self.connect_timeout,
+            connect_timeout,
             silence_timeout,
             counters: Arc::clone(&counters),
         };
@@ -343,12 +322,12 @@ impl Builder {
         }
         let list = configs.into_iter().map(Node::new).collect();
         let nodes = Arc::new(Nodes::new(list, peers, node_timeout, self.key_prefix, counters));
-        let waiters = Waiters::new(self.retry, self.queueing && !self.in_memory);
+        let waiters = Waiters::new(self.retry, !self.avoids_queues && !self.in_memory);
         Ok(RedLock {
             simulator: self.in_memory.then(|| Simulator::new(Arc::clone(&nodes))),
             nodes,
             waiters: Arc::new(waiters),
-            require: self.require,
+            require: if self.best_effort { Guarantee::BestEffort } else { Guarantee::Lease },
             description: this_process().into(),
             listener: self.listener,
         })
@@ -368,7 +347,7 @@ impl Builder {
     fn check_timeouts(&self) -> Result<(), Error> {
         for (name, timeout) in [
             ("node_timeout", self.node_timeout),
-            ("connect_timeout", Some(self.connect_timeout)),
+            ("connect_timeout", self.connect_timeout),
             ("silence_timeout", self.silence_timeout),
         ] {
             if timeout.is_some_and(|timeout| timeout.is_zero() || timeout > TIMEOUT_MAX) {
@@ -418,7 +397,7 @@ impl Builder {
             }
             targets.push(target);
         }
-        if self.cluster {
+        if self.cluster && !matches!(targets[..], [Target { kind: NodeKind::Sentinel, .. }]) {
             if targets.iter().any(|target| target.kind != NodeKind::Server) {
                 return Err(Error::Config(
                     "cluster() is for members of one Raft cluster: name them with redis:// or rediss://"

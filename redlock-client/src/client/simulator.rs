@@ -1,4 +1,4 @@
-//! Lets a test do to locks in memory what rivals, operators and pauses do to real ones.
+//! Lets a test do to locks in memory what rivals, operators, pauses and outages do to real ones.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,11 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use crate::base::{BootInstant, Reporter, Term, locked};
+use crate::base::{BootInstant, Reporter, Term, Ttl, locked};
 use crate::net::protocol::{Claim, Memory};
 use crate::redlock::Nodes;
 
-/// Makes a lock busy, takes it away, or lets its time run out. Made by
+/// Makes a lock busy, takes it away, lets its time run out, or cuts the servers off. Made by
 /// [`RedLock::simulator`](crate::RedLock::simulator).
 #[derive(Clone)]
 pub struct Simulator {
@@ -25,7 +25,10 @@ pub(crate) struct SimulatedGuard {
     pub(crate) claim: Arc<Claim>,
     pub(crate) term: watch::Sender<Term>,
     pub(crate) reporter: Option<Arc<Reporter>>,
+    pub(crate) ttl: Ttl,
     pub(crate) is_renewed: AtomicBool,
+    /// Whether a pause has taken time from it that a renewal would give back.
+    pub(crate) is_due: AtomicBool,
 }
 
 impl SimulatedGuard {
@@ -68,21 +71,45 @@ impl Simulator {
 
     /// Lets `time` pass, as in a pause of the process: every lock with less time left is lost.
     ///
-    /// The others have that much less left, unless they are renewed. Waits and
-    /// [`max_hold`](crate::Lock::max_hold) follow the real clock.
+    /// The others have that much less left, so [`ending`](crate::Lease::ending) can complete. A
+    /// renewed lock is renewed before the next pause or outage, or once half of the rest has passed
+    /// on the real clock. Waits and [`max_hold`](crate::Lock::max_hold) follow that clock too.
     pub fn advance(&self, time: Duration) {
+        self.renew_due();
+        self.memory().advance(time);
         for guard in self.guards() {
             let remaining = guard.remaining();
             if remaining <= time {
                 guard.lose();
-            } else if guard.is_renewed.load(Ordering::SeqCst) {
-                // After a real pause, the renewal that is due would follow at once.
-                self.memory().postpone(&guard.claim, time);
             } else {
                 Term::shorten(&guard.term, BootInstant::now().after(remaining - time));
+                guard.is_due.store(guard.is_renewed.load(Ordering::SeqCst), Ordering::SeqCst);
             }
         }
-        self.memory().advance(time);
+    }
+
+    /// Begins an outage of the servers. Until [`reconnect`](Self::reconnect) every request fails, so
+    /// no lock is renewed. A wait that has a limit fails at once.
+    pub fn disconnect(&self) {
+        self.renew_due();
+        self.memory().is_unreachable.store(true, Ordering::SeqCst);
+    }
+
+    /// Ends the outage. The servers have kept the locks that have not expired.
+    pub fn reconnect(&self) {
+        self.memory().is_unreachable.store(false, Ordering::SeqCst);
+    }
+
+    /// Makes the renewals that would have followed the last pause.
+    fn renew_due(&self) {
+        for guard in self.guards() {
+            if !self.memory().is_unreachable.load(Ordering::SeqCst)
+                && guard.is_due.swap(false, Ordering::SeqCst)
+                && Term::prolong(&guard.term, BootInstant::now().after(guard.ttl.usable()))
+            {
+                self.memory().renew(&guard.claim, guard.ttl.as_duration());
+            }
+        }
     }
 
     pub(crate) fn track(&self, guard: &Arc<SimulatedGuard>) {
@@ -91,8 +118,10 @@ impl Simulator {
         guards.push(Arc::downgrade(guard));
     }
 
-    pub(crate) fn occupies_any(&self, keys: &[Bytes]) -> bool {
-        keys.iter().any(|key| self.memory().is_occupied(key))
+    /// Whether only the test can make these keys available.
+    pub(crate) fn withholds(&self, keys: &[Bytes]) -> bool {
+        self.memory().is_unreachable.load(Ordering::SeqCst)
+            || keys.iter().any(|key| self.memory().is_occupied(key))
     }
 
     fn end_holders(&self, key: &Bytes) {

@@ -20,7 +20,12 @@ use crate::base::{BootInstant, Error, Event, Guarantee, Owner, Reporter, Term, T
 use crate::client::simulator::{SimulatedGuard, Simulator};
 use crate::net::protocol::{Across, Claim, Verb, check_description};
 use crate::redlock::{Grant, Held, Nodes, Round, Verdict};
+use crate::waiting::contender::Wanted;
 use crate::waiting::local_queue::Holding;
+use crate::waiting::outage::Warn;
+
+/// A lock that is held for this many TTLs may have been forgotten, and is logged.
+const LONG_HOLD_TTLS: u32 = 100;
 
 /// A read-only view of an acquired lock. It can be cloned and sent to other tasks. The lock is
 /// released with its guard, whether or not views are left.
@@ -135,6 +140,9 @@ pub struct Guard {
     holding: Option<Holding>,
     /// The end of the shortest hold, if the lock has one.
     kept_until: Option<BootInstant>,
+    /// `None` once a long hold has been logged.
+    acquired_at: Option<BootInstant>,
+    warn: Option<Warn>,
     lease: Lease,
     term: watch::Sender<Term>,
     reporter: Option<Arc<Reporter>>,
@@ -143,17 +151,28 @@ pub struct Guard {
 }
 
 impl Guard {
-    pub(crate) fn new(grant: Grant, holding: Option<Holding>, at_least: Duration) -> Self {
+    pub(crate) fn new(grant: Grant, holding: Option<Holding>, wanted: &Wanted) -> Self {
         let Grant { held, ends_at, token, guarantee } = grant;
         held.nodes().counters.count(Event::acquired);
         let (term, receiver) = watch::channel(Term::until(ends_at));
         let claim = Arc::clone(held.claim());
         let lease = Lease { owner: claim.owner.clone(), token, guarantee, term: receiver, claim };
-        let kept_until = (!at_least.is_zero()).then(|| BootInstant::now().after(at_least));
+        let now = BootInstant::now();
+        let kept_until = (!wanted.at_least.is_zero()).then(|| now.after(wanted.at_least));
         if let Some(holding) = &holding {
             holding.until(term.subscribe());
         }
-        Self { held, holding, kept_until, lease, term, reporter: None, simulated: None }
+        Self {
+            held,
+            holding,
+            kept_until,
+            acquired_at: Some(now),
+            warn: wanted.warn.clone(),
+            lease,
+            term,
+            reporter: None,
+            simulated: None,
+        }
     }
 
     /// Reports the acquisition, and later how the lock ends.
@@ -167,7 +186,9 @@ impl Guard {
             claim: Arc::clone(self.claim()),
             term: self.term.clone(),
             reporter: self.reporter.clone(),
+            ttl: self.held.ttl(),
             is_renewed: AtomicBool::new(false),
+            is_due: AtomicBool::new(false),
         });
         simulator.track(self.simulated.insert(simulated));
     }
@@ -183,6 +204,12 @@ impl Guard {
         if let Some(reporter) = &self.reporter {
             reporter.lost();
         }
+    }
+
+    /// Completes when the deadline next moves.
+    pub(crate) fn deadline_moved(&self) -> impl Future<Output: Send> + Send + use<> {
+        let mut term = self.term.subscribe();
+        async move { term.changed().await }
     }
 
     /// Returns a view that can be handed to other tasks.
@@ -257,7 +284,23 @@ impl Guard {
             return Err(self.end_lost());
         }
         self.top_up(ttl, round);
+        self.log_long_hold();
         Ok(())
+    }
+
+    fn log_long_hold(&mut self) {
+        let long_ago = BootInstant::now().before(self.ttl() * LONG_HOLD_TTLS);
+        if self.acquired_at.take_if(|acquired_at| *acquired_at < long_ago).is_none() {
+            return;
+        }
+        let warning = format!(
+            "the lock {:?} has been held for {LONG_HOLD_TTLS} times its TTL: check that its work still goes on",
+            String::from_utf8_lossy(&self.claim().keys[0])
+        );
+        tracing::warn!("{warning}");
+        if let Some(warn) = &self.warn {
+            warn(warning);
+        }
     }
 
     /// Returns a round that has reached its quorum, and when it began.

@@ -122,7 +122,8 @@ impl RedLock {
         let key = nodes.key(key);
         nodes.connect(nodes.count(), None).await?;
         if let Some(memory) = &nodes.node(0).config().memory {
-            return Ok(memory.remove(&key));
+            // Looking fails during a simulated outage.
+            return self.holder_of(key.clone()).await.map(|_| memory.remove(&key));
         }
         // Asking over the main connections shows which nodes are silent, and outlasts a failover.
         let mut round = nodes.ask(Verb::Look, &Subject::Key(key.clone()), nodes.timeout());

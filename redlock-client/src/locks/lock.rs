@@ -175,8 +175,8 @@ impl Lock {
         self
     }
 
-    /// Also passes the warnings about unreachable nodes to `warn`. For the bindings and
-    /// `holdfast-lock`, which do not see `tracing`.
+    /// Also passes the warnings about unreachable nodes and long holds to `warn`. For the bindings
+    /// and `holdfast-lock`, which do not see `tracing`.
     #[doc(hidden)]
     pub fn on_warning(mut self, warn: impl Fn(String) + Send + Sync + 'static) -> Self {
         self.wanted.warn = Some(Arc::new(warn));
@@ -384,7 +384,7 @@ impl Lock {
         let reporter = self.client.listener.clone().map(|to| Reporter::new(to, self.name()));
         let simulator = self.client.simulator.as_ref();
         let is_in_vain = (deadline.is_some() || retry.patience().is_some())
-            && simulator.is_some_and(|simulator| simulator.occupies_any(&self.wanted.keys));
+            && simulator.is_some_and(|simulator| simulator.withholds(&self.wanted.keys));
         let (retry, deadline) = if is_in_vain { (Retry::none(), None) } else { (retry, deadline) };
         let mut guard = match self.contend(retry, deadline).await {
             Ok(guard) => guard,
@@ -433,8 +433,7 @@ impl Lock {
         let mut undecided = CountCancelled(Some(&self.client));
         let acquired = acquire(&call, retry).instrument(span).await;
         undecided.0 = None;
-        let guard =
-            acquired.map(|(grant, holding)| Guard::new(grant, holding, self.wanted.at_least))?;
+        let guard = acquired.map(|(grant, holding)| Guard::new(grant, holding, &self.wanted))?;
         report_wait(call.began.elapsed());
         Ok(guard)
     }
@@ -463,7 +462,7 @@ impl Lock {
                 self.wanted.at_least
             )));
         }
-        if self.require == Guarantee::Linearizable && !self.client.nodes.is_cluster() {
+        if self.require == Guarantee::Linearizable && !self.client.nodes.may_be_cluster() {
             // Independent servers never can, whatever they are.
             return Err(Error::GuaranteeUnavailable {
                 wanted: Guarantee::Linearizable,

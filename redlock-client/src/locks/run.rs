@@ -164,10 +164,14 @@ async fn renew(
     let mut renew_at = Instant::now() + ttl / RENEW_DIVISOR;
     let mut failure: Option<Error> = None;
     loop {
+        // A simulated pause takes time from the lease, but not from this task's timer.
+        let deadline_moved = guard.deadline_moved();
+        renew_at = renew_at.min(Instant::now() + guard.remaining() / 2);
         tokio::select! {
             biased;
             _ = &mut stopped => return guard,
             () = sleep_until(renew_at) => {}
+            _ = deadline_moved => continue,
             // This extends the lock too.
             Some((text, report)) = changes.recv(), if !is_over() => {
                 // The receiver may have been dropped.

@@ -320,14 +320,20 @@ impl Nodes {
     fn listening_nodes(&self) -> impl DoubleEndedIterator<Item = &Arc<Node>> {
         self.list.iter().filter(|node| {
             let config = node.config();
-            let is_server = matches!(config.kind, NodeKind::Server | NodeKind::Cluster);
+            let is_server = !config.kind.may_forget() || config.is_raft();
             is_server && config.memory.is_none() && config.reach.get() == Reached::Open
         })
     }
 
     /// Whether the only node is a Raft cluster.
     pub(crate) fn is_cluster(&self) -> bool {
-        self.list[0].config().kind == NodeKind::Cluster
+        self.count() == 1 && self.list[0].config().is_raft()
+    }
+
+    /// Whether it is one, or Sentinels may yet name one.
+    pub(crate) fn may_be_cluster(&self) -> bool {
+        self.count() == 1
+            && matches!(self.list[0].config().kind, NodeKind::Cluster | NodeKind::Sentinel)
     }
 
     /// Whether the client takes classic keys on every node.

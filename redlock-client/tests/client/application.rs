@@ -1,10 +1,10 @@
 //! What an application needs around its locks: tests, events, the names of holders, its own URLs, and
 //! passwords that rotate.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use redlock_client::{Builder, Credentials, Error, LockEvent, LockEventKind, RedLock, Retry};
 
 use crate::common::server::{Server, binaries, defaults, our_binary};
@@ -52,6 +52,62 @@ async fn a_simulator_lets_time_pass() {
     assert!(delayed.try_acquire().await.is_err());
     simulator.advance(LONG);
     assert!(!renewed.is_held() && delayed.try_acquire().await.is_ok());
+}
+
+#[tokio::test]
+async fn a_simulated_pause_warns_before_the_lock_is_renewed() {
+    let redlock = RedLock::builder().in_memory().build().unwrap();
+    let simulator = redlock.simulator().unwrap();
+    let held = redlock.lock("k", LONG).hold().await.unwrap();
+    let ending = held.ending(LONG / 3);
+    simulator.advance(held.remaining() - BOUND / 4);
+    assert!(ending.now_or_never().is_some() && held.is_held());
+    eventually("it is renewed", || held.remaining() > LONG / 2).await;
+}
+
+#[tokio::test]
+async fn a_simulated_outage_fails_requests_and_renewals() {
+    let redlock = RedLock::builder().in_memory().build().unwrap();
+    let simulator = redlock.simulator().unwrap();
+    let held = redlock.lock("held", LONG).hold().await.unwrap();
+    let lock = redlock.lock("k", 10 * LONG);
+    let released = lock.acquire().await.unwrap();
+    simulator.disconnect();
+    let other = redlock.lock("other", LONG);
+    let refused = tokio::time::timeout(BOUND, other.acquire_for(LONG)).await.unwrap();
+    assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
+    assert!(matches!(redlock.break_lock("held").await, Err(Error::Unreachable { .. })));
+    assert!(matches!(released.release().await, Err(Error::Unreachable { .. })));
+    simulator.advance(LONG * 2 / 3);
+    simulator.reconnect();
+    drop(lock.try_acquire().await.unwrap());
+
+    simulator.disconnect();
+    simulator.advance(LONG * 2 / 3);
+    assert!(held.is_held(), "it was renewed between the outages");
+    simulator.advance(LONG * 2 / 3);
+    assert!(!held.is_held());
+}
+
+#[tokio::test]
+async fn a_hold_of_a_hundred_ttls_is_logged_once() {
+    let redlock = RedLock::builder().in_memory().build().unwrap();
+    // A busy machine loses a lock with so short a TTL, and then gets a longer one.
+    for ttl in [15, 30, 60, 120, 240, 480].map(Duration::from_millis) {
+        let (warn, mut warnings) = tokio::sync::mpsc::unbounded_channel();
+        let began = std::time::Instant::now();
+        let lock = redlock.lock("k", ttl).on_warning(move |text| warn.send(text).unwrap());
+        let watching = lock.run(async |_| {
+            let warning = warnings.recv().await.unwrap();
+            assert!(warning.contains("\"k\" has been held") && began.elapsed() > 100 * ttl);
+            let renewals = redlock.stats().extended;
+            eventually("it is renewed again", || redlock.stats().extended > renewals + 1).await;
+        });
+        if tokio::time::timeout(100 * ttl + BOUND, watching).await.unwrap().is_ok() {
+            return assert!(warnings.is_empty());
+        }
+    }
+    panic!("every lock was lost");
 }
 
 #[tokio::test]
@@ -126,10 +182,25 @@ async fn one_server_serves_a_client_that_is_made_for_a_cluster() {
 }
 
 #[test]
+fn parameters_that_tune_another_library_are_ignored() {
+    let go_redis = "pool_fifo min_retry_backoff max_active_conns max_conn_age conn_max_lifetime_jitter \
+        read_buffer_size dialer_retries max_concurrent_dials disable_identity max_redirects";
+    let others = "enableAutoPipelining autoResubscribe maxLoadingRetryTime disableClientInfo \
+        maintNotifications showFriendlyErrorStack legacy_responses";
+    for name in go_redis.split(' ').chain(others.split(' ')) {
+        let built = RedLock::builder().node(format!("redis://127.0.0.1?{name}=1")).build();
+        assert!(built.is_ok(), "{name}");
+    }
+}
+
+#[test]
 fn parameters_that_could_change_the_lock_are_not_ignored() {
     let url = |query| format!("redis://127.0.0.1?{query}");
     for (urls, cause) in [
         (vec![url("keyPrefix=app")], "unknown parameter"),
+        (vec![url("addr=other:6379")], "unknown parameter"),
+        (vec![url("database=2")], "unknown parameter"),
+        (vec![url("connection_class=SSLConnection")], "unknown parameter"),
         (vec![url("ssl=true")], "unknown parameter"),
         (vec![url("ssl_cert_reqs=perhaps")], "unknown parameter"),
         (vec![url("ssl_ca_certs=/no/such/file")], "cannot be read"),
@@ -148,7 +219,7 @@ async fn a_held_lock_outlasts_a_rotation_of_the_password() {
     let provided = Arc::clone(&current);
     let builder = defaults(&servers).node_timeout(BOUND).credentials(move || {
         let password = provided.lock().unwrap().to_string();
-        async { Ok::<_, Infallible>(Credentials { user: Some("app".to_owned()), password }) }
+        async { Ok::<_, String>(Credentials { user: Some("app".to_owned()), password }) }
     });
     let mut guard = builder.build().unwrap().lock("k", LONG).acquire().await.unwrap();
     servers[0].call("ACL SETUSER app resetpass >second").await;
@@ -156,4 +227,44 @@ async fn a_held_lock_outlasts_a_rotation_of_the_password() {
     assert_eq!(servers[0].call("CLIENT KILL USER app").await.trim(), ":1");
     eventually_async("it is extended", async || guard.extend(LONG).await.is_ok()).await;
     guard.release().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_last_answer_of_a_provider_serves_until_the_server_refuses_it() {
+    let servers = [Server::start(&our_binary(), &[]).await];
+    servers[0].call("ACL SETUSER app on >first ~* +@lock").await;
+    // It has the provider's delay, and then its answer.
+    let next = Arc::new(Mutex::new((Duration::ZERO, Ok("first"))));
+    let provided = Arc::clone(&next);
+    let builder =
+        defaults(&servers).node_timeout(BOUND).connect_timeout(BOUND).credentials(move || {
+            let (delay, answer) = *provided.lock().unwrap();
+            async move {
+                tokio::time::sleep(delay).await;
+                let password = answer?.to_owned();
+                Ok::<_, &str>(Credentials { user: Some("app".to_owned()), password })
+            }
+        });
+    let redlock = builder.build().unwrap();
+    let mut guard = redlock.lock("k", LONG).acquire().await.unwrap();
+    for (accepted, provider) in [
+        ("first", (Duration::ZERO, Err("sealed"))),
+        ("first", (LONG, Ok("first"))),
+        ("second", (Duration::from_millis(300), Ok("second"))),
+    ] {
+        *next.lock().unwrap() = provider;
+        servers[0].call(&format!("ACL SETUSER app resetpass >{accepted}")).await;
+        assert_eq!(servers[0].call("CLIENT KILL USER app").await.trim(), ":1");
+        eventually_async("it is extended", async || guard.extend(LONG).await.is_ok()).await;
+    }
+    assert_eq!(redlock.stats().connect_failed, 0);
+
+    *next.lock().unwrap() = (Duration::ZERO, Err("sealed"));
+    servers[0].call("ACL SETUSER app resetpass >third").await;
+    servers[0].call("CLIENT KILL USER app").await;
+    eventually_async("the provider is named, and may recover", async || {
+        let error = redlock.holder("k").await.unwrap_err();
+        error.is_transient() && error.to_string().contains("sealed")
+    })
+    .await;
 }

@@ -335,10 +335,26 @@ async fn native_locks_are_not_evicted() {
 }
 
 #[tokio::test]
-async fn a_raft_cluster_that_answers_as_sentinels_do_drops_no_lock() {
+async fn a_raft_cluster_that_answers_as_sentinels_do_gives_tokens() {
     let server = Server::start(&our_binary(), &["--raft", "yes", "--sentinel", "yes"]).await;
-    operate(&server, "RAFT.CLUSTER INIT").await;
+    operate(&server, "RAFT.CLUSTER INIT GROUPS 2").await;
     let url = format!("redis+sentinel://127.0.0.1:{}/mymaster", server.port);
-    let lock = client(RedLock::builder().node(url)).lock("k", LONG);
-    assert_eq!(lock.acquire_for(BOUND).await.unwrap().guarantee(), Guarantee::Lease);
+    let builder = || RedLock::builder().node(&url);
+    // These keys belong to both groups.
+    let both = client(builder()).lock_many(["a", "b"], LONG).require(Guarantee::Linearizable);
+    let first = both.acquire_for(BOUND).await.unwrap();
+    let first_token = first.token();
+    let classic = client(builder().classic()).lock("a", LONG);
+    assert!(matches!(classic.try_acquire().await, Err(Error::Contended { .. })));
+
+    let waiter = client(builder().cluster()).lock("a", LONG);
+    let (second, ()) = tokio::join!(waiter.acquire_for(BOUND), async {
+        let is_queued = async || server.call("LOCK.INFO a").await.contains("waited");
+        eventually_async("it waits in the queue", is_queued).await;
+        first.release().await.unwrap();
+    });
+    let second = second.unwrap();
+    assert!(second.token() > first_token && second.guarantee() == Guarantee::Linearizable);
+    drop(second);
+    assert_eq!(classic.acquire_for(BOUND).await.unwrap().guarantee(), Guarantee::Lease);
 }

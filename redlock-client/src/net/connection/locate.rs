@@ -56,7 +56,7 @@ pub(crate) async fn join_main(config: &NodeConfig) -> Option<Result<Link, LinkEr
         match config.kind {
             NodeKind::Cluster => Member::connect(config, &route).await.map(Member::into_link),
             NodeKind::Sentinel | NodeKind::RedisCluster => {
-                greet(&route, config.tls.as_ref()).await.map(replicated::without_tokens)
+                Ok(replicated::in_safe_dialect(config, greet(&route, config.tls.as_ref()).await?))
             }
             NodeKind::Server => open(config, route).await,
         }

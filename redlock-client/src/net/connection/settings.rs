@@ -43,6 +43,14 @@ pub(crate) struct NodeConfig {
     pub(crate) counters: Arc<Counters>,
 }
 
+impl NodeConfig {
+    /// Whether the node was named as a Raft cluster, or its Sentinels have turned out to be one.
+    pub(crate) fn is_raft(&self) -> bool {
+        self.kind == NodeKind::Cluster
+            || self.kind == NodeKind::Sentinel && self.dialect.get() == Some(Dialect::Native)
+    }
+}
+
 /// Dialect of the node's latest connection, if there was one. The next one may differ.
 #[derive(Default)]
 pub(crate) struct LastDialect(AtomicU8);
@@ -69,7 +77,7 @@ impl LastDialect {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Reached {
     /// Nobody has tried to connect yet.
-    Never,
+    Never = 0,
     Open,
     /// The connection has ended, or the last attempt failed a while ago. The next request connects.
     Closed,
@@ -78,13 +86,8 @@ pub(crate) enum Reached {
 }
 
 /// The state of the main connection, shared between its task and those who send requests.
+#[derive(Default)]
 pub(crate) struct Reach(AtomicU8);
-
-impl Default for Reach {
-    fn default() -> Self {
-        Self(AtomicU8::new(Reached::Never as u8))
-    }
-}
 
 impl Reach {
     pub(crate) fn set(&self, reached: Reached) {

@@ -1,7 +1,8 @@
-//! A node inside this process, for tests of programs that use locks. It answers at once and always.
+//! A node inside this process, for tests of programs that use locks. It answers at once.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -45,12 +46,16 @@ struct Table {
 
 /// The locks of one client.
 #[derive(Default)]
-pub(crate) struct Memory(Mutex<Table>);
+pub(crate) struct Memory {
+    table: Mutex<Table>,
+    /// Whether a test simulates an outage.
+    pub(crate) is_unreachable: AtomicBool,
+}
 
 impl Memory {
     /// Removes the lock, whoever holds it. Returns whether there was one.
     pub(crate) fn remove(&self, key: &Bytes) -> bool {
-        let mut table = locked(&self.0);
+        let mut table = locked(&self.table);
         let now = table.now();
         table.expire(now);
         let was_delayed = table.delayed.remove(key).is_some();
@@ -59,7 +64,7 @@ impl Memory {
 
     /// Replaces the holders of the lock by one that never expires.
     pub(crate) fn occupy(&self, key: Bytes) {
-        let mut table = locked(&self.0);
+        let mut table = locked(&self.table);
         table.last_token += 1;
         let holder = Holder {
             owner: Owner::stand_in(),
@@ -75,29 +80,37 @@ impl Memory {
     }
 
     pub(crate) fn is_occupied(&self, key: &Bytes) -> bool {
-        locked(&self.0).holders(key).iter().any(|holder| holder.owner == Owner::stand_in())
+        locked(&self.table).holders(key).iter().any(|holder| holder.owner == Owner::stand_in())
     }
 
     /// Moves the clock ahead, for all locks, delays and sessions.
     pub(crate) fn advance(&self, time: Duration) {
-        let mut table = locked(&self.0);
+        let mut table = locked(&self.table);
         // Nothing lasts that long, and the clock must not reach its end.
         table.advanced = table.advanced.saturating_add(time.min(4 * TTL_MAX));
     }
 
-    /// Lets the locks of a claim expire later by `time`.
-    pub(crate) fn postpone(&self, claim: &Claim, time: Duration) {
-        let mut table = locked(&self.0);
-        for holder in table.locks.values_mut().flatten() {
-            if holder.owner == claim.owner {
-                holder.until = holder.until.after(time);
-            }
-        }
+    /// Lets the locks of a claim last for `ttl` from now.
+    pub(crate) fn renew(&self, claim: &Claim, ttl: Duration) {
+        let mut table = locked(&self.table);
+        let until = table.now().after(ttl);
+        table.extend(claim, until);
     }
 
-    /// Carries out the request, which must be live.
+    /// Carries out the request, which must be live, unless there is an outage.
     pub(crate) fn answer(&self, request: &Request) -> Outcome {
-        let mut table = locked(&self.0);
+        if !self.is_unreachable.load(Ordering::SeqCst) {
+            return self.execute(request);
+        }
+        if request.is_release() {
+            // A real client repeats it, so it arrives before any request after the outage.
+            self.execute(request)?;
+        }
+        Err(Cause::Connect("the simulator has disconnected it".into()))
+    }
+
+    fn execute(&self, request: &Request) -> Outcome {
+        let mut table = locked(&self.table);
         let now = table.now();
         table.expire(now);
         match (&request.subject, request.verb) {

@@ -38,7 +38,14 @@ impl Tls {
     /// # Errors
     /// [`Error::Config`] if the system has none.
     pub fn system() -> Result<Self, Error> {
-        let found = rustls_native_certs::load_native_certs();
+        Self::system_with("")
+    }
+
+    /// Also trusts the authorities in `pem`. For the binding of Node.js.
+    #[doc(hidden)]
+    pub fn system_with(pem: &str) -> Result<Self, Error> {
+        let mut found = rustls_native_certs::load_native_certs();
+        found.certs.extend(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
         let mut roots = RootCertStore::empty();
         let (added, _ignored) = roots.add_parsable_certificates(found.certs);
         if added == 0 {

@@ -1,6 +1,6 @@
 //! Finds the master that Sentinels name, or that of the locks' slot in a Redis Cluster.
 
-use crate::net::address::{Address, Route, on_any};
+use crate::net::address::{Address, NodeKind, Route, on_any};
 use crate::net::connection::handshake::greet;
 use crate::net::connection::link::Link;
 use crate::net::connection::settings::NodeConfig;
@@ -19,7 +19,7 @@ pub(crate) async fn master(config: &NodeConfig, sentinel: &Route) -> Result<Link
     {
         return Err(format!("{address} is not the master any more, or not yet").into());
     }
-    Ok(without_tokens(link))
+    Ok(in_safe_dialect(config, link))
 }
 
 async fn master_address(config: &NodeConfig, sentinel: &Route) -> Result<Address, LinkError> {
@@ -71,7 +71,7 @@ pub(crate) async fn owner_of_slot(config: &NodeConfig, member: &Route) -> Result
                 link = greet_at(config, &address).await?;
             }
             Reply::Error(text) => return Err(refused("GET", &text)),
-            _ => return Ok(without_tokens(link)),
+            _ => return Ok(in_safe_dialect(config, link)),
         }
     }
     Err("redirected too often".into())
@@ -83,8 +83,10 @@ async fn greet_at(config: &NodeConfig, address: &Address) -> Result<Link, LinkEr
 }
 
 /// Such a node can lose its latest writes when a replica takes over. Then its counter would go
-/// back, so it must not give tokens, whatever the server is.
-pub(crate) fn without_tokens(mut link: Link) -> Link {
-    link.dialect = Dialect::Plain;
+/// back, so it must not give tokens. A Raft cluster that answers as Sentinels do loses no write.
+pub(crate) fn in_safe_dialect(config: &NodeConfig, mut link: Link) -> Link {
+    if config.kind != NodeKind::Sentinel || !link.identity.is_raft() {
+        link.dialect = Dialect::Plain;
+    }
     link
 }
