@@ -11,7 +11,7 @@ use super::progress::report;
 use super::remote::Remote;
 use super::signals::Signals;
 use super::undo::Undo;
-use super::{history, login};
+use super::{announcement, history, login};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -82,6 +82,8 @@ fn configure(
     if migration.direction == Direction::In {
         // Neither the source's Sentinel nor its FAILOVER may promote the target before the cut-over.
         undo.set(target, "replica-priority", "0")?;
+    } else {
+        announcement::add(target, undo);
     }
     if let Some(Endpoint { address, user, password, .. }) = login {
         undo.set(target, "masteruser", &user.unwrap_or_default())?;

@@ -4,6 +4,7 @@
 //! its place (`cut_over`). An operator can interrupt any step, and run the command again. Once it has succeeded,
 //! `history` refuses a repeat.
 
+mod announcement;
 mod checks;
 mod copy;
 mod cut_over;
@@ -47,5 +48,6 @@ pub(crate) fn migrate(migration: &Migration) -> Result<String, MigrationError> {
         cut_over::run(source, target, migration.pause, &mut memory, &mut signals)
     })?;
     login::remove(migration.direction, &mut target);
+    announcement::remove(&mut target);
     Ok(next_steps)
 }
