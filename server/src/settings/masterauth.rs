@@ -105,7 +105,7 @@ pub fn follow(node: &Arc<Node>) {
     task::spawn(ask_others(Arc::clone(node)));
 }
 
-/// Whether the value in force stands for the shared one. Members of 0.9.0 log a real password, which counts instead.
+/// Whether the value in force stands for the shared one. An old log may have a real password, which counts instead.
 fn is_placeholder(node: &Node) -> bool {
     node.settings.masterauth().is_empty()
 }

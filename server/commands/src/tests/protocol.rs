@@ -62,7 +62,7 @@ fn version_1_keeps_what_its_commands_write() {
     }
 }
 
-/// Members of 0.9.0 run some scripts of these entries too.
+/// A stored log may have scripts that every member has run.
 #[test]
 fn version_5_keeps_what_its_scripts_compute() {
     let marked = "return cjson.encode(setmetatable({}, {__is_cjson_array = true}))";
@@ -80,7 +80,6 @@ fn version_5_keeps_what_its_scripts_compute() {
     }
 }
 
-/// A member of 0.9.0 applies the same entries.
 #[test]
 fn version_5_stores_no_expiries_of_members_and_lacks_the_options_of_valkey_9_2() {
     for (line, fifth, sixth) in [

@@ -50,7 +50,7 @@ const STATE: &str =
     recurse(50)";
 
 /// Bodies of functions, most of which change that state. Each has the reply, the work and the allocated bytes
-/// that it has in 0.9.0, which runs the library's code before each call.
+/// that it has if the library's code runs before each call.
 const FROZEN: &[(&str, &str, u64, usize)] = &[
     (
         "return {read(), list, record.a, record.b, list.x, tostring({})}",

@@ -168,7 +168,7 @@ fn the_same_script_does_the_same_work_wherever_it_runs() {
 
 const FROZEN: &[(&str, u64)] = &[("return 1", 14)];
 
-/// Scripts with the work and the bytes that 0.9.0 charges for them.
+/// Scripts with the work and the bytes that every release charges for them.
 const FROZEN_LIBRARIES: &[(&str, u64, usize)] = &[
     (
         "return cjson.encode(cjson.decode('{\"c\":[1,2.5,1e15],\"a\":{\"x\":null},\"b\":\"\\\\\\\\n/\",\"d\":true,\"e\":[]}'))",

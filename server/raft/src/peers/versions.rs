@@ -25,7 +25,7 @@ pub struct Versions {
 
 /// The versions that this release speaks with other members: its own, and the newest one of the release before it.
 /// Stored entries and snapshots of all versions are read, and so are the entries of a leader of that release.
-pub const OURS: Versions = Versions { oldest: 5, newest: 6 };
+pub const OURS: Versions = Versions { oldest: 6, newest: 6 };
 
 impl fmt::Display for Versions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

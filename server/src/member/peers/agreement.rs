@@ -15,9 +15,6 @@ use crate::node::agreement::{Difference, USERS, Values};
 /// Brings the id of a member, and then names and values. The answer has the receiver's names and values.
 pub(crate) const SETTINGS: &[u8] = b"member.settings";
 
-/// These are told even at their defaults, because the previous release takes a missing one for another value.
-const ALWAYS_TOLD: [&str; 2] = ["raft-client-mode", "raft-outage"];
-
 fn own_values(node: &Node, cluster: u64) -> Values {
     let salt = Secret::new(&cluster.to_le_bytes());
     let digest = |secret: &[u8]| salt.derive(secret).to_string().into_bytes();
@@ -26,9 +23,6 @@ fn own_values(node: &Node, cluster: u64) -> Values {
     for (name, value) in node.config.changed(Directive::must_agree) {
         let value = if is_sensitive(name.as_bytes()) { digest(&value) } else { value };
         values.insert(name.to_owned(), value);
-    }
-    for name in ALWAYS_TOLD {
-        values.extend(node.config.get(name).map(|value| (name.to_owned(), value)));
     }
     values
 }

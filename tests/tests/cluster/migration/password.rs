@@ -5,12 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
 use super::cut_over::{cut_over, expect, spawn};
-use crate::operations::upgrade::previous_release;
 
 const LOGIN: [(&str, &str); 1] = [("SOURCE_AUTH", "sesame")];
 
@@ -72,32 +71,6 @@ fn a_founder_does_not_log_it() {
         wait_until("the member has it", || masterauth(node.client()) == "sesame");
         assert_eq!(files_with_password(node.dir()), "./raft/masterauth\n");
     }
-}
-
-#[test]
-fn the_latest_one_counts_also_if_the_previous_release_has_taken_it() {
-    let Some(program) = previous_release() else { return };
-    let old = Place { program: Some(program), ..Place::default() };
-    let mut cluster = Cluster::at(&[old, Place::default()], &[]);
-    let wait_for = |node: &Node, password: &str| {
-        wait_until(password, || masterauth(node.client()) == password);
-    };
-    let set = |node: &Node, password: &str| {
-        let line = format!("CONFIG SET masterauth {password}");
-        wait_until(&line, || node.client().succeeds(&line));
-    };
-    set(&cluster.nodes[1], "first");
-    set(&cluster.nodes[0], "second");
-    wait_for(&cluster.nodes[1], "second");
-
-    cluster.nodes[0].stop();
-    cluster.nodes[0].use_program(None);
-    cluster.nodes[0].start();
-    let file = cluster.nodes[0].dir().join("raft/masterauth");
-    wait_until("it has heard of the first", || file.exists());
-    wait_for(&cluster.nodes[0], "second");
-    set(&cluster.nodes[0], "third");
-    cluster.nodes.iter().for_each(|node| wait_for(node, "third"));
 }
 
 #[test]

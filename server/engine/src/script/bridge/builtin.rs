@@ -74,7 +74,7 @@ pub(super) unsafe fn push_made(state: *mut lua_State, make: Make) {
 /// Gives scripts a function of [`function`]: (function) → function.
 ///
 /// One closure could do the work of both. But scripts see the serial numbers of the sandbox's objects, and
-/// `cjson.new` is charged for its closures, so there must be as many as on members of 0.9.0.
+/// `cjson.new` is charged for its closures, so every release must have as many.
 pub(super) unsafe extern "C-unwind" fn make_raising(state: *mut lua_State) -> c_int {
     // SAFETY: owns no value with a destructor. Only the prelude has this function.
     unsafe {

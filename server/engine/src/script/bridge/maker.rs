@@ -149,7 +149,7 @@ impl<'a> Maker<'a> {
         (self.allocations.get(), self.frames.get())
     }
 
-    /// Lets the call succeed where only one more call could be nested, as `cjson.decode` does on members of 0.9.0.
+    /// Lets the call succeed where only one more call could be nested, as `cjson.decode` does in every release.
     pub(crate) fn need_no_frame(&self) {
         self.frames.set(1);
     }

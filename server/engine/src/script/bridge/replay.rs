@@ -1,7 +1,7 @@
 //! Stands in for the code of a library, so that FCALL costs the same in a library of any size.
 //!
 //! Invariant: a call cannot tell whether the library's code has run again before it. Its result, its work and
-//! its allocations are the same on every thread, and on members of 0.9.0, which run the code each time.
+//! its allocations are the same on every thread, and in the old releases, which ran the code each time.
 //!
 //! The code runs once, in a *rehearsal*: a call that stops where the code ends. The interpreter then keeps all
 //! that it has made, and undoes each later run's changes to it (`lkeep.h` in `server/lua`). Calls run a
