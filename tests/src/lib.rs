@@ -22,6 +22,7 @@ pub mod feeds;
 pub mod firewall;
 #[cfg(unix)]
 pub mod followers;
+pub mod grammar;
 #[cfg(unix)]
 pub mod groups;
 pub mod load;

@@ -2,7 +2,7 @@
 //! cluster.
 #![allow(clippy::unwrap_used)]
 
-mod continuous;
+pub(crate) mod continuous;
 mod forks;
 mod members;
 mod mock_s3;

@@ -5,4 +5,5 @@ pub(crate) mod large_files;
 mod large_values;
 pub(crate) mod power;
 pub(crate) mod records;
+mod same_data;
 mod snapshots;

@@ -15,7 +15,7 @@ use holdfast_tests::wait::wait_until;
 use super::{assert_furnished, furnish, token};
 
 /// Waits until the backup has everything so far.
-pub(super) fn wait_until_backed_up(client: &mut Client) {
+pub(crate) fn wait_until_backed_up(client: &mut Client) {
     // The clocks of members differ by a little.
     let began = Instant::now() + Duration::from_millis(50);
     wait_until("the backup has caught up", || {

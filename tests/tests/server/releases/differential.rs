@@ -3,10 +3,10 @@
 //! `tests/differential.txt` has the commands. `HOLDFAST_DIFFERENTIAL_SEEDS=500` runs more seeds, and
 //! `HOLDFAST_DIFFERENTIAL_SEED=7` only that one.
 
-use std::collections::BTreeMap;
-
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::grammar::{Grammar, seeds};
+use holdfast_tests::random::Random;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::skip;
 use holdfast_tests::wire::Reply;
@@ -15,43 +15,6 @@ use super::{all_releases, start, version};
 
 const SEEDS: u64 = 10;
 const COMMANDS_PER_SEED: usize = 400;
-
-/// SplitMix64.
-struct Dice(u64);
-
-impl Dice {
-    fn pick<'a, T>(&mut self, among: &'a [T]) -> &'a T {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        &among[((mixed ^ mixed >> 31) % among.len() as u64) as usize]
-    }
-}
-
-/// The alternatives of each `$name`.
-struct Grammar(BTreeMap<String, Vec<String>>);
-
-impl Grammar {
-    fn read() -> Self {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/differential.txt");
-        let mut rules = BTreeMap::<_, Vec<_>>::new();
-        for line in std::fs::read_to_string(path).unwrap().lines() {
-            if let Some((name, choices)) = line.split_once(" = ").filter(|_| line.starts_with('$'))
-            {
-                let choices = choices.split('|').map(|choice| choice.trim().to_owned());
-                rules.entry(name.to_owned()).or_default().extend(choices);
-            }
-        }
-        Self(rules)
-    }
-
-    fn expand(&self, word: &str, dice: &mut Dice, out: &mut Vec<String>) {
-        let Some(choices) = self.0.get(word) else { return out.push(word.to_owned()) };
-        for word in dice.pick(choices).split_whitespace() {
-            self.expand(word, dice, out);
-        }
-    }
-}
 
 /// One of the servers that are compared.
 struct Side {
@@ -100,14 +63,6 @@ impl Side {
     }
 }
 
-fn seeds() -> std::ops::Range<u64> {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    match number("HOLDFAST_DIFFERENTIAL_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("HOLDFAST_DIFFERENTIAL_SEEDS").unwrap_or(SEEDS),
-    }
-}
-
 pub(super) fn redis_8_8() -> Option<Server> {
     let mut releases = all_releases().into_iter().map(|program| start(&program));
     let redis = releases.find(|server| version(&mut server.client()) == (8, 8));
@@ -119,16 +74,16 @@ pub(super) fn redis_8_8() -> Option<Server> {
 
 /// Sends the commands of each seed to Redis and to clients that `connect` makes.
 fn compare(redis: &Server, connect: impl Fn() -> Client) {
-    let grammar = Grammar::read();
+    let grammar = Grammar::read(&["differential.txt"]);
+    let families = grammar.alternatives("$family");
     let mut differences = Vec::new();
-    for seed in seeds() {
+    for seed in seeds(SEEDS) {
         let (mut theirs, mut ours) = (Side::new(|| redis.client()), Side::new(&connect));
-        let (mut dice, mut history) = (Dice(seed), Vec::new());
+        let (mut random, mut history) = (Random::new(seed), Vec::new());
         // One family for a whole seed, so that its commands meet one another.
-        let family = &grammar.0["$family"][seed as usize % grammar.0["$family"].len()];
+        let family = &families[seed as usize % families.len()];
         for _ in 0..COMMANDS_PER_SEED {
-            let mut command = Vec::new();
-            grammar.expand(family, &mut dice, &mut command);
+            let command = grammar.expand(family, &mut random);
             history.push(command.join(" "));
             let (expected, found) = (theirs.run(&command), ours.run(&command));
             if found != expected {
