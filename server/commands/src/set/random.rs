@@ -241,7 +241,7 @@ fn choice<'m>(which: u8, members: impl IntoIterator<Item = Option<&'m [u8]>>) ->
     out
 }
 
-/// Repeats an SPOP of the leader. The reply has the members, for replicas that speak Redis's protocol.
+/// Repeats a recorded SPOP. The reply has the members, for replicas that speak Redis's protocol.
 fn pop_chosen(
     view: &mut View<'_>,
     key: &[u8],

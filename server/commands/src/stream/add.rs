@@ -148,14 +148,14 @@ impl<'a> AddOptions<'a> {
         self.trim.map_or(Trimmed::Oldest(0), |trim| Trimmed::from(stream, trim, references))
     }
 
-    /// Makes the trim that of the leader, if the view applies its record.
+    /// Makes the trim the recorded one, if the view repeats a record.
     pub(super) fn follow(&mut self, view: &mut View<'_>) {
         if let Some(choice) = view.given_choice() {
             self.trim = Trimmed::chosen(&choice);
         }
     }
 
-    /// Tells the log and replicas what the trim has removed. That may depend on the blocks.
+    /// Tells the journal, the log and replicas what the trim has removed. That may depend on the blocks.
     pub(super) fn tell(&self, trimmed: &Trimmed, view: &mut View<'_>, key: &[u8]) {
         if self.trim.is_some() {
             trimmed.note(view, key);

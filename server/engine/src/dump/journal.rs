@@ -4,7 +4,7 @@
 //! [number of arguments] ([length] [bytes])*`. Numbers have 7 bits per byte, lowest first.
 //!
 //! A record contains the calls of one command, transaction or script that changed something, with
-//! their time and random seeds. Replayed in order, they make the same changes. A script is recorded
+//! their time and random choices. Replayed in order, they make the same changes. A script is recorded
 //! as the calls it made, so a replay needs no Lua interpreter.
 
 use crate::command::Args;
@@ -20,7 +20,7 @@ const HAS_TOKEN: u8 = 4;
 /// See [`Act`]. A journal has these only beside change feeds.
 const EXPIRES: u8 = 8;
 const EVICTS: u8 = 16;
-/// Only in the log of a cluster: the last argument is what the call has chosen.
+/// The last argument is what the call has chosen.
 const HAS_CHOICE: u8 = 32;
 /// See [`Act::FeedEntry`].
 const FEEDS: u8 = 64;
@@ -91,10 +91,9 @@ impl Changes {
     }
 
     /// Adds a call with what it has chosen, see [`View::note_choice`](crate::keyspace::View::note_choice).
-    pub(crate) fn push_chosen(&mut self, call: &Call<'_>, choice: &[u8]) {
-        let args = [call.args, &[choice]].concat();
+    pub(crate) fn push_chosen(&mut self, call: &Call<'_>, choice: Option<&[u8]>) {
         self.count += 1;
-        write_call(&Call { args: &args, seed: None, ..*call }, HAS_CHOICE, &mut self.bytes);
+        write_chosen(call, choice, &mut self.bytes);
     }
 
     /// Adds the removal of a key that no client has asked for.
@@ -207,10 +206,16 @@ impl Changes {
 }
 
 /// Appends a record with a single call to `out`.
-pub fn write_single(now: ClockMillis, call: &Call<'_>, out: &mut Vec<u8>) {
+pub fn write_single(now: ClockMillis, call: &Call<'_>, choice: Option<&[u8]>, out: &mut Vec<u8>) {
     out.extend_from_slice(&now.0.to_le_bytes());
     write_number(1, out);
-    write_call(call, 0, out);
+    write_chosen(call, choice, out);
+}
+
+fn write_chosen(call: &Call<'_>, choice: Option<&[u8]>, out: &mut Vec<u8>) {
+    let Some(choice) = choice else { return write_call(call, 0, out) };
+    let args = [call.args, &[choice]].concat();
+    write_call(&Call { args: &args, seed: None, ..*call }, HAS_CHOICE, out);
 }
 
 #[inline]

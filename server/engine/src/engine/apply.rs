@@ -83,15 +83,17 @@ impl Engine {
         Ok(())
     }
 
-    /// Repeats a call of a journal beside change feeds, whose entries are calls too. `row` is that of a command.
+    /// Repeats a call of a journal that has a choice, or stands beside change feeds, whose entries are calls too.
+    /// `row` is that of a command.
     ///
     /// # Errors
     /// That of the command.
     pub fn repeat_call(
         &self,
-        act: Act,
+        facts: &Facts,
         row: Option<&'static Command>,
         args: Args<'_>,
+        choice: Option<&[u8]>,
         context: Context,
         effects: &mut Effects,
     ) -> Result<(), CommandError> {
@@ -101,9 +103,10 @@ impl Engine {
         };
         let mut view = View::lock(&self.keyspace, &plan, LockMode::Write, context, &Alone)?;
         view.ignore_feeds();
+        view.repeat(facts, choice);
         match row {
             Some(row) => _ = self.call_in_view(row, args, &mut view, effects)?,
-            None => repeat_act(act, args, &mut view, effects),
+            None => repeat_act(facts.act, args, &mut view, effects),
         }
         Ok(())
     }

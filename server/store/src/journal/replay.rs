@@ -21,8 +21,8 @@ use crate::files;
 use crate::rdb::{self, Loaded, ReadOptions, WritersDates};
 
 /// A record with this time contains settings, each as `name value`, instead of changes. They are
-/// the size limits of compact encodings from here on, because the order of a set's members depends
-/// on them.
+/// the size limits of compact encodings from here on, because encodings and the blocks of a stream
+/// depend on them.
 pub const SETTINGS_RECORD: ClockMillis = ClockMillis(i64::MIN);
 
 /// In such a record, this name has the offset of dates from here on.
@@ -360,9 +360,8 @@ impl<'e> Player<'e> {
         let mut args = Vec::new();
         let mut effects = Effects::new(EventClass::NONE);
         while let Some(facts) = reader.next_call(&mut args).map_err(|()| BAD)? {
-            let Facts { act, has_choice: false, db, seed, token, touch } = facts else {
-                return Err(BAD.to_owned());
-            };
+            let Facts { act, has_choice, db, seed, token, touch } = facts;
+            let choice = args.pop_if(|_| has_choice);
             if now == SETTINGS_RECORD {
                 self.set(&args);
                 continue;
@@ -378,7 +377,7 @@ impl<'e> Player<'e> {
                 self.sequence += 1;
                 let context = Context { db, touch, ..Context::at(now, self.sequence) };
                 self.engine
-                    .repeat_call(act, None, &args, context, &mut effects)
+                    .repeat_call(&facts, None, &args, None, context, &mut effects)
                     .map_err(|error| error.to_string())?;
                 self.last = self.last.max(now);
                 continue;
@@ -396,10 +395,11 @@ impl<'e> Player<'e> {
             let protocol = if row.name == "set" { rules::FIRST } else { self.protocol };
             let context = Context { db, seed, touch, protocol, ..Context::at(now, self.sequence) };
             self.engine.keyspace().locks().replay_token(token);
-            let has_failed = match self.engine.keyspace().has_feeds() {
-                true => {
-                    self.engine.repeat_call(act, Some(row), &args, context, &mut effects).is_err()
-                }
+            let has_failed = match has_choice || self.engine.keyspace().has_feeds() {
+                true => self
+                    .engine
+                    .repeat_call(&facts, Some(row), &args, choice, context, &mut effects)
+                    .is_err(),
                 false => {
                     self.engine.run(row, &args, context, &Alone, &mut effects).reply.is_error()
                 }

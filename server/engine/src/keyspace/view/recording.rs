@@ -53,16 +53,16 @@ impl<'k> View<'k> {
         }
     }
 
-    /// Records what the current call has chosen by chance or by the layout of a value, if a log takes
-    /// the changes. Other members get these bytes from [`View::given_choice`].
+    /// Records what the current call has chosen by chance or by the layout of a value, which differs
+    /// after a restart and between members. A replay gets these bytes from [`View::given_choice`].
     #[inline]
     pub fn note_choice(&mut self, choice: impl FnOnce(&Self) -> Vec<u8>) {
-        if self.hooks & hooks::LOG != 0 {
+        if self.is_recorded() {
             self.choice = Some(choice(self));
         }
     }
 
-    /// What the leader has chosen for the current call, if this view applies its record.
+    /// What the current call has chosen when it first ran, if this view repeats its record.
     #[inline]
     pub fn given_choice(&mut self) -> Option<Vec<u8>> {
         self.choice.take()
@@ -110,11 +110,8 @@ impl<'k> View<'k> {
             let touch = self.context.touch;
             let token = Some(self.drawn.take()).filter(|token| *token != 0);
             let args = &with_replaced(args, replaced.as_deref());
-            let call = JournalCall { db, seed, token, touch, args };
-            match choice {
-                Some(choice) => self.changes.push_chosen(&call, &choice),
-                None => self.changes.push(&call),
-            }
+            self.changes
+                .push_chosen(&JournalCall { db, seed, token, touch, args }, choice.as_deref());
         }
         if let Some(args) = self.pending.as_mut().and_then(|pending| pending.next_call.take()) {
             self.record_call(&args.iter().map(Vec::as_slice).collect::<Vec<_>>());
@@ -261,7 +258,7 @@ impl<'k> View<'k> {
             let number = {
                 let args = &self.recorded_args(args);
                 let call = JournalCall { db, seed, token, touch, args };
-                self.host.journal(&mut |out| write_single(now, &call, out))
+                self.host.journal(&mut |out| write_single(now, &call, self.choice.as_deref(), out))
             };
             self.note_record(number);
         }
