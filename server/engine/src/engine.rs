@@ -378,6 +378,9 @@ impl Engine {
         view: &mut View<'_>,
         effects: &mut Effects,
     ) -> CommandResult {
+        if view.hooks() & (hooks::TELL | hooks::LOG) != 0 {
+            retell::remove_expired(row, args, view, effects);
+        }
         if view.hooks() & hooks::TELL == 0 {
             return self.call(row, args, view, effects);
         }

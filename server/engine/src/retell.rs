@@ -3,7 +3,8 @@
 //! A row says how ([`Retold`]). What a replica gets must not depend on when it runs it: expiries
 //! are points in time, ids and random choices are those that were made here.
 
-use crate::command::{Access, Args, Group};
+use crate::command::{Access, Args, Flags, Group};
+use crate::effects::Effects;
 use crate::handler::{Command, NamedDatabases, Retold};
 use crate::keyspace::{Told, View};
 use crate::record::Value;
@@ -11,6 +12,27 @@ use crate::reply::CommandResult;
 use crate::time::DbIndex;
 use crate::value::Object;
 use crate::value::mortal::Perishable;
+
+/// Removes the expired keys of a write that replicas may run too, because they take no key for expired. A follower
+/// finds the removals in its leader's record.
+///
+/// A write on one key needs none of this: it either removes an expired key itself, or changes nothing.
+pub(crate) fn remove_expired(
+    row: &Command,
+    args: Args<'_>,
+    view: &mut View<'_>,
+    effects: &mut Effects,
+) {
+    let is_repeated =
+        matches!(row.retold, Retold::Same | Retold::With(_)) && row.flags.has(Flags::WRITE);
+    if is_repeated && row.single_key(args).is_none() && view.host().is_origin() {
+        row.each_named_key(args, |key| {
+            if view.holds_expired(key) {
+                view.expire(key, effects);
+            }
+        });
+    }
+}
 
 /// Whether a replica that runs this command does the same, as far as the values of its keys decide.
 /// Must be called before the command runs here.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use holdfast_tests::client::{Client, encode};
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::feeds::{events, run};
+use holdfast_tests::samples::catch_up;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
@@ -202,5 +203,45 @@ fn a_flush_of_nothing_invalidates_the_caches_at_every_member() {
         run(&mut client, "HELLO 3;GET absent;CLIENT TRACKING ON;GET absent");
         run(&mut flusher, flush);
         assert_eq!(client.read().elements()[0].text(), "invalidate");
+    }
+}
+
+#[test]
+fn a_replay_pops_the_same_members_after_a_change_of_encoding_that_left_no_record() {
+    let members = Vec::from_iter((0..50).map(|nth| format!("m{nth}"))).join(" ");
+    in_every_mode(|client| {
+        for (key, pop) in [("a", "SPOP a"), ("b", "SPOP b 45"), ("c", "MULTI;SPOP c 25;EXEC")] {
+            run(
+                client,
+                &format!("SADD {key} {members};SADD {key} {members} {members} {members};{pop}"),
+            );
+        }
+    });
+}
+
+#[test]
+fn a_write_shows_no_replica_a_key_that_it_took_for_expired() {
+    let server = Server::start(Kind::Ours, &[]);
+    let mut cluster = Cluster::new(2, &[]);
+    let follower = 1 - cluster.leader();
+    for source in [server.addr(), cluster.nodes[follower].addr()] {
+        let client = &mut Client::connect(source).unwrap();
+        let replica = Server::start(Kind::Ours, &[]);
+        let copy = &mut replica.client();
+        run(copy, &format!("REPLICAOF {} {}", source.ip(), source.port()));
+        catch_up(client, copy);
+        run(client, "DEBUG SET-ACTIVE-EXPIRE 0");
+        for (write, read) in [
+            ("BZPOPMIN gone jobs 1", "ZRANGE jobs 0 -1"),
+            ("ZMPOP 2 gone jobs MAX", "ZRANGE jobs 0 -1"),
+            ("PFMERGE sum counted", "PFCOUNT sum"),
+            ("SELECT 1;SET gone 1;MULTI;SWAPDB 0 1;DEL gone;SELECT 0;EXEC", "MGET gone"),
+        ] {
+            run(client, "FLUSHALL;ZADD jobs 1 a 2 b;ZADD gone 1 x;PFADD counted x");
+            run(client, &format!("PEXPIRE gone 1;PEXPIRE counted 1;DEBUG SLEEP 0.003;{write}"));
+            assert!(client.cmd(&["SET", "last", write]).is_ok());
+            wait_until("the replica has the last write", || copy.line("GET last").text() == write);
+            assert_eq!(copy.line(read), client.line(read), "{write}");
+        }
     }
 }

@@ -22,6 +22,15 @@ impl View<'_> {
         !is_expired
     }
 
+    /// Whether the view holds the shard of a key that has expired, but is still stored.
+    pub(crate) fn holds_expired(&self, key: &[u8]) -> bool {
+        let hash = self.hash(key);
+        let Some(index) = self.position(self.place(hash)) else { return false };
+        let table = self.held.shards[index].guard.table();
+        let found = table.get(hash, |(record, _)| record.key() == key);
+        found.is_some_and(|(record, _)| record.is_expired(self.context.now))
+    }
+
     /// Notes a look at a shard all of whose keys may decide the reply, and what is due in it.
     pub(in crate::keyspace) fn note_whole_shard(&self, side: &Side) {
         self.note_seen(ANY_RECORD);
@@ -53,9 +62,10 @@ impl View<'_> {
         self.unreplicated.set(true);
     }
 
-    /// Tells replicas that speak Redis's protocol that a key has expired: with a log, at the commit.
+    /// Tells replicas that speak Redis's protocol that a key has expired: with a log, at the commit. It must not
+    /// overtake what a transaction has yet to tell, such as SWAPDB.
     pub(super) fn tell_expired(&mut self, record: &Record) {
-        if self.log().is_none() {
+        if self.log().is_none() && self.told.is_none() {
             self.keyspace.tell_expired(self.context.db, record);
         } else if self.tells() && !is_lock(record) {
             self.told.get_or_insert_default().removal(self.context.db, record.key());
