@@ -197,17 +197,16 @@ impl Host for Live<'_> {
             lost_locks::check(self.node)?;
         }
         let locks = self.node.replica.engine.keyspace().locks();
-        // Only a token that is drawn tells the journal and the other members where the counter is.
-        let floor =
-            lost_locks::token_floor(self.node).max(tokens::beginning(self.node).unwrap_or(0));
         let last = locks.token();
         if grant.token > last + 1 && grant.token > tokens::fence_max(self.node.clock.date()) {
             return Err(CommandError::known(
                 "ERR token is out of range: if another server has granted it, raise lock-token-floor here",
             ));
         }
-        if floor > last && grant.kind == GrantKind::Native && grant.token == last + 1 {
-            locks.raise_token(floor);
+        // Only a token that is drawn tells the journal and the other members where the counter is.
+        if grant.kind == GrantKind::Native && grant.token == last + 1 {
+            tokens::rise_to_clock(self.node);
+            locks.raise_token(lost_locks::token_floor(self.node));
         }
         if self.node.mode().is_member() {
             // A restart forgets nothing, because the log contains all earlier grants.

@@ -1,16 +1,23 @@
-//! Fencing tokens as users get them: a new counter begins at the clock. Other tests count from 1.
+//! Fencing tokens as users get them: the counter rises to the clock. Other tests count from 1.
 #![allow(clippy::unwrap_used)]
 
+use std::path::Path;
+use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::process::Process;
 use holdfast_tests::program::{run, succeeded};
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
+use holdfast_tests::wall_clock;
+
+use crate::operations::upgrade::make_leader;
 
 /// The clock of a server may differ from the test's by this many microseconds.
 const CLOCK_ERROR_US: i64 = 1_000_000;
+const JOURNAL: [&str; 2] = ["--appendonly", "yes"];
 
 fn server() -> Server {
     let mut server = Server::start(Kind::Ours, &[]);
@@ -62,19 +69,127 @@ fn a_server_with_a_new_disk_passes_the_tokens_of_the_old_one() {
 }
 
 #[test]
-fn a_counter_that_has_begun_goes_on() {
+fn a_counter_of_small_tokens_rises_unless_a_small_floor_is_given() {
+    let began_us = now_us();
     let mut server = Server::start(Kind::Ours, &[]);
     assert_eq!(token(&mut server.client(), "a"), 1);
     assert!(server.client().line("SAVE").is_ok());
-    let dump = std::fs::read(server.dir().join("dump.rdb")).unwrap();
-    assert_eq!(server.stop(), Some(0));
-    server.counts_tokens_from_one = false;
-    server.start_again(&[]).unwrap();
-    assert!(token(&mut server.client(), "b") < i64::from(i32::MAX));
+    for (key, floor) in [("b", "0"), ("c", "5000000"), ("d", "1000000000000000")] {
+        assert_eq!(server.stop(), Some(0));
+        server.start_again(&["--lock-quarantine", "no", "--lock-token-floor", floor]).unwrap();
+        let next = token(&mut server.client(), key);
+        match floor.len() {
+            16 => assert_from_clock(next, began_us),
+            _ => assert!(next < i64::from(i32::MAX), "{next}"),
+        }
+    }
+}
+
+/// Returns the last token of 50 grants.
+fn grant_many(client: &mut Client) -> i64 {
+    (0..50).map(|nth| token(client, &format!("many:{nth}"))).last().unwrap()
+}
+
+#[test]
+fn a_start_on_an_old_dump_repeats_no_token() {
+    let original = server();
+    token(&mut original.client(), "a");
+    assert!(original.client().line("SAVE").is_ok());
+    let dump = original.dir().join("dump.rdb");
+    let mut last = grant_many(&mut original.client());
+
+    let mut copy = server();
+    copy.kill();
+    std::fs::copy(&dump, copy.dir().join("dump.rdb")).unwrap();
+    copy.start_again(&[]).unwrap();
+    assert_eq!(copy.client().line("EXISTS a").int(), 1);
+    assert!(token(&mut copy.client(), "b") > last);
+    last = grant_many(&mut copy.client());
 
     let founder = node();
-    std::fs::write(founder.dir().join("dump.rdb"), dump).unwrap();
-    assert_eq!(token(&mut Cluster::form([started(founder)].into_iter()).client(), "b"), 2);
+    std::fs::copy(&dump, founder.dir().join("dump.rdb")).unwrap();
+    assert!(token(&mut Cluster::form([started(founder)].into_iter()).client(), "b") > last);
+}
+
+#[test]
+fn a_start_on_a_copy_of_a_directory_repeats_no_token_however_soon_after_a_crash() {
+    let mut server = server();
+    server.start_again(&JOURNAL).unwrap();
+    token(&mut server.client(), "a");
+    server.kill();
+    let copy = tempfile::tempdir().unwrap();
+    let copy_files = |from: &Path, to: &Path| {
+        succeeded(&Command::new("cp").arg("-aT").args([from, to]).output().unwrap());
+    };
+    copy_files(server.dir(), copy.path());
+    let mut last = 0;
+    for _ in 0..3 {
+        server.start_again(&JOURNAL).unwrap();
+        assert_eq!(server.client().line("DBSIZE").int(), 1);
+        assert!(token(&mut server.client(), "b") > last);
+        last = grant_many(&mut server.client());
+        server.kill();
+        std::fs::remove_dir_all(server.dir().join("appendonlydir")).unwrap();
+        copy_files(copy.path(), server.dir());
+    }
+}
+
+#[test]
+fn a_cluster_on_copies_of_its_directories_repeats_no_token() {
+    let mut cluster = Cluster::form((0..3).map(|_| started(node())));
+    token(&mut cluster.client(), "a");
+    cluster.settle();
+    for node in &mut cluster.nodes {
+        node.kill();
+        node.copy_data();
+    }
+    cluster.start_all();
+    let last = grant_many(&mut cluster.client());
+    cluster.nodes.iter_mut().for_each(Node::roll_back);
+    cluster.start_all();
+    assert_eq!(cluster.client().line("EXISTS a many:0").int(), 1);
+    assert!(token(&mut cluster.client(), "b") > last);
+    cluster.assert_alike();
+}
+
+#[test]
+fn each_leader_raises_the_counter_once() {
+    let mut cluster = Cluster::form((0..2).map(|_| started(node())));
+    let mut last = 0;
+    for (nth, leader) in [0, 1, 0].into_iter().enumerate() {
+        make_leader(&mut cluster, leader);
+        let client = &mut cluster.client();
+        let first = token(client, &format!("first:{nth}"));
+        assert!(first > last + 1, "{first} follows {last}");
+        last = token(client, &format!("second:{nth}"));
+        assert_eq!(last, first + 1);
+        cluster.assert_alike();
+    }
+}
+
+#[test]
+fn a_boot_with_a_clock_that_is_years_ahead_leaves_tokens_that_other_servers_accept() {
+    const YEAR_S: i64 = 365 * 86_400;
+    let clock = Process::new("wall clock");
+    let other = server();
+    token(&mut other.client(), "a");
+    let mut server = server();
+    server.set_environment(wall_clock::environment(clock.dir()).unwrap());
+    let mut last = 0;
+    for (nth, years) in [0, 70, 70, 0, 5, 0].into_iter().enumerate() {
+        server.kill();
+        // Without this file, a start counts as a new boot.
+        let _ = std::fs::remove_file(server.dir().join("holdfast-clock"));
+        wall_clock::set(clock.dir(), years * YEAR_S);
+        server.start_again(&["--appendonly", "yes", "--lock-quarantine", "no"]).unwrap();
+        let next = token(&mut server.client(), &format!("lock:{nth}"));
+        assert!(next > last, "{next} follows {last}");
+        assert_eq!(
+            other.client().line(&format!("LOCK.RENEW a owner 600000 FENCE {next}")).int(),
+            next
+        );
+        last = next;
+    }
 }
 
 #[test]
@@ -87,7 +202,7 @@ fn a_cluster_on_new_volumes_passes_the_tokens_of_the_old_one() {
     for node in &mut old.nodes {
         node.start();
     }
-    assert_eq!(token(&mut old.client(), "b"), last + 1);
+    assert!(token(&mut old.client(), "b") > last);
 
     // The data of a server that has never granted a lock has no counter yet.
     let (shop, founder) = (server(), node());

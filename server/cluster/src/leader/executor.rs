@@ -328,6 +328,7 @@ impl Executor {
         let leader = leader.filter(|of| self.replica.pulses().handed_over(of.term).is_none());
         let (leader, now) = (leader.ok_or(Refusal::NotLeader)?, ClockMillis(position.now_ms));
         self.replica.engine().keyspace().use_log();
+        self.replica.engine().keyspace().locks().has_risen.store(false, Relaxed);
         let role = Arc::clone(&self.applied.role);
         let tenure =
             Arc::new(Tenure::new(leader, role, (position.records, position.sequence), now));

@@ -113,8 +113,8 @@ pub(super) const LOCKS: &[Directive] = &[
     Directive::one_of("lock-quarantine-scope", LOCK_SCOPES, "native")
         .about("Which locks the quarantine covers. 'all' includes SET NX PX."),
     Directive::int("lock-token-floor", "0", 0, 1 << 52).decides_results().about(
-        "Lower bound for fencing tokens. A new counter begins at the time in microseconds, \
-             unless this is given: then it begins here, even at 0.",
+        "Lower bound for fencing tokens. They rise to the time in microseconds at each start, \
+             unless this is given with fewer than 16 digits, even as 0.",
     ),
 ];
 

@@ -10,7 +10,7 @@ mod lost;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use crate::host::LeasedKeys;
 use crate::slots::SlotRange;
@@ -98,6 +98,8 @@ pub struct Locks {
     /// The token of the journal record that is being replayed; 0 if none.
     recorded: AtomicU64,
     leases: Mutex<Leases>,
+    /// Whether the host has raised the counter to its clock since it started or began to lead. Not part of the state.
+    pub has_risen: AtomicBool,
     /// Statistics for INFO locks.
     pub counts: LockCounts,
 }

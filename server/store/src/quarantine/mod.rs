@@ -315,7 +315,10 @@ impl Quarantine {
         }
         let lifetime_ms = lifetime_ms.max(self.longest_ms.load(SeqCst));
         let lifetime_ms = if lifetime_ms <= before.0 { before.0 } else { rounded_up(lifetime_ms) };
-        let tokens = if enough { before.1 } else { before.1.max(token) + RESERVED_AHEAD };
+        // A counter that has jumped is at the clock. A crash must not take it ahead, where a copy of the files
+        // would repeat its tokens.
+        let reserve = if token > before.1 { 2 * RESERVED_MIN } else { RESERVED_AHEAD };
+        let tokens = if enough { before.1 } else { before.1.max(token) + reserve };
         self.write(&mut writer, self.stop(), lifetime_ms, tokens)
             .map_err(|error| CommandError::new(format!("MISCONF locks cannot be granted: {error}")))
     }
