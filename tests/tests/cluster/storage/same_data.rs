@@ -101,7 +101,7 @@ fn a_cluster_has_the_same_data_everywhere() {
 
 #[test]
 fn every_command_on_data_is_drawn_and_succeeds() {
-    const SEEDS_MAX: u64 = 100;
+    const SEEDS_MAX: u64 = 150;
     let server = Server::start(Kind::Ours, &[]);
     let target = Server::start(Kind::Ours, &[]);
     let table = server.client().line("COMMAND");
@@ -115,8 +115,8 @@ fn every_command_on_data_is_drawn_and_succeeds() {
         }
     }
     assert!(missing.len() > 200, "{missing:?}");
-    // Their channels count as keys, and they would take over the connection.
-    missing.retain(|name| !name.ends_with("subscribe"));
+    // Only their channels and their cursor count as keys.
+    missing.retain(|name| !name.ends_with("subscribe") && name != "clusterscan");
     let grammar = grammar();
     let mut session = Session::new(server.client(), &target);
     for step in (0..SEEDS_MAX).flat_map(|seed| draw(&grammar, seed)) {

@@ -128,7 +128,10 @@ impl Source {
                 run(&mut server.client(), "DEBUG SET-ACTIVE-EXPIRE 0");
                 Self::Single(Box::new(server))
             }
-            Mode::Cluster => Self::Cluster(Cluster::new(2, args)),
+            Mode::Cluster => Self::Cluster(Cluster::new(
+                3,
+                &[&["--raft-snapshot-log-size", "65536"], args].concat(),
+            )),
         }
     }
 
@@ -147,10 +150,11 @@ impl Source {
                 server.client()
             }
             Self::Cluster(cluster) => {
-                cluster.nodes.iter_mut().for_each(|node| node.kill());
-                cluster.start_all();
-                let mut client = cluster.client();
-                wait_until("the cluster serves", || client.succeeds("DBSIZE"));
+                // An outage of all members would lengthen locks and leases.
+                cluster.nodes[2].start();
+                cluster.catch_up();
+                let mut client = cluster.nodes[2].client();
+                wait_until("the member serves", || client.succeeds("DBSIZE"));
                 client
             }
         }
