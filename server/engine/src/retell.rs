@@ -87,6 +87,17 @@ pub(crate) fn retell(
     }
 }
 
+impl View<'_> {
+    /// Tells replicas the expiry of a key that the command does not name, or that the key is gone.
+    pub fn tell_expiry(&mut self, key: &[u8]) {
+        if self.tells() {
+            let mut told = Told::default();
+            expiry(self, key, &mut told);
+            self.tell(&told);
+        }
+    }
+}
+
 fn expiry(view: &View<'_>, key: &[u8], told: &mut Told) {
     match view.peek(key).map(|record| record.own_expiry()) {
         None => told.removal(view.db(), key),

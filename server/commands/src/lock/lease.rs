@@ -137,6 +137,7 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
             super::change(view, key, effects, |full| full.prolong(id, expires_at));
         } else {
             view.set_expiry(key, Some(expires_at), effects);
+            view.tell_expiry(key);
         }
     }
     view.select(selected);
@@ -158,6 +159,7 @@ fn revoke(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         view.select(db);
         let Ok(lock) = find(view, &key) else {
             view.remove(&key, effects);
+            view.tell_expiry(&key);
             effects.event(EventClass::GENERIC, "del", db, &key);
             continue;
         };

@@ -219,8 +219,8 @@ fn a_replay_pops_the_same_members_after_a_change_of_encoding_that_left_no_record
     });
 }
 
-#[test]
-fn a_write_shows_no_replica_a_key_that_it_took_for_expired() {
+/// Runs `check` with clients of a source and of its replica. The source is one server, and then a follower.
+fn with_replica(check: impl Fn(&mut Client, &mut Client)) {
     let server = Server::start(Kind::Ours, &[]);
     let mut cluster = Cluster::new(2, &[]);
     let follower = 1 - cluster.leader();
@@ -230,6 +230,21 @@ fn a_write_shows_no_replica_a_key_that_it_took_for_expired() {
         let copy = &mut replica.client();
         run(copy, &format!("REPLICAOF {} {}", source.ip(), source.port()));
         catch_up(client, copy);
+        check(client, copy);
+    }
+}
+
+#[track_caller]
+fn assert_replicated(client: &mut Client, copy: &mut Client, write: &str, read: &str) {
+    run(client, write);
+    assert!(client.cmd(&["SET", "last", write]).is_ok());
+    wait_until("the replica has the last write", || copy.line("GET last").text() == write);
+    assert_eq!(copy.line(read), client.line(read), "{write}");
+}
+
+#[test]
+fn a_write_shows_no_replica_a_key_that_it_took_for_expired() {
+    with_replica(|client, copy| {
         run(client, "DEBUG SET-ACTIVE-EXPIRE 0");
         for (write, read) in [
             ("BZPOPMIN gone jobs 1", "ZRANGE jobs 0 -1"),
@@ -238,10 +253,18 @@ fn a_write_shows_no_replica_a_key_that_it_took_for_expired() {
             ("SELECT 1;SET gone 1;MULTI;SWAPDB 0 1;DEL gone;SELECT 0;EXEC", "MGET gone"),
         ] {
             run(client, "FLUSHALL;ZADD jobs 1 a 2 b;ZADD gone 1 x;PFADD counted x");
-            run(client, &format!("PEXPIRE gone 1;PEXPIRE counted 1;DEBUG SLEEP 0.003;{write}"));
-            assert!(client.cmd(&["SET", "last", write]).is_ok());
-            wait_until("the replica has the last write", || copy.line("GET last").text() == write);
-            assert_eq!(copy.line(read), client.line(read), "{write}");
+            let write = format!("PEXPIRE gone 1;PEXPIRE counted 1;DEBUG SLEEP 0.003;{write}");
+            assert_replicated(client, copy, &write, read);
         }
-    }
+    });
+}
+
+#[test]
+fn a_replica_follows_the_renewal_and_the_end_of_a_lease() {
+    with_replica(|client, copy| {
+        let lease = client.line("LEASE.GRANT 600000").int();
+        run(client, &format!("SET k v LEASE {lease};DEBUG SLEEP 0.003"));
+        assert_replicated(client, copy, &format!("LEASE.RENEW {lease}"), "PEXPIRETIME k");
+        assert_replicated(client, copy, &format!("LEASE.REVOKE {lease}"), "EXISTS k");
+    });
 }
