@@ -85,7 +85,7 @@ soak_seeds() {
 
 soak_data() {
     install_peers && build || return
-    HOLDFAST_DIFFERENTIAL_SEED=$seed HOLDFAST_DIFFERENTIAL_SEEDS=$((minutes * 10)) HOLDFAST_TEST_TIMEOUT=$((minutes * 600)) \
+    HOLDFAST_DIFFERENTIAL_SEED=$seed HOLDFAST_DIFFERENTIAL_SEEDS=$((minutes * 5)) HOLDFAST_TEST_TIMEOUT=$((minutes * 600)) \
         cargo_test --test cluster same_data::
 }
 

@@ -63,7 +63,7 @@ impl Session {
         for line in step.commands.split(" ; ") {
             let args = expand_args(&split_args(line).unwrap(), &self.saved).unwrap();
             let reply = self.client.cmd(&args);
-            if reply.is_any_error() || reply.text() == "QUEUED" {
+            if reply.is_any_error() || reply == Reply::Simple(b"QUEUED".to_vec()) {
                 continue;
             }
             let words: Vec<String> = line.split(' ').take(2).map(str::to_lowercase).collect();
