@@ -281,13 +281,19 @@ impl Members {
             if lag_ms > 0 && DURATIONS.contains(&row.name) {
                 reply.retain(|letter| !letter.is_ascii_digit());
             }
+            // While fields are due, a cursor does not skip the empty shards. It leads to the same keys.
+            if lag_ms > 0 && row.name == "scan" {
+                reply.drain(..reply.find(' ').unwrap_or(0));
+            }
             (reply, outcome.lookups)
         };
         let ((expected, _), (reply, lookups)) = (read(&self.leader, 0), read(&self.twin, lag_ms));
         let asks = lookups.overdue || lookups.unreplicated;
         let line = words.join(&b' ').escape_ascii().to_string();
+        // This option selects by a duration, which grows without a record.
+        let selects_by_time = lag_ms > 0 && row.name == "xpending" && line.contains(" IDLE ");
         assert!(
-            asks || reply == expected,
+            asks || selects_by_time || reply == expected,
             "{line}, {lag_ms} ms behind: {reply} instead of {expected}"
         );
         asks
