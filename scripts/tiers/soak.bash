@@ -2,7 +2,7 @@
 # The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
 # scales the number of seeds.
 
-soak_parts=(slow week mutants torture arq porcupine locks seeds data compat fuzz sanitizer packages dist tuned windows kubernetes reconnects engines large upgrades)
+soak_parts=(slow week mutants torture arq porcupine locks seeds data compat operator fuzz sanitizer packages dist tuned windows kubernetes reconnects engines large upgrades)
 minutes=${HOLDFAST_SOAK_MINUTES:-10}
 seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
 
@@ -81,6 +81,12 @@ play() { HOLDFAST_SIM_FIRST_SEED=$seed HOLDFAST_SIM_SEEDS=$1 cargo test "${works
 soak_seeds() {
     play $((minutes * 200)) deposals &&
         play $((minutes * 20)) nodes::many_seeds one_group::many_seeds time::many_seeds weather::many_seeds
+}
+
+soak_operator() {
+    build || return
+    HOLDFAST_OPERATOR_SEED=$seed HOLDFAST_OPERATOR_SEEDS=$((minutes * 2)) HOLDFAST_TEST_TIMEOUT=$((minutes * 600)) \
+        cargo_test --test cluster operator::
 }
 
 soak_data() {

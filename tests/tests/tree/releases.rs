@@ -4,6 +4,7 @@
 //! need no old program.
 #![allow(clippy::unwrap_used)]
 
+mod choices;
 mod data;
 mod dates;
 mod jobs;

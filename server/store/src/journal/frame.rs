@@ -18,8 +18,8 @@ use super::origin::Origin;
 
 /// The first bytes of every file.
 const MAGIC: &[u8; 16] = b"HOLDFAST-JOURNAL";
-/// The version of the layout.
-const VERSION: u32 = 1;
+/// The version of the layout. From version 2 on, calls can have a choice.
+const VERSION: u32 = 2;
 /// Bytes of a file's header.
 pub(super) const FILE_HEADER_LEN: usize = 32;
 /// Bytes of a frame's header.
@@ -39,9 +39,13 @@ const CACHE_LINE_LEN: u64 = 64;
 /// The header of the file with this number.
 #[must_use]
 pub(super) fn file_header(number: u64) -> [u8; FILE_HEADER_LEN] {
+    header_of_version(VERSION, number)
+}
+
+fn header_of_version(version: u32, number: u64) -> [u8; FILE_HEADER_LEN] {
     let mut header = [0; FILE_HEADER_LEN];
     header[..16].copy_from_slice(MAGIC);
-    header[16..20].copy_from_slice(&VERSION.to_le_bytes());
+    header[16..20].copy_from_slice(&version.to_le_bytes());
     header[20..28].copy_from_slice(&number.to_le_bytes());
     let crc = crc32fast::hash(&header[..28]);
     header[28..].copy_from_slice(&crc.to_le_bytes());
@@ -131,7 +135,9 @@ impl<R: Read> FrameReader<R> {
         let have = len.min(FILE_HEADER_LEN as u64) as usize;
         let mut header = [0; FILE_HEADER_LEN];
         inner.read_exact(&mut header[..have])?;
-        if header[..have] != file_header(number)[..have] {
+        if !(1..=VERSION)
+            .any(|version| header_of_version(version, number).starts_with(&header[..have]))
+        {
             // A file that was created but never synced may consist of zeros.
             if len <= FILE_HEADER_LEN as u64 && header.iter().all(|byte| *byte == 0) {
                 return Err(Fault::Torn { good: 0 });

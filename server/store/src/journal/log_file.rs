@@ -7,6 +7,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -59,14 +60,18 @@ impl LogFile {
     /// # Errors
     /// I/O errors of the operating system.
     pub fn resume(path: &Path, number: u64, len: u64, next: u64) -> io::Result<Self> {
-        let mut file = OpenOptions::new().write(true).open(path).map_err(files::naming(path))?;
-        let mut len = len;
-        if len < FILE_HEADER_LEN as u64 {
-            file.set_len(0)?;
-            file.write_all(&file_header(number))?;
-            len = FILE_HEADER_LEN as u64;
-        } else {
-            file.set_len(len)?;
+        let mut file =
+            OpenOptions::new().read(true).write(true).open(path).map_err(files::naming(path))?;
+        let is_begun = len >= FILE_HEADER_LEN as u64;
+        file.set_len(if is_begun { len } else { 0 })?;
+        let len = len.max(FILE_HEADER_LEN as u64);
+        let mut found = [0; FILE_HEADER_LEN];
+        if is_begun {
+            file.read_exact_at(&mut found, 0)?;
+        }
+        // A log of an earlier version is about to get the records of this one.
+        if found != file_header(number) {
+            file.write_all_at(&file_header(number), 0)?;
         }
         if next > 1 {
             // The last frame may be complete but for its end mark.
