@@ -121,8 +121,11 @@ fn pfcount(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
         Some(Ok(cached)) => return Ok(Reply::Integer(cached as i64)),
         Some(Err((estimate, len))) => (estimate?, len),
     };
-    rewrite(view, key, len, effects, |bytes| hll::cache(bytes, estimate))?;
-    effects.changed(1);
+    // The reply would wait for the record of this change, which a full disk cannot take.
+    if view.refusal().is_none() {
+        rewrite(view, key, len, effects, |bytes| hll::cache(bytes, estimate))?;
+        effects.changed(1);
+    }
     Ok(Reply::Integer(estimate as i64))
 }
 

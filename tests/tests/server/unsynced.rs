@@ -265,6 +265,18 @@ fn a_full_disk_hides_the_changes_that_it_lacks_and_nothing_else() {
 }
 
 #[test]
+fn a_count_answers_on_a_full_disk_although_it_cannot_be_cached() {
+    let subject = Subject::start();
+    subject.run("PFADD plain a b; PFADD scripted a b; PFADD queued a b");
+    let Some(_writer) = subject.overfill("SET order paid") else { return };
+    let mut reader = subject.server.client();
+    assert_eq!(reader.line("PFCOUNT plain").text(), "2");
+    assert_eq!(reader.line("EVAL return(redis.call('pfcount','scripted')) 0").text(), "2");
+    let mut transaction = subject.run("MULTI; PFCOUNT queued");
+    assert_eq!(transaction.line("EXEC").elements()[0].int(), 2);
+}
+
+#[test]
 fn a_flush_that_a_full_disk_lacks_hides_all_keys_but_not_the_server() {
     let subject = Subject::start();
     subject.run("SET k v");
