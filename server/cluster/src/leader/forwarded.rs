@@ -21,7 +21,7 @@ use super::sequence::Sequences;
 use super::uncommitted::Uncommitted;
 use super::{LeaderHandle, slow};
 use crate::entry::outcome::{Outcome, Refusal};
-use crate::entry::tickets::SequenceState;
+use crate::entry::tickets::{SequenceState, Ticket};
 use crate::protocol::delegate::Delegate;
 use crate::protocol::message::SequencedBatch;
 use crate::protocol::requests::Executed;
@@ -74,7 +74,7 @@ struct State {
     arrived: VecDeque<Arrival>,
     /// The connections of which a batch runs, with the batches that have met it.
     running: HashMap<u64, VecDeque<Arrival>>,
-    /// How many batches of each ticket have arrived and not run.
+    /// How many batches of each ticket have arrived and not run, wherever they wait.
     queued: HashMap<u64, usize>,
     sequences: Sequences,
     /// Whether a task is about to look at `arrived`.
@@ -102,6 +102,19 @@ impl State {
         };
         self.uncommitted.insert(place, answer);
         place == 0
+    }
+
+    fn note_arrived(&mut self, ticket: Ticket) {
+        *self.queued.entry(ticket.number).or_default() += 1;
+    }
+
+    fn note_run(&mut self, ticket: Ticket) {
+        if let Entry::Occupied(mut queued) = self.queued.entry(ticket.number) {
+            *queued.get_mut() -= 1;
+            if *queued.get() == 0 {
+                queued.remove();
+            }
+        }
     }
 
     fn next_answer(&mut self, context: &mut Context<'_>) -> Option<Answer<Vec<Outcome>>> {
@@ -150,6 +163,18 @@ pub(crate) struct Forwarded {
     state: Mutex<State>,
 }
 
+/// A lone batch counts as queued until this is dropped.
+pub(crate) struct QueuedBatch {
+    forwarded: Arc<Forwarded>,
+    ticket: Ticket,
+}
+
+impl Drop for QueuedBatch {
+    fn drop(&mut self) {
+        self.forwarded.state.lock().note_run(self.ticket);
+    }
+}
+
 impl Forwarded {
     pub(crate) fn new(leader: &Arc<LeaderHandle>, from: NodeId) -> Arc<Self> {
         let state = State {
@@ -167,9 +192,15 @@ impl Forwarded {
 
     pub(crate) fn push(self: &Arc<Self>, arrival: Arrival) {
         let mut state = self.state.lock();
-        *state.queued.entry(arrival.place.ticket.number).or_default() += 1;
+        state.note_arrived(arrival.place.ticket);
         state.arrived.push_back(arrival);
         self.stand_by(&mut state);
+    }
+
+    /// Counts a batch that belongs to no sequence, and has a task of its own.
+    pub(crate) fn queue_lone(self: &Arc<Self>, ticket: Ticket) -> QueuedBatch {
+        self.state.lock().note_arrived(ticket);
+        QueuedBatch { forwarded: Arc::clone(self), ticket }
     }
 
     /// Whether a batch with this ticket is late only because this node is busy, so that its member must not give it up.
@@ -187,12 +218,6 @@ impl Forwarded {
         let mut state = self.state.lock();
         state.has_standby &= last.is_some();
         let arrival = state.next(last)?;
-        if let Entry::Occupied(mut queued) = state.queued.entry(arrival.place.ticket.number) {
-            *queued.get_mut() -= 1;
-            if *queued.get() == 0 {
-                queued.remove();
-            }
-        }
         self.stand_by(&mut state);
         let sequence = state.sequences.take(&arrival.place);
         Some((arrival, sequence))
@@ -222,6 +247,7 @@ impl Forwarded {
         sequence: Option<SequenceState>,
     ) {
         let mut state = self.state.lock();
+        state.note_run(place.ticket);
         if let Some(sequence) = sequence {
             state.sequences.put_back(place, sequence);
         }

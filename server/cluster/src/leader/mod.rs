@@ -10,7 +10,7 @@
 //! for what changes more than data: settings, users, scripts and splits. No command runs ahead while
 //! such an entry could change data (`state::access`).
 
-mod active;
+pub(crate) mod active;
 pub(crate) mod admission;
 pub(crate) mod brake;
 mod braking;
@@ -46,6 +46,8 @@ use self::active::WouldBlock;
 use self::delegated::Delegations;
 use self::execute::SpeculativeExecution;
 use self::executor::{Executor, may_propose};
+use self::forwarded::QueuedBatch;
+use self::mode::ExecutionMode;
 use self::redelivery::Redelivery;
 use self::service::{Service, TurnService};
 use self::uncommitted::Uncommitted;
@@ -191,11 +193,17 @@ impl LeaderHandle {
         items: &[u8],
         ticket: Option<Ticket>,
         origin: Origin,
+        mut queued: Option<QueuedBatch>,
     ) -> Result<Executed, Refusal> {
         let env = self.replica.env();
         let mut batch = DecodedBatch::default();
         self.decode(items, ticket, &mut batch)?;
+        // What runs only at its commit waits for the cluster from here on, and its member must limit that time.
+        if matches!(ExecutionMode::of(&batch), ExecutionMode::Aside | ExecutionMode::AtCommit) {
+            queued = None;
+        }
         let mut ran = self.executor.run(&mut batch, origin).await?;
+        drop(queued);
         let woken = self.service.wake(ran.take_ready_keys());
         let is_lock = |item: &Item<'_>| {
             item.steps(env.engine.table()).any(|step| step.row.group == Group::Lock)
@@ -231,7 +239,9 @@ impl LeaderHandle {
     /// # Errors
     /// After [`Refusal::Unknown`] any of them may have run; after the others none has.
     pub fn submit<'a>(&'a self, items: &'a Items) -> BoxFuture<'a, Result<Vec<Outcome>, Refusal>> {
-        Box::pin(async { Ok(self.execute(items.bytes(), None, Origin::Leader).await?.outcomes) })
+        Box::pin(async {
+            Ok(self.execute(items.bytes(), None, Origin::Leader, None).await?.outcomes)
+        })
     }
 
     /// Queues a command until its keys are ready. A read may wait at a follower, too.

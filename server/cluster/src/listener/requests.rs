@@ -26,7 +26,7 @@ use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::Ticket;
 use crate::groups::local::LocalGroup;
 use crate::leader::delegated::Reporter;
-use crate::leader::forwarded::{Answer, Arrival, Forwarded};
+use crate::leader::forwarded::{Answer, Arrival, Forwarded, QueuedBatch};
 use crate::leader::liveness::Liveness;
 use crate::leader::slow;
 use crate::multi::waiters::remote::keep_place;
@@ -191,8 +191,12 @@ async fn read(
                 let (cluster, group, answers) =
                     (Arc::clone(cluster), Arc::clone(group), answers.clone());
                 let from = member.node;
+                let queued = match request {
+                    Request::Submit(ticket, _) if takes_turns => Some(forwarded.queue_lone(ticket)),
+                    _ => None,
+                };
                 let task = async move {
-                    let answer = answer(&cluster, &group, from, request).await;
+                    let answer = answer(&cluster, &group, from, request, queued).await;
                     let _ = answers.send((id, answer));
                 };
                 if takes_turns {
@@ -215,13 +219,19 @@ fn runs_commands(request: &Request) -> bool {
     }
 }
 
-async fn answer(cluster: &Cluster, group: &LocalGroup, from: NodeId, request: Request) -> Response {
+async fn answer(
+    cluster: &Cluster,
+    group: &LocalGroup,
+    from: NodeId,
+    request: Request,
+    queued: Option<QueuedBatch>,
+) -> Response {
     let origin =
         if matches!(request, Request::SubmitTurn(..)) { Origin::Turn } else { Origin::Client };
     match request {
         Request::Submit(ticket, items) | Request::SubmitTurn(ticket, items) => group
             .leader
-            .execute(&items, Some(ticket), origin)
+            .execute(&items, Some(ticket), origin, queued)
             .await
             .inspect(|done| slow::report(group.env(), from, &items, &done.outcomes))
             .map_or_else(Response::Refused, RpcReply::into_response),

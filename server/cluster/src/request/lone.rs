@@ -107,7 +107,7 @@ impl LeaderClient {
                 (Sending::Refused, _) => return Err(Refusal::NoQuorum),
                 (Sending::Allowed, Some(leader)) => {
                     let issued = IssuedTicket::new(self, self.peers.id(), self.known.term());
-                    leader.execute(items.bytes(), Some(issued.ticket()), origin).await
+                    leader.execute(items.bytes(), Some(issued.ticket()), origin, None).await
                 }
                 (Sending::Allowed, None) => {
                     self.forward(items, origin, arrived, &mut attempts).await

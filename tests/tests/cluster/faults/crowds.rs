@@ -86,6 +86,33 @@ fn a_crowd_of_long_reads_costs_no_election_no_health_check_and_no_reply() {
     }
 }
 
+/// The clients of a follower each send a slow write, while their leader begins a snapshot.
+fn survive_snapshot(follower_first: &str) {
+    let mut cluster = Cluster::new(2, &["--worker-threads", "1", "--raft-wait-timeout", "1000"]);
+    let leader = cluster.leader();
+    let mut operator = cluster.nodes[leader].client();
+    let follower = &cluster.nodes[1 - leader];
+    let mut crowd = crowd_at(follower);
+    let mut first = follower.client();
+    assert!(!first.line(follower_first).is_any_error());
+    crowd.iter_mut().for_each(|client| client.send(&["EVAL", SLOW_WRITE, "1", "n"]).unwrap());
+    // Whether it may begin does not matter: it has asked for the barrier.
+    operator.line("BGSAVE");
+    crowd.iter_mut().for_each(|client| assert!(client.read().int() > 0));
+    assert_eq!(operator.line("GET n").int(), CROWD as i64);
+}
+
+#[test]
+fn a_crowd_at_a_follower_gets_its_replies_while_the_leader_begins_a_snapshot() {
+    survive_snapshot("PING");
+}
+
+/// Under MONITOR, no batch belongs to a sequence.
+#[test]
+fn so_does_a_crowd_whose_batches_run_alone() {
+    survive_snapshot("MONITOR");
+}
+
 #[test]
 fn script_kill_gets_past_hundreds_of_endless_scripts() {
     let mut cluster = Cluster::new(3, &["--worker-threads", "1"]);
