@@ -1,10 +1,11 @@
 //! Receives snapshots, one at a time for each replica.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
 use holdfast_raft::runtime::tasks;
+use holdfast_raft::runtime::threads::run_long;
 use holdfast_raft::snapshot::SnapshotFile;
 use holdfast_raft::transport::client::SNAPSHOT_STEP_TIMEOUT;
 use holdfast_raft::transport::frame::Connection;
@@ -36,13 +37,8 @@ pub(crate) async fn snapshot(
     let name = format!("receive-{index}-{}-{:08x}", announced.len, announced.sum);
     let path = running.snapshots.part(&name);
     let wanted = path.clone();
-    tasks::blocking(move || remove_other_fragments(&wanted)).await?;
-    let file = files::private().create(true).append(true).open(&path)?;
+    let file = tasks::blocking(move || open_fragment(&wanted, announced.len)).await?;
     let mut have = file.metadata()?.len();
-    if have > announced.len {
-        file.set_len(0)?;
-        have = 0;
-    }
     connection.writer.send(msg::SNAPSHOT_FROM, |out| wire::put_u64(out, have)).await?;
     tracing::info!(
         "receiving a snapshot of {} bytes from node {from}, from {have} on",
@@ -73,13 +69,26 @@ pub(crate) async fn snapshot(
     drop(progress);
     if let Err(error) = verified {
         // No part of it can be trusted, so the next transfer starts from the beginning.
-        let _ = fs::remove_file(&path);
+        let _ = run_long(|| fs::remove_file(&path));
         return msg::fail(&mut connection.writer, &error.to_string()).await;
+    }
+    if let Some(last) = announced.meta.last_log_id {
+        running.truncate_later_tail(announced.vote, last).await;
     }
     let snapshot = openraft::storage::Snapshot { meta: announced.meta, snapshot };
     let installed = running.raft.install_full_snapshot(announced.vote, snapshot).await;
     let answer = installed.map_err(io::Error::other)?;
     connection.writer.send(msg::INSTALLED, |out| wire::put_vote(out, answer.vote)).await
+}
+
+/// Opens the file for a snapshot of `len` bytes, with what an interrupted transfer has brought of it.
+fn open_fragment(path: &Path, len: u64) -> io::Result<File> {
+    remove_other_fragments(path)?;
+    let file = files::private().create(true).append(true).open(path)?;
+    if file.metadata()?.len() > len {
+        file.set_len(0)?;
+    }
+    Ok(file)
 }
 
 /// Removes what interrupted transfers of other snapshots have left. A complete file stays, because it may be loading.

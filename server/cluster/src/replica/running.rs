@@ -130,6 +130,17 @@ impl Running {
         }
     }
 
+    /// Has openraft truncate the entries that a snapshot of this leader contradicts, where it would not notice them:
+    /// in a shorter log whose last term is later than the snapshot's.
+    pub(crate) async fn truncate_later_tail(&self, vote: Vote, snapshot: LogId) {
+        let Some(index) = self.log.later_tail(snapshot) else { return };
+        let prev_log_id = Some(LogId { index, ..snapshot });
+        let request =
+            AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
+        // The answer is a conflict. If it is a later vote, the snapshot is refused too.
+        let _ = self.raft.append_entries(request).await;
+    }
+
     /// Promises a leader to help no candidate for a while. Returns `false` if this replica has voted for another.
     pub(crate) fn promise(&self, leader: LeaderId) -> bool {
         self.voted_for() == leader && self.network.promises.give(leader)

@@ -15,6 +15,7 @@ use holdfast_raft::transport::peer::Network;
 use holdfast_raft::types::LeaderId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
+use openraft::storage::RaftLogStorage;
 use openraft::{Config, RaftMetrics, ServerState, SnapshotPolicy};
 use tokio::sync::{mpsc, oneshot};
 
@@ -51,6 +52,7 @@ impl Replica {
         identity: &Identity,
         Storage { log, snapshots, half, directory }: Storage,
     ) -> Result<(), StartError> {
+        drop_replaced_tail(&log, &snapshots).await?;
         let guard = Guard::open(&self.dir, log.clone())?;
         let hold = Arc::clone(guard.hold());
         let mut machine = StateMachine::new(
@@ -280,6 +282,19 @@ impl Replica {
             self.env.waiters.dismiss_writes();
         }
     }
+}
+
+/// Purges a log that ends before the snapshot, as after a crash during its installation. openraft would keep one
+/// whose last term is later than the snapshot's, and append to it with a gap.
+async fn drop_replaced_tail(log: &LogStore, snapshots: &Store) -> io::Result<()> {
+    // The load reports a snapshot that cannot be read.
+    let current = snapshots.current().ok().flatten();
+    if let Some(saved) = current.and_then(|current| current.meta.last_log_id)
+        && log.later_tail(saved).is_some()
+    {
+        RaftLogStorage::<TypeConfig>::purge(&mut log.clone(), saved).await?;
+    }
+    Ok(())
 }
 
 fn config() -> Config {

@@ -305,6 +305,15 @@ impl LogStore {
         (index.vote, index.last())
     }
 
+    /// Where its entries begin that are of a later term than a snapshot, if the log ends before that snapshot. They
+    /// contradict it, although their ids are greater.
+    #[must_use]
+    pub fn later_tail(&self, snapshot: LogId) -> Option<u64> {
+        let index = self.index.lock();
+        let indexes = Some(index.indexes()).filter(|indexes| indexes.end <= snapshot.index)?;
+        indexes.rev().take_while(|at| index.id_at(*at) > Some(snapshot)).last()
+    }
+
     /// Appends entries while Raft does not run, and marks everything up to them as committed. All
     /// of it is written as one frame, so a crash leaves either nothing or the whole.
     ///

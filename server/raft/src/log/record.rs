@@ -41,6 +41,14 @@ pub(super) struct State {
     pub(super) last: Option<LogId>,
 }
 
+impl State {
+    /// Notes a purge. It may replace a shorter tail of a later term, so ids are compared by their indexes alone.
+    pub(super) fn purge(&mut self, upto: LogId) {
+        self.purged = Some(upto);
+        self.last = self.last.filter(|last| last.index > upto.index).or(self.purged);
+    }
+}
+
 /// One record of the log.
 #[derive(Debug)]
 pub(super) enum Record {

@@ -43,8 +43,14 @@ pub(super) struct Log {
 
 impl Recovered {
     /// Applies a record of the log `of`. The error text says what is wrong with it.
-    fn take(&mut self, of: LogNumber, record: Record, place: EntryPlace) -> Result<(), String> {
+    fn take(&mut self, of: LogNumber, mut record: Record, place: EntryPlace) -> Result<(), String> {
         let log = self.logs.entry(of).or_default();
+        // Earlier releases went on naming the end of a tail that a snapshot had replaced.
+        if let Record::State(state) = &mut record
+            && let Some(purged) = state.purged
+        {
+            state.purge(purged);
+        }
         match &record {
             Record::Entry(entry) => {
                 if let Some((_, greatest)) = self.segments.get_mut(&place.segment) {
@@ -93,11 +99,8 @@ impl Log {
                 }
             }
             Record::Purge(id) => {
-                self.state.purged = Some(id);
+                self.state.purge(id);
                 self.extents.purge(id);
-                if self.extents.last().is_none() {
-                    self.state.last = self.state.last.max(Some(id));
-                }
             }
             Record::State(state) => {
                 let last = if self.extents.last().is_none() { state.last } else { self.state.last };

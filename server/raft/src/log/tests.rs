@@ -353,3 +353,20 @@ async fn small_entries_share_their_place_in_the_index_and_are_loaded_together() 
         assert!(crate::wire::entry_parts(&found) == crate::wire::entry_parts(&entry(at, 100)));
     }
 }
+
+#[tokio::test]
+async fn a_purge_beyond_a_tail_of_a_later_term_survives_a_restart() {
+    let dir = TempDir::new();
+    let mut log = LogStore::open(dir.path()).expect("opens");
+    let of_term = |term, index| Entry { log_id: id(term, index), ..entry(index, 10) };
+    append(&mut log, vec![of_term(1, 0), of_term(3, 1), of_term(3, 2)]).await;
+    assert_eq!([1, 2, 6].map(|index| log.later_tail(id(2, index))), [None, None, Some(1)]);
+    assert_eq!(log.later_tail(id(3, 6)), None);
+    // As the first record of a segment does, this makes the recovery remember where the log has ended.
+    RaftLogStorage::<TypeConfig>::truncate_after(&mut log, Some(id(3, 1))).await.expect("cut");
+    RaftLogStorage::<TypeConfig>::purge(&mut log, id(2, 6)).await.expect("purged");
+    append(&mut log, vec![of_term(4, 7)]).await;
+    settle(log);
+    let mut log = LogStore::open(dir.path()).expect("opens again");
+    assert_eq!(indexes(&mut log).await, [7]);
+}

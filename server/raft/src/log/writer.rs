@@ -275,10 +275,7 @@ impl Writer {
             Record::Vote(vote) => state.vote = Some(*vote),
             Record::Committed(id) => state.committed = *id,
             Record::Truncate(id) => state.last = *id,
-            Record::Purge(id) => {
-                state.purged = Some(*id);
-                state.last = state.last.max(Some(*id));
-            }
+            Record::Purge(id) => state.purge(*id),
             Record::Discard => _ = self.states.remove(&of),
             Record::State(_) | Record::Of(_) => {}
         }

@@ -18,6 +18,7 @@ mod faults;
 mod feeds;
 mod idle;
 mod late_answers;
+mod later_tail;
 mod leases;
 mod moves;
 mod one_group;

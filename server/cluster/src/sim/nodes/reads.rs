@@ -57,7 +57,7 @@ async fn set_round_trip(cluster: &Nodes, round_trip: Duration) {
 }
 
 /// Cuts these nodes off from all others.
-fn isolate(cluster: &Nodes, some: &[NodeId]) {
+pub(super) fn isolate(cluster: &Nodes, some: &[NodeId]) {
     for other in cluster.ids().into_iter().filter(|id| !some.contains(id)) {
         let ways = some.iter().flat_map(|id| [(*id, other), (other, *id)]);
         network::with(|network| network.cut.extend(ways));
