@@ -2,14 +2,19 @@
  * HOLDFAST_SLOW_DISK holds the delay in milliseconds, or a negative number for a failure. Without
  * the file there is no delay. A change of the file also applies to a sync in progress.
  * A word after the number limits it to files whose names end with that word. Freeing such a file,
- * by closing it after its deletion, is then slow too. */
+ * by closing it after its deletion, is then slow too.
+ * While a file of that name with the ending ".frozen" exists, every change of a file waits, as
+ * after fsfreeze. Standard output and error go on, as they would through a pipe. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
+#include <fcntl.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -33,6 +38,53 @@ static long delay_ms(int fd, int is_sync) {
     words = fscanf(file, "%ld %31s", &ms, ending);
     fclose(file);
     return (words == 2 ? has_ending(fd, ending) : is_sync) ? ms : 0;
+}
+
+static int is_frozen(void) {
+    const char *path = getenv("HOLDFAST_SLOW_DISK");
+    char name[4096];
+    if (!path) return 0;
+    snprintf(name, sizeof name, "%s.frozen", path);
+    return access(name, F_OK) == 0;
+}
+
+static void wait_for_thaw(void) {
+    struct timespec pause = {0, LOOK_MS * 1000000};
+    while (is_frozen()) nanosleep(&pause, NULL);
+}
+
+static void wait_to_change(int fd) {
+    struct stat file;
+    if (fd > STDERR_FILENO && fstat(fd, &file) == 0 && S_ISREG(file.st_mode)) wait_for_thaw();
+}
+
+/* Defines a function that runs the statement `wait`, and then the function that it replaces. */
+#define AFTER(wait, type, name, parameters, arguments) \
+    type name parameters { \
+        static type(*next) parameters; \
+        if (!next) next = dlsym(RTLD_NEXT, #name); \
+        wait; \
+        return next arguments; \
+    }
+
+AFTER(wait_to_change(fd), ssize_t, write, (int fd, const void *bytes, size_t len), (fd, bytes, len))
+AFTER(wait_to_change(fd), ssize_t, writev, (int fd, const struct iovec *parts, int count), (fd, parts, count))
+AFTER(wait_to_change(fd), ssize_t, pwrite64, (int fd, const void *bytes, size_t len, off64_t at), (fd, bytes, len, at))
+AFTER(wait_to_change(fd), int, ftruncate64, (int fd, off64_t len), (fd, len))
+AFTER(wait_for_thaw(), int, rename, (const char *from, const char *to), (from, to))
+AFTER(wait_for_thaw(), int, unlink, (const char *path), (path))
+
+int open64(const char *path, int flags, ...) {
+    int (*next)(const char *, int, ...) = dlsym(RTLD_NEXT, "open64");
+    mode_t mode = 0;
+    if (flags & O_CREAT) {
+        va_list rest;
+        va_start(rest, flags);
+        mode = va_arg(rest, mode_t);
+        va_end(rest);
+    }
+    if (flags & (O_CREAT | O_TRUNC)) wait_for_thaw();
+    return next(path, flags, mode);
 }
 
 static int dawdle(int fd, int is_sync) {

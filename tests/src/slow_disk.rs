@@ -1,4 +1,4 @@
-//! A disk that can be slow or fail, by a library preloaded into the server.
+//! A disk that can be slow, fail or freeze, by a library preloaded into the server.
 
 use std::fs;
 use std::path::Path;
@@ -48,6 +48,19 @@ pub fn stall(dir: &Path) {
 /// As [`set_delay`].
 pub fn stall_files(dir: &Path, ending: &str) {
     tell(dir, &format!("{} {ending}", i32::MAX));
+}
+
+/// Lets no change of a file end, as `fsfreeze` does, until [`thaw`] is called.
+///
+/// # Panics
+/// As [`set_delay`].
+pub fn freeze(dir: &Path) {
+    fs::write(dir.join("slow.frozen"), "").expect("writing a control file");
+}
+
+/// Ends [`freeze`].
+pub fn thaw(dir: &Path) {
+    let _ = fs::remove_file(dir.join("slow.frozen"));
 }
 
 fn tell(dir: &Path, text: &str) {

@@ -1,13 +1,10 @@
 //! The log, in Redis's format: `pid:role day month year time level message`.
 //!
 //! Levels map to Redis's marks: warn and error `#`, info `*` (notice), debug `-` (verbose), trace
-//! `.` (debug). Times are UTC. The file is opened for each line, as in Redis, so that log rotation
-//! needs no signal. Lines are rare enough for that.
+//! `.` (debug). Times are UTC.
 
 use std::fmt::{self, Write as _};
-use std::fs::File;
 use std::io::{self, Write};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::Relaxed;
@@ -27,6 +24,8 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{Registry, reload};
 
 use super::foreground;
+use super::log_file::LogFile;
+pub use super::log_file::flush;
 use super::syslog::Syslog;
 
 /// `21 Nov 2026 01:01:54.476`
@@ -61,18 +60,14 @@ pub fn set_role(role: Role) {
 pub fn start(config: &Config) -> io::Result<()> {
     let settings = config.settings();
     let file = settings.logfile();
-    let target = match file.is_empty() {
-        true => Target::Stdout,
-        false => {
-            // Absolute, because the working directory may change.
-            let target = Target::File(std::path::absolute(path(&file))?);
-            target.write(b"")?;
-            target
-        }
+    let file = match file.is_empty() {
+        true => None,
+        // Absolute, because the working directory may change.
+        false => Some(LogFile::open(std::path::absolute(path(&file))?)?),
     };
     let (filter, handle) = reload::Layer::new(filter_of(settings));
     let syslog = Syslog::new(settings)?;
-    let layer = Lines { target, syslog, settings: Arc::clone(settings) };
+    let layer = Lines { file, syslog, settings: Arc::clone(settings) };
     let subscriber = Registry::default().with(filter).with(layer);
     tracing::subscriber::set_global_default(subscriber).map_err(io::Error::other)?;
     config.on_change(&["loglevel"], move |settings| {
@@ -123,26 +118,10 @@ fn filter_of(settings: &Settings) -> Targets {
         .with_targets([("openraft", library), (REQUEST_TARGET, library)])
 }
 
-enum Target {
-    Stdout,
-    File(PathBuf),
-}
-
-impl Target {
-    fn write(&self, line: &[u8]) -> io::Result<()> {
-        match self {
-            Self::Stdout => io::stdout().lock().write_all(line),
-            // Each line is one write in append mode, so that lines of two threads do not mix.
-            Self::File(path) => {
-                File::options().append(true).create(true).open(path)?.write_all(line)
-            }
-        }
-    }
-}
-
 /// Writes each event as a line.
 struct Lines {
-    target: Target,
+    /// `None` for standard output.
+    file: Option<LogFile>,
     syslog: Option<Syslog>,
     settings: Arc<Settings>,
 }
@@ -183,8 +162,15 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
             LogFormat::Json => json(pid, role, time, level, &fields),
             LogFormat::Logfmt => logfmt(pid, role, time, level, &fields),
         };
-        // A log that cannot be written must not stop the server, and there is nowhere to report it.
-        let _ = self.target.write(line.as_bytes());
+        match &self.file {
+            Some(file) => file.write(line),
+            // A log that cannot be written must not stop the server, and there is nowhere to report it.
+            None => drop(io::stdout().lock().write_all(line.as_bytes())),
+        }
+        // An error may be the last line of the process. Those of the Raft library are only retries.
+        if level == Level::ERROR && !event.metadata().target().starts_with("openraft") {
+            flush();
+        }
     }
 }
 
@@ -310,7 +296,8 @@ mod tests {
         let path = dir.path().join("log");
         let (filter, handle) = reload::Layer::new(LevelFilter::INFO);
         let settings = Arc::clone(Config::default().settings());
-        let layer = Lines { target: Target::File(path.clone()), syslog: None, settings };
+        let file = Some(LogFile::open(path.clone()).expect("a file"));
+        let layer = Lines { file, syslog: None, settings };
         let subscriber = Registry::default().with(filter).with(layer);
         tracing::subscriber::with_default(subscriber, || {
             tracing::info!(port = 6379, "listening on {}", "all");
@@ -319,6 +306,7 @@ mod tests {
             tracing::info!("no longer");
             tracing::warn!("careful");
         });
+        flush();
         let text = std::fs::read_to_string(&path).expect("written");
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines.len(), 2, "{text}");

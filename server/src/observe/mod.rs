@@ -21,6 +21,7 @@ pub mod histogram;
 pub(crate) mod hot_keys;
 pub mod latency;
 pub mod lock_events;
+mod log_file;
 pub mod logging;
 pub mod panics;
 pub mod redact;

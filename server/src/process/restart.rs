@@ -11,6 +11,8 @@ use std::{env, io};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
+use crate::observe::logging;
+
 use super::command_line;
 
 /// Set in the environment of a start that must not use the Raft directory.
@@ -55,5 +57,6 @@ fn execute(files: Files) -> io::Result<Infallible> {
         input.write_all_at(directives, 0)?;
         command.stdin(input);
     }
+    logging::flush();
     Err(command.envs((files == Files::SetAside).then_some((WITHOUT_FILES, "1"))).exec())
 }

@@ -1,9 +1,9 @@
 //! Entries of the log that end the process while it applies them.
 //!
 //! The reason may be a bug, or memory that runs out. Every member gets the same entry, at every
-//! start, so one such entry could end a cluster for good. Therefore a node that starts records each
-//! entry in the file `applying` before it applies it. An entry that has ended the process twice is
-//! not applied a third time. The node is then *held*: it votes and keeps the log, but its data
+//! start, so one such entry could end a cluster for good. Therefore a node that starts after a crash
+//! records each entry in the file `applying` before it applies it. An entry that has ended the process
+//! twice in that way is not applied again. The node is then *held*: it votes and keeps the log, but its data
 //! stays as it was before that entry. This lasts until the cluster agrees to skip the entry, which
 //! is itself an entry of the log (`Proposal::Skip`), or until an operator has it applied once more.
 //! A node is also held at an entry that only a newer release can apply.
@@ -38,7 +38,7 @@ use crate::entry::outcome::Refusal;
 
 /// An entry that ended the process this many times while it was applied is not applied again.
 const DEATHS_MAX: u64 = 2;
-/// Entries are recorded for this long after a start, and until those that were in the log then are
+/// Entries are recorded for this long after such a start, and until those that were in the log then are
 /// applied, whichever is later.
 const WATCHED_FOR: Duration = Duration::from_secs(60);
 /// Maximum number of bytes shown of each word of a command.
@@ -144,8 +144,8 @@ impl Hold {
 
     /// Records that the process ends on request, so that the entry being applied is not blamed.
     pub(crate) fn end(&self) {
-        if let Some(mut marks) = self.marks.lock().take() {
-            marks.rest();
+        if let Some(marks) = self.marks.lock().take() {
+            marks.close();
         }
     }
 }
@@ -170,11 +170,11 @@ impl Guard {
     /// When a file cannot be read or is damaged.
     pub(crate) fn open(dir: &Path, log: LogStore) -> io::Result<Self> {
         let (marks, suspect) = Marks::open(&dir.join("applying"))?;
+        let watched = marks.follows_crash.then(|| (log.last_index(), Instant::now() + WATCHED_FOR));
         let hold = Arc::new(Hold::default());
         *hold.marks.lock() = Some(marks);
         let path = dir.join("skipped");
         let left_out = marks::read_left_out(&path)?;
-        let watched = Some((log.last_index(), Instant::now() + WATCHED_FOR));
         hold.snapshot_wanted.store(left_out.last().copied().unwrap_or(0), Relaxed);
         let guard = Self { hold, log, path, left_out, watched, last_not_applied: 0 };
         if let Some(suspect) = suspect.filter(|suspect| suspect.deaths >= DEATHS_MAX)

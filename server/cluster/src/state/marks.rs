@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use holdfast_raft::peers::identity::Identity;
+use holdfast_raft::runtime::threads::run_long;
 use holdfast_store::files;
 
 /// Exists from before a cluster is founded until it has other voters.
@@ -141,5 +142,5 @@ pub fn forget_cluster(dir: &Path) -> io::Result<()> {
 
 pub(crate) fn note_cluster(dir: &Path, cluster: u64) {
     // Without it, a node with old files only waits for an operator.
-    let _ = fs::write(cluster_file(dir), format!("{cluster:016x}\n"));
+    let _ = run_long(|| fs::write(cluster_file(dir), format!("{cluster:016x}\n")));
 }

@@ -20,6 +20,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::time::ClockMillis;
 use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::runtime::tasks;
+use holdfast_raft::runtime::threads::run_long;
 use holdfast_raft::snapshot::{SnapshotFile, bad, verify};
 use holdfast_raft::types::{LeaderId, LogId, Membership, SnapshotMeta, Types};
 use holdfast_raft::wire::{self, Malformed, Reader};
@@ -308,7 +309,8 @@ impl Store {
     }
 
     fn names(&self) -> MutexGuard<'_, ()> {
-        self.names.lock()
+        // Its holder renames and removes files.
+        self.names.try_lock().unwrap_or_else(|| run_long(|| self.names.lock()))
     }
 
     /// Opens the current snapshot, which a newer one may replace at any time.
@@ -364,8 +366,9 @@ impl Store {
             let _ = tell.send(done);
         });
         if spawned.is_ok() {
-            // Takes microseconds. Also returns if the thread fails, which `written` then reports.
-            let _ = is_cut.recv();
+            // Takes microseconds, unless the file system is frozen. Also returns if the thread fails, which `written`
+            // then reports.
+            let _ = run_long(|| is_cut.recv());
             self.pauses.note(began.elapsed());
         }
         self.builder(position, Some(written))
@@ -554,7 +557,7 @@ impl<C: Types> RaftSnapshotBuilder<C> for Builder {
                 // kept until a later snapshot succeeds.
                 Err(error) => {
                     tracing::error!("no snapshot can be written, so the Raft log is kept: {error}");
-                    let _ = fs::remove_file(&part);
+                    let _ = run_long(|| fs::remove_file(&part));
                 }
             }
         }

@@ -19,6 +19,7 @@ use holdfast_engine::dump::record::Detail;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_raft::runtime::tasks;
+use holdfast_raft::runtime::threads::run_long;
 use holdfast_raft::types::NodeId;
 use holdfast_store::files::{self, InSteps};
 use holdfast_store::rdb;
@@ -61,7 +62,8 @@ impl Repair {
     /// index after its last entry; `None` if the leader has none yet, or has replaced it meanwhile.
     async fn fetch(&self, running: &Running, next_min: u64) -> io::Result<Option<(PathBuf, u64)>> {
         let path = running.snapshots.part("repair");
-        let (file, mut offset, mut first) = (Arc::new(File::create(&path)?), 0, None);
+        let file = Arc::new(run_long(|| File::create(&path))?);
+        let (mut offset, mut first) = (0, None);
         loop {
             let Ok(Some(SnapshotPart { next, len, bytes })) =
                 self.client.call(&GetSnapshotPart(next_min, offset), IfLost::Retry).await

@@ -13,6 +13,7 @@ use holdfast_os::FollowedDir;
 use tokio::sync::Notify;
 
 use super::segment::{self, SEGMENT_LEN};
+use crate::runtime::threads::run_long;
 
 /// Enough for the snapshot of a cluster that was flushed, with its scripts and users.
 const RESERVE_LEN: u64 = 16 << 20;
@@ -95,7 +96,7 @@ impl Room {
     /// filled the disk would take it.
     pub fn release_reserve(&self) {
         if self.is_full() || self.unused_bytes().is_some_and(is_full) {
-            let _ = fs::remove_file(self.dir.path().join("reserve"));
+            let _ = run_long(|| fs::remove_file(self.dir.path().join("reserve")));
             self.has_reserve.store(false, Relaxed);
         }
     }

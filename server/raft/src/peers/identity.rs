@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_os::files;
 
+use crate::runtime::threads::run_long;
 use crate::types::{Member, NodeId};
 
 /// The first line of a file that ends in a checksum. Files of version 1 have no checksum and are
@@ -116,6 +117,10 @@ impl Identity {
     /// # Errors
     /// I/O errors.
     pub fn save(&self, dir: &Path) -> io::Result<()> {
+        run_long(|| self.write(dir))
+    }
+
+    fn write(&self, dir: &Path) -> io::Result<()> {
         files::create_dir(dir)?;
         let part = dir.join("identity.part");
         let mut file = files::create(&part)?;

@@ -1,7 +1,8 @@
 //! Two files of a node: `applying` names the entry that is being applied, `skipped` lists the
 //! entries that the cluster has agreed to skip.
 //!
-//! `applying` is written in place and never synced: it must survive the process, not the machine.
+//! `applying` is written in place and never synced: it must survive the process, not the machine. It is empty
+//! after an orderly stop. A write waits while the file system is frozen, so the worker's other tasks move on first.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -9,6 +10,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use holdfast_raft::runtime::threads::run_long;
 use holdfast_store::files;
 
 const RECORD_LEN: usize = 4 * 8 + 4;
@@ -33,6 +35,8 @@ pub(super) struct Marks {
     file: File,
     suspect: Suspect,
     applying: u64,
+    /// Whether the last process has ended without an orderly stop, or has left a suspect.
+    pub(super) follows_crash: bool,
 }
 
 fn encode(applying: u64, suspect: Suspect) -> [u8; RECORD_LEN] {
@@ -81,7 +85,7 @@ impl Marks {
                 suspect.deaths
             );
         }
-        let mut marks = Self { file, suspect, applying: 0 };
+        let mut marks = Self { file, suspect, applying: 0, follows_crash: read > 0 };
         marks.write(0);
         Ok((marks, Some(suspect).filter(|suspect| suspect.deaths > 0)))
     }
@@ -89,7 +93,7 @@ impl Marks {
     fn write(&mut self, applying: u64) {
         self.applying = applying;
         // If this fails, a crash is not counted. That must not stop the node.
-        let _ = self.file.write_all_at(&encode(applying, self.suspect), 0);
+        let _ = run_long(|| self.file.write_all_at(&encode(applying, self.suspect), 0));
     }
 
     /// Clears the suspect if it is the entry that was being applied, which has succeeded.
@@ -119,6 +123,15 @@ impl Marks {
     pub(super) fn rest(&mut self) {
         self.clear_suspect();
         self.write(0);
+    }
+
+    /// Notes that the process ends on request.
+    pub(super) fn close(mut self) {
+        self.rest();
+        if self.suspect.deaths == 0 {
+            // If this fails, the next process only records entries that it need not.
+            let _ = run_long(|| self.file.set_len(0));
+        }
     }
 
     /// Clears the suspect.
@@ -165,7 +178,7 @@ pub(crate) fn text_of(left_out: &BTreeSet<u64>) -> String {
 
 /// Writes the entries that the cluster skips. A crash leaves either the old list or the new one.
 pub(super) fn write_left_out(path: &Path, left_out: &BTreeSet<u64>) -> io::Result<()> {
-    files::replace(path, |file| file.write_all(text_of(left_out).as_bytes()))
+    run_long(|| files::replace(path, |file| file.write_all(text_of(left_out).as_bytes())))
 }
 
 #[cfg(test)]
@@ -196,6 +209,10 @@ mod tests {
         let dir = holdfast_raft::sim::TempDir::new();
         let path = dir.path().join("applying");
         let open = || Marks::open(&path).expect("the file");
+        assert!(!open().0.follows_crash);
+        assert!(open().0.follows_crash);
+        open().0.close();
+        assert!(!open().0.follows_crash);
         assert_eq!(open().1, None);
         // The process ends while it applies entry 7, and then once more.
         open().0.begin(7);
@@ -213,6 +230,8 @@ mod tests {
         let (mut marks, _) = open();
         marks.begin(6);
         marks.rest();
+        assert_eq!(open().1, Some(Suspect { index: 7, item: 2, deaths: 2 }));
+        open().0.close();
         assert_eq!(open().1, Some(Suspect { index: 7, item: 2, deaths: 2 }));
         // Once entry 7 has succeeded, another entry can become the suspect.
         let (mut marks, _) = open();
