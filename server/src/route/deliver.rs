@@ -148,14 +148,15 @@ fn publish(node: &Node, audience: Audience, (channel, payload): (&[u8], &[u8]), 
     };
 }
 
-/// Disconnects the subscribers that were connected `ago`, because they may have missed a message that
+/// Disconnects the subscribers that were listening `ago`, because they may have missed a message that
 /// was published until then. Their libraries subscribe again, and look at what they waited for.
 pub(crate) fn end_subscribers(node: &Node, ago: Duration) {
     let ago_us = u64::try_from(ago.as_micros()).unwrap_or(u64::MAX);
     let missed_us = node.clock.monotonic_us().saturating_sub(ago_us);
     let mut count = 0;
     for id in node.pubsub.listeners(|_, _| true) {
-        if let Some(client) = node.clients.get(id).filter(|client| client.connected_us <= missed_us)
+        if let Some(client) = node.clients.get(id)
+            && client.shown.listens_since_us.load(Relaxed) <= missed_us
         {
             client.kill(Kill::Now);
             count += 1;

@@ -69,6 +69,8 @@ pub struct Shown {
     pub output_free: AtomicUsize,
     /// Time of the last command, monotonic microseconds.
     pub last_used_us: AtomicU64,
+    /// In a cluster: no message from before this time, in monotonic microseconds, is owed to its subscriptions.
+    pub listens_since_us: AtomicU64,
     /// Id of the last command's row, plus one.
     pub last_command: AtomicU32,
     pub commands: AtomicU64,
@@ -193,6 +195,7 @@ impl Client {
         client.shown.redir.store(-1, Relaxed);
         client.shown.resp.store(2, Relaxed);
         client.shown.last_used_us.store(connected_us, Relaxed);
+        client.shown.listens_since_us.store(connected_us, Relaxed);
         client
     }
 

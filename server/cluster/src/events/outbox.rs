@@ -155,6 +155,7 @@ impl Publisher {
     /// subscribers that still lack messages from there are disconnected before they get this one.
     pub fn report_gaps(self: &Arc<Self>) -> BoxFuture<'_, ()> {
         Box::pin(async {
+            self.forget_settled().await;
             let elsewhere = witness::ask_for_gaps(&self.groups).await;
             for Gap { node, run, age_ms } in elsewhere.into_iter().chain(self.gaps()) {
                 if node == self.groups.id() {
@@ -170,7 +171,19 @@ impl Publisher {
     }
 
     /// Answers `GetGaps`.
-    pub(crate) fn gaps(&self) -> Vec<Gap> {
+    pub(crate) async fn current_gaps(&self) -> Vec<Gap> {
+        self.forget_settled().await;
+        self.gaps()
+    }
+
+    async fn forget_settled(&self) {
+        let outboxes = self.outboxes.lock().clone();
+        for (node, outbox) in outboxes {
+            witness::forget_settled(&self.groups, node, &outbox).await;
+        }
+    }
+
+    fn gaps(&self) -> Vec<Gap> {
         let mut gaps = Vec::new();
         for (&node, outbox) in self.outboxes.lock().iter() {
             for arrears in outbox.arrears() {

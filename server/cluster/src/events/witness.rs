@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use holdfast_raft::types::NodeId;
 use tokio::time::Instant;
 
-use super::liveness::{is_majority, unless_down};
+use super::liveness::{is_majority, unless_down, until_overdue};
 use super::queue::{Backlog, Outbox};
 use crate::entry::codec::{Wire, wire_struct};
 use crate::groups::table::Groups;
@@ -69,6 +69,24 @@ pub(super) async fn announce(groups: &Groups, node: NodeId, backlog: Backlog) ->
     let others = groups.nodes().into_keys().filter(|id| ![node, groups.id()].contains(id));
     let told = join_all(others.map(|id| unless_down(peers, id, tell(id)))).await;
     is_majority(groups, |id| told.contains(&Some(Some(id))))
+}
+
+/// Forgets the backlogs for `node` that their senders have delivered meanwhile, and that would else pass for gaps.
+pub(super) async fn forget_settled(groups: &Groups, node: NodeId, outbox: &Outbox) {
+    let request = GetSettled { node };
+    for (backlog, _) in outbox.watched() {
+        let answer = tokio::select! {
+            biased;
+            answer = groups.peers().call(backlog.from, &request) => answer.ok(),
+            () = until_overdue(groups, backlog.from) => None,
+        };
+        if let Some(&[run, settled]) = answer.as_deref()
+            && run == backlog.run
+            && settled >= backlog.count
+        {
+            outbox.unwatch(backlog);
+        }
+    }
 }
 
 /// Asks about the backlogs that other nodes have for `node`. Returns the time of the last lost message.

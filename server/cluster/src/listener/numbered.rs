@@ -74,7 +74,7 @@ pub(super) async fn answer(
         Deliver { delivery } => cluster.subscribers.receive(delivery).await,
         ReportMissed { node, ms } => cluster.publisher.tell_missed(node, ms),
         WatchBacklog { node, backlog } => cluster.publisher.outbox(node).watch(backlog),
-        GetGaps {} => cluster.publisher.gaps(),
+        GetGaps {} => cluster.publisher.current_gaps().await,
         GetSettled { node } => cluster.publisher.outbox(node).settled(),
         GetUptime {} => groups.peers().started().elapsed().as_millis() as i64,
         GetReport {} => own.operations.report().clone(),

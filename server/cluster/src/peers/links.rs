@@ -113,9 +113,39 @@ impl Links {
             }
             Err(error) => {
                 tracing::debug!("cannot connect to node {}: {error}", to.node());
-                place.failed = Some(Instant::now());
+                // A process that has just started lacks addresses or its seat, which says nothing about the member. The
+                // delay would cost that member's subscribers the first messages that are published here.
+                if error.kind() != io::ErrorKind::NotFound {
+                    place.failed = Some(Instant::now());
+                }
                 Err(RpcError::NotSent)
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_failure_of_the_member_delays_the_next_attempt() {
+        let rows = [(io::ErrorKind::NotFound, 2), (io::ErrorKind::ConnectionRefused, 1)];
+        for (kind, expected) in rows {
+            let links = Links::default();
+            let attempts = Cell::new(0);
+            for _ in 0..2 {
+                let open = || {
+                    attempts.set(attempts.get() + 1);
+                    std::future::ready(Err(kind.into())).boxed()
+                };
+                assert!(links.get(Target::Node(2), 0, open).await.is_err());
+            }
+            assert_eq!(attempts.get(), expected, "{kind}");
         }
     }
 }

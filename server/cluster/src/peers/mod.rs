@@ -249,7 +249,13 @@ impl Peers {
             async move {
                 let group = if let Target::Replica(_, group) = to { group } else { 0 };
                 let hello = Hello { group, ..self.hello(Purpose::Forward, to.node()) };
-                self.trunks.open(&self.address_of(to.node())?, &hello, Traffic::Requests).await
+                let addr = self.address_of(to.node())?;
+                match self.trunks.open(&addr, &hello, Traffic::Requests).await {
+                    Err(_) if self.reach.seat.is_in_question() => {
+                        Err(io::Error::new(io::ErrorKind::NotFound, "this process has no seat yet"))
+                    }
+                    opened => opened,
+                }
             }
             .boxed()
         };
