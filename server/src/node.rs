@@ -6,6 +6,7 @@
 pub mod agreement;
 pub mod backlog;
 pub mod backup;
+pub mod departed;
 pub mod eviction;
 pub mod group_data;
 pub mod groups;
@@ -44,6 +45,7 @@ use holdfast_tls::Tls;
 use tokio::sync::watch;
 
 use self::backlog::Backlog;
+use self::departed::Departed;
 use self::eviction::Eviction;
 use self::group_data::GroupData;
 use self::holders::Holders;
@@ -192,11 +194,15 @@ pub struct Process {
     pub run_id: String,
     /// Changes of the data set since the last save.
     pub changes: AtomicU64,
+    /// The time of all calls that have changed data since the start, unless a Raft log has them.
+    pub replay_ns: AtomicU64,
     /// Stands for the id of this node in the ids of its clients, until it belongs to a cluster.
     provisional_id: u64,
     /// How many workers the load does not need.
     pub spare_workers: AtomicUsize,
     connected: AtomicUsize,
+    /// The clients that have left while their replies wait for the disk.
+    pub departed: Departed,
     shutdown: watch::Sender<Shutdown>,
 }
 
@@ -258,9 +264,11 @@ impl Node {
             debug_in_scripts: std::sync::atomic::AtomicBool::new(false),
             run_id: random_hex(40),
             changes: AtomicU64::new(0),
+            replay_ns: AtomicU64::new(0),
             spare_workers: AtomicUsize::new(0),
             provisional_id: provisional_owner(random_u64()),
             connected: AtomicUsize::new(0),
+            departed: Departed::default(),
             shutdown: watch::channel(Shutdown::No).0,
             config,
             settings,
@@ -434,12 +442,12 @@ impl Node {
         self.persist.refusal()
     }
 
-    /// Counts a new client as connected. Returns `false` if there are `maxclients` already.
+    /// Counts a new client as connected. Returns `false` if there are `maxclients` already, and none gives way.
     #[must_use]
     pub fn admit(&self) -> bool {
         let max = self.settings.maxclients() as usize;
         let before = self.connected.fetch_add(1, Release);
-        if before >= max {
+        if before >= max && !self.departed.end_oldest(self.groups.get().map(Arc::as_ref)) {
             self.connected.fetch_sub(1, Release);
             return false;
         }

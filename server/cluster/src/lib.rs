@@ -40,6 +40,7 @@ pub use error::{OperationError, StartError};
 pub use events::liveness;
 pub use groups::local::{Group, LocalGroup};
 pub use groups::map::{GROUPS_MAX, Route};
+pub use leader::active::WAITING_LEN_MAX;
 pub use leader::admission::may_write;
 pub use leader::redelivery::{Redelivery, RedeliveryState};
 pub use listener::server;

@@ -170,6 +170,27 @@ impl Stream {
         in_socket.unwrap_or(0) + if self.holds_output() { TLS_HELD_MAX } else { 0 }
     }
 
+    /// At most this many bytes go to the socket for a write of one. Two writes always take more.
+    pub(crate) fn lone_byte_len(&self) -> u64 {
+        /// The header, nonce and tag of a record of TLS 1.2. No cipher takes less than 21.
+        const RECORD_OVERHEAD_MAX: u64 = 29;
+        if matches!(self, Self::Tls(_)) { 1 + RECORD_OVERHEAD_MAX } else { 1 }
+    }
+
+    /// The most bytes that TCP sends in one packet, or 0 if the system does not tell.
+    pub(crate) fn packet_len(&self) -> u64 {
+        let len = self.socket().and_then(|socket| socket2::SockRef::from(&socket).tcp_mss().ok());
+        len.map_or(0, u64::from)
+    }
+
+    /// Has the system acknowledge the input now, and not only with the reply.
+    pub(crate) fn acknowledge(&self) {
+        #[cfg(target_os = "linux")]
+        if let Some(socket) = self.socket() {
+            let _ = socket2::SockRef::from(&socket).set_tcp_quickack(true);
+        }
+    }
+
     /// Whether the system has waited in vain for an acknowledgement, and has sent a packet again.
     pub(crate) fn is_resending(&self) -> bool {
         let silence = self.socket().and_then(|socket| holdfast_os::tcp_silence(socket.as_raw_fd()));

@@ -6,6 +6,7 @@ mod leaving;
 mod name_server;
 mod process;
 mod restarts;
+mod short_cuts;
 mod stuck;
 
 use std::io::{Read, Write};

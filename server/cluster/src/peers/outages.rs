@@ -21,7 +21,7 @@ const BACKLOG_TIME_MAX: Duration = Duration::from_secs(60);
 const NEVER: u64 = u64::MAX;
 
 /// A time on the clock of [`Outages`], in nanoseconds. Every batch looks at these, so they are plain numbers.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(u64);
 
 impl Moment {
@@ -31,8 +31,10 @@ impl Moment {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
+    /// The moment that lies `time` before this one.
     #[inline]
-    fn earlier_by(self, time: Duration) -> Self {
+    #[must_use]
+    pub fn earlier_by(self, time: Duration) -> Self {
         Self(self.0.saturating_sub(time.as_nanos() as u64))
     }
 }

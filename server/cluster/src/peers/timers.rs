@@ -94,6 +94,12 @@ impl Peers {
         self.postponed_until.lock().map_or(deadline, |until| until.max(deadline))
     }
 
+    /// Whether the disks stall, or have within `raft-wait-timeout`.
+    #[must_use]
+    pub fn have_disks_stalled(&self) -> bool {
+        self.postponed_until.lock().is_some_and(|until| until > Instant::now())
+    }
+
     /// Ends at [`Self::postponed`], which may move meanwhile.
     pub(crate) async fn time_up(&self, deadline: Instant) {
         while let until = self.postponed(deadline)

@@ -164,6 +164,11 @@ impl SequenceSender {
         self.sent.len()
     }
 
+    /// Whether a batch in flight is known not to have run, so that it must be sent again.
+    pub(crate) fn has_refused(&self) -> bool {
+        self.sent.iter().any(|sent| matches!(sent.reply, Pending::Local(Err(_))))
+    }
+
     /// The bytes of the replies that wait for their commit on this node.
     pub(crate) fn held_len(&self) -> usize {
         if self.remote().is_some() { 0 } else { self.sent_len }

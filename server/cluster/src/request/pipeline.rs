@@ -132,6 +132,17 @@ impl Pipeline {
         self.sender.held_len()
     }
 
+    /// The bytes that the leader keeps for it, if all its writes would run without it. `None` while some are not sent.
+    #[must_use]
+    pub fn handed_over_len(&self) -> Option<usize> {
+        let batches = self.backlog.batches();
+        let mut unsent = batches.iter().skip(self.sender.in_flight());
+        let is_sent = matches!(self.stage, Stage::Sequence | Stage::Reads | Stage::Settling(..))
+            && !self.sender.has_refused()
+            && unsent.all(|batch| batch.access != Access::Write);
+        is_sent.then(|| self.backlog.len_bytes())
+    }
+
     /// Appends a batch that is not empty. Only its last command may block.
     pub fn push(&mut self, access: Access, items: Items, overlap: Overlap) {
         self.count += items.count();

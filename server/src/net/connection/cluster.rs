@@ -381,6 +381,10 @@ impl Lane for ReplicatedExecutor {
     async fn settle(&mut self, connection: &mut Connection) -> Result<bool, End> {
         if std::mem::take(&mut self.asks_for_job) {
             connection.jobs.end_followed(DeliveryEnd::Confirmed);
+            if self.in_flight.may_be_late() {
+                // TCP holds a close back until a repeated pop is acknowledged. It must come before the reply leaves.
+                connection.stream.acknowledge();
+            }
         }
         let has_commands = !self.in_flight.queue.is_empty();
         let until = match std::mem::take(&mut self.until) {

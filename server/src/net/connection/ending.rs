@@ -7,7 +7,7 @@ use holdfast_cluster::{Cluster, DeliveryEnd};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::jobs::{ACKNOWLEDGEMENT_TIME, Sign};
+use super::jobs::{ACKNOWLEDGEMENT_TIME, RETRANSMISSION_MAX, Sign};
 use super::presence::{Delay, Stage, Verdict};
 use super::sizes::READ_LEN;
 use super::state::{Connection, End};
@@ -18,8 +18,6 @@ use crate::session::Kill;
 const PAUSE: Duration = Duration::from_millis(50);
 /// Limit on the wait for a client that is told to go.
 const LINGER_MAX: Duration = Duration::from_secs(1);
-/// After a partition that is too short to count as a cut, TCP delivers a pop and the close behind it within this time.
-const RETRANSMISSION_MAX: Duration = Duration::from_secs(5);
 /// With this much unread input the socket may be full, so that the client's close cannot arrive.
 const BACKLOG_LEN_MIN: u64 = 16 << 10;
 

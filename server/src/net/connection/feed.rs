@@ -14,6 +14,7 @@ use holdfast_resp::{Parsed, Status};
 use tokio::time::Instant;
 
 use super::state::{Connection, End, Event};
+use super::waits::Rest;
 use crate::node::Node;
 use crate::route::waiting::Feeding;
 use crate::session::Kill;
@@ -117,7 +118,7 @@ impl Connection {
     /// Waits until the journal has all changes so far. If the disk fails, the replica must come back for them later.
     async fn wait_for_all_records(&mut self) -> Result<(), End> {
         if let Some(target) = self.node.persist.journal.target(ANY_RECORD)
-            && let Some(reason) = self.wait_for_disk(target).await?
+            && let Some(reason) = self.wait_for_disk(target, Rest::Command).await?
         {
             tracing::warn!(
                 "a replica is disconnected, because the journal cannot be written: {reason}"

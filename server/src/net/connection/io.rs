@@ -175,9 +175,12 @@ impl Connection {
         {
             return Ok(Some(Event::Deadline));
         }
-        if !read {
-            return Ok(None);
-        }
+        if read { self.poll_input(context) } else { Ok(None) }
+    }
+
+    /// Reads once, and writes nothing.
+    #[inline(always)]
+    pub(super) fn poll_input(&mut self, context: &mut Context<'_>) -> Result<Option<Event>, End> {
         if self.departure.has_input_ended() {
             return Err(End::Left);
         }
@@ -250,7 +253,8 @@ impl Connection {
         let is_held =
             self.session.confirmations.are_held() && self.send_until_confirmation(context)?;
         while !is_held && !self.output.is_empty() {
-            match self.stream.poll_write_buf(context, &mut self.output)? {
+            let len = self.jobs.writable_len(&self.output);
+            match self.stream.poll_write_buf(context, &mut (&mut self.output).take(len))? {
                 Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(sent) => self.scratch.tally.sent(sent),
                 Poll::Pending => return Ok(()),

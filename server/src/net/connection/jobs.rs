@@ -2,6 +2,10 @@
 //!
 //! A reply counts as sent once the client's machine has acknowledged it. That the socket has taken it is not enough,
 //! because this node may be cut off, or lose its power. [`decide`] is pure, and the rest gathers its input.
+//!
+//! A client that has given up answers a reply with a reset. So does one like Jedis that has read it and closes at once,
+//! before its machine has sent the delayed acknowledgement. To tell them apart, the last byte of a reply has a packet
+//! of its own: TCP acknowledges two packets at the latest when they are read.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -19,6 +23,8 @@ use crate::net::Stream;
 /// Celery records a task on another connection, and a busy machine or a CPU limit can hold it up first. A node that stops
 /// waits this long too.
 const RECORDING_TIME: Duration = Duration::from_secs(1);
+/// After a partition that is too short to count as a cut, TCP delivers a pop and the close behind it within this time.
+pub(super) const RETRANSMISSION_MAX: Duration = Duration::from_secs(5);
 /// Unless there is a fault, a machine acknowledges what it gets within this time.
 pub(super) const ACKNOWLEDGEMENT_TIME: Duration = Duration::from_secs(1);
 /// No event announces an acknowledgement, so the socket is asked this often for a late one.
@@ -29,12 +35,10 @@ const ACKNOWLEDGEMENT_POLL: Duration = Duration::from_millis(50);
 enum Transfer {
     /// A part of it is still in the output.
     Unsent,
-    /// The socket has all of it. The jobs came to this node so long ago.
-    Unacknowledged(Duration),
-    /// The socket has all of it, and sends it again, because its acknowledgement is overdue.
-    Overdue,
-    /// The socket has all of it, and the client has closed before it arrived.
-    Crossed,
+    /// The socket has all of it.
+    Unacknowledged,
+    /// The client's machine has all but its last packet, which is not overdue. The jobs came to this node so long ago.
+    AllButLastPacket(Duration),
     /// The client's machine has all of it. It was written so long ago.
     Acknowledged(Duration),
     /// The same, and the client has since sent a command, which has no reply yet. It may be the one that records the job.
@@ -68,9 +72,13 @@ pub(super) enum Sign {
 }
 
 /// Returns `None` while the delivery goes on.
-fn decide(transfer: Transfer, sign: Sign, members: Members) -> Option<DeliveryEnd> {
-    let closed =
-        if members == Members::Unused { DeliveryEnd::Presumed } else { DeliveryEnd::Closed };
+fn decide(transfer: Transfer, sign: Sign, members: Members, pop: Pop) -> Option<DeliveryEnd> {
+    let closed = match (pop, members) {
+        // A proxy acknowledges the reply even if its client has left, and its close may come only after that.
+        (Pop::Interrupted, _) if matches!(sign, Sign::Close | Sign::Reset) => DeliveryEnd::Failed,
+        (_, Members::Unused) => DeliveryEnd::Presumed,
+        _ => DeliveryEnd::Closed,
+    };
     match (transfer, sign) {
         // The connection on which a worker records its job has probably gone too.
         (_, Sign::Abort) => Some(DeliveryEnd::Failed),
@@ -86,7 +94,9 @@ fn decide(transfer: Transfer, sign: Sign, members: Members) -> Option<DeliveryEn
         (Transfer::Acknowledged(_), Sign::Silence) => Some(DeliveryEnd::Presumed),
         (Transfer::Acknowledged(_) | Transfer::Followed(_), _) => Some(closed),
         // Clients such as Jedis close with a reset, which takes the place of their last acknowledgement.
-        (Transfer::Unacknowledged(age), Sign::Reset) if age < ACKNOWLEDGEMENT_TIME => Some(closed),
+        (Transfer::AllButLastPacket(age), Sign::Reset) if age < ACKNOWLEDGEMENT_TIME => {
+            Some(closed)
+        }
         (_, Sign::Reset) => Some(DeliveryEnd::Failed),
         _ => None,
     }
@@ -95,8 +105,10 @@ fn decide(transfer: Transfer, sign: Sign, members: Members) -> Option<DeliveryEn
 /// What it means if a client closes without the reply to its pop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pop {
-    /// It may have given up: the pop is a blocking one, or it has waited for the reply.
+    /// It may have given up: the pop is a blocking one, or it may have waited for the reply.
     Awaited,
+    /// It may have given up during a recent outage of this node, which has held its close back.
+    Interrupted,
     /// It has not wanted the reply, as when it trims a list.
     Prompt,
 }
@@ -106,12 +118,15 @@ pub(super) struct WorkerDelivery {
     delivery: Delivery,
     may_record_elsewhere: bool,
     pop: Pop,
+    /// The [`Output::sent_len`] at the start of the reply.
+    start: u64,
 }
 
 impl WorkerDelivery {
-    /// `args` are those of the pop.
-    pub(super) fn new(delivery: Delivery, args: Args<'_>, pop: Pop) -> Self {
-        Self { delivery, may_record_elsewhere: is_of_celery(args), pop }
+    /// `args` are those of the pop, whose reply is the next one in `output`.
+    pub(super) fn new(delivery: Delivery, args: Args<'_>, pop: Pop, output: &Output) -> Self {
+        let start = output.sent_len() + output.len() as u64;
+        Self { delivery, may_record_elsewhere: is_of_celery(args), pop, start }
     }
 }
 
@@ -119,7 +134,8 @@ struct JobReply {
     delivery: Delivery,
     may_record_elsewhere: bool,
     pop: Pop,
-    /// The [`Output::sent_len`] at its end.
+    /// The [`Output::sent_len`] at its start, and at its end.
+    start: u64,
     end: u64,
     written_at: Option<Instant>,
 }
@@ -142,15 +158,23 @@ impl JobReplies {
 
     /// Adds the delivery of the reply with which the output ends.
     pub(super) fn push(&mut self, delivery: WorkerDelivery, output: &Output) {
-        let WorkerDelivery { delivery, may_record_elsewhere, pop } = delivery;
+        let WorkerDelivery { delivery, may_record_elsewhere, pop, start } = delivery;
         let end = output.sent_len() + output.len() as u64;
         self.replies.push_back(JobReply {
             delivery,
             may_record_elsewhere,
             pop,
+            start,
             end,
             written_at: None,
         });
+    }
+
+    /// How much of the output the next write may take.
+    #[inline]
+    pub(super) fn writable_len(&self, output: &Output) -> usize {
+        let has_jobs = self.replies.back().is_some_and(|reply| reply.end > output.sent_len());
+        if has_jobs && output.len() > 1 { output.len() - 1 } else { output.len() }
     }
 
     /// Ends the deliveries that time has decided, and has the task woken for the others. Call it after each write.
@@ -219,7 +243,13 @@ impl JobReplies {
             sign = Sign::Reset;
         }
         self.has_client_closed |= sign == Sign::Close;
-        let acknowledged = output.sent_len().saturating_sub(stream.unacknowledged_len());
+        let unacknowledged_len = stream.unacknowledged_len();
+        let acknowledged = output.sent_len().saturating_sub(unacknowledged_len);
+        // If a long reply has waited for room, its last byte has joined the packet before it.
+        let lacks_last_packet = |reply: &JobReply| {
+            unacknowledged_len <= stream.lone_byte_len()
+                || acknowledged > reply.start && unacknowledged_len <= stream.packet_len()
+        };
         let followed_len = self.followed_len;
         if sign == Sign::Command {
             self.followed_len = followed_len.max(acknowledged);
@@ -229,9 +259,14 @@ impl JobReplies {
                 None => Transfer::Unsent,
                 Some(at) if reply.end <= followed_len => Transfer::Followed(at.elapsed()),
                 Some(at) if reply.end <= acknowledged => Transfer::Acknowledged(at.elapsed()),
-                Some(_) if self.has_client_closed => Transfer::Crossed,
-                Some(_) if stream.is_resending() => Transfer::Overdue,
-                Some(_) => Transfer::Unacknowledged(reply.delivery.age()),
+                Some(_)
+                    if lacks_last_packet(&reply)
+                        && !self.has_client_closed
+                        && !stream.is_resending() =>
+                {
+                    Transfer::AllButLastPacket(reply.delivery.age())
+                }
+                Some(_) => Transfer::Unacknowledged,
             };
             let members = if !reply.may_record_elsewhere {
                 Members::Unused
@@ -240,7 +275,7 @@ impl JobReplies {
             } else {
                 Members::Answering
             };
-            match decide(transfer, sign, members) {
+            match decide(transfer, sign, members, reply.pop) {
                 Some(end) => reply.delivery.end(end),
                 None => return self.replies.push_front(reply),
             }
@@ -262,10 +297,9 @@ mod tests {
         // The ends are for silence, a command, a dismissal, a close and a reset.
         let table = [
             (Unsent, [None, None, None, None, Some(Failed)]),
-            (Unacknowledged(ms(999)), [None, None, None, None, Some(Closed)]),
-            (Unacknowledged(ms(1000)), [None, None, None, None, Some(Failed)]),
-            (Overdue, [None, None, None, None, Some(Failed)]),
-            (Crossed, [None, None, None, None, Some(Failed)]),
+            (Unacknowledged, [None, None, None, None, Some(Failed)]),
+            (AllButLastPacket(ms(999)), [None, None, None, None, Some(Closed)]),
+            (AllButLastPacket(ms(1000)), [None, None, None, None, Some(Failed)]),
             (Acknowledged(ms(999)), [None, None, None, Some(Closed), Some(Closed)]),
             (
                 Acknowledged(ms(1000)),
@@ -276,8 +310,12 @@ mod tests {
         ];
         for (transfer, mut expected) in table {
             let signs = [Sign::Silence, Sign::Command, Sign::Dismissal, Sign::Close, Sign::Reset];
-            let ends = |members| signs.map(|sign| decide(transfer, sign, members));
+            let ends = |members| signs.map(|sign| decide(transfer, sign, members, Pop::Awaited));
             assert_eq!(ends(Members::Answering), expected, "{transfer:?}");
+            // After an outage, no end of the connection proves that the client has its job.
+            let [.., close, reset] =
+                signs.map(|sign| decide(transfer, sign, Members::Unused, Pop::Interrupted));
+            assert_eq!([close, reset], [expected[3].and(Some(Failed)), Some(Failed)]);
             let presumed =
                 expected.map(|end| if end == Some(Closed) { Some(Presumed) } else { end });
             assert_eq!(ends(Members::Unused), presumed, "{transfer:?}");
@@ -285,7 +323,7 @@ mod tests {
             expected[0] = None;
             assert_eq!(ends(Members::Silent), expected, "{transfer:?}");
             assert_eq!(
-                decide(transfer, Sign::Abort, Members::Answering),
+                decide(transfer, Sign::Abort, Members::Answering, Pop::Awaited),
                 Some(Failed),
                 "{transfer:?}"
             );

@@ -18,6 +18,7 @@ use holdfast_engine::keyspace::ANY_RECORD;
 use super::disk;
 use super::presence::{Delay, Stage, Verdict};
 use super::state::{Connection, End, OwnedCommand};
+use super::waits::Rest;
 use crate::net::gather;
 use crate::node::Node;
 use crate::persistence::saves;
@@ -169,8 +170,10 @@ impl Lane for LocalExecutor {
         if !self.is_failing {
             seen = seen.max(connection.node.replica.engine.keyspace().last_unmarked_record());
         }
+        let input_len = connection.input.len();
         if let Some(target) = connection.node.persist.journal.target(seen) {
-            if let Some(reason) = connection.wait_for_disk(target).await? {
+            let rest = if self.has_answered { Rest::Nothing } else { Rest::Command };
+            if let Some(reason) = connection.wait_for_disk(target, rest).await? {
                 connection.replace_with_unknown_outcome(self.held_from, &reason);
                 connection.scratch.undo = None;
             }
@@ -187,7 +190,7 @@ impl Lane for LocalExecutor {
                 Box::pin(connection.probe(Some(*undo))).await;
             }
         }
-        Ok(false)
+        Ok(connection.input.len() > input_len)
     }
 
     async fn wait(

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use holdfast_blocking::{BlockingCommand, undoing};
@@ -26,6 +26,14 @@ use crate::session::client::Unblock;
 
 /// Length of the parts in which a file is sent.
 const FILE_PART_LEN: usize = 64 * 1024;
+
+/// What a round of commands has left to do besides its replies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rest {
+    Nothing,
+    /// Its last command has not ended yet.
+    Command,
+}
 
 impl Connection {
     /// Waits for what a command waits for, and answers it.
@@ -216,17 +224,25 @@ impl Connection {
 
     /// Waits until the journal has reached `target`, and returns `None`. If the disk fails, returns
     /// the reason after 5 s.
-    pub(super) async fn wait_for_disk(&mut self, target: Target) -> Result<Option<String>, End> {
+    pub(super) async fn wait_for_disk(
+        &mut self,
+        target: Target,
+        rest: Rest,
+    ) -> Result<Option<String>, End> {
         /// A full disk may stay full for days, and clients have time limits of their own.
         const PATIENCE: Duration = Duration::from_secs(5);
-        let client = &self.session.client;
-        let journal = &self.node.persist.journal;
         if self.session.is_listener() {
-            client.outbox.delay_until(target.position);
+            self.session.client.outbox.delay_until(target.position);
         }
+        let began = Instant::now();
+        let mut offer = None;
         // Started only once writing fails, so that an ordinary write sets no timer.
         let mut timer = None;
         poll_fn(|context| {
+            let has_left =
+                rest == Rest::Nothing && offer.is_none() && self.has_left_nothing_to_run(context);
+            let client = &self.session.client;
+            let journal = &self.node.persist.journal;
             if RELAY
                 .with(|relay| journal.poll_reached(client.id, target, context, relay))
                 .is_ready()
@@ -238,6 +254,9 @@ impl Connection {
             if client.killed() == Kill::Now {
                 return Poll::Ready(Err(End::Gone));
             }
+            if has_left {
+                offer = Some(self.node.departed.offer(client, began, 0));
+            }
             // If the disk is only slow, this goes on waiting.
             let Some(reason) = journal.failure() else { return Poll::Pending };
             let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(PATIENCE)));
@@ -247,6 +266,17 @@ impl Connection {
             })
         })
         .await
+    }
+
+    /// Whether the client has closed, and needs its connection only for replies. This reads no more than the two bytes
+    /// by which TLS announces a close, because the next round of a pipeline should get all that has arrived by then.
+    fn has_left_nothing_to_run(&mut self, context: &mut Context<'_>) -> bool {
+        self.input.is_empty()
+            && self.aside.is_empty()
+            && self.scratch.undo.is_none()
+            && self.stream.poll_read_ready(context).is_ready()
+            && self.stream.unread_len() <= self.stream.lone_byte_len() + 1
+            && matches!(self.poll_input(context), Err(End::Left))
     }
 
     /// Replaces the replies from `held_from` on by an error: it is unknown whether the changes that

@@ -1,22 +1,27 @@
 //! Measures what the outages of this node have done to the commands of one client, for `presence`.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_cluster::outages::{Moment, Outages};
+use holdfast_engine::command::Flags;
+use holdfast_engine::handler::Command;
 
+use crate::net::connection::jobs::{Pop, RETRANSMISSION_MAX};
 use crate::net::connection::presence::Delay;
 use crate::net::connection::state::Connection;
+use crate::node::departed::REPLY_TIME_MAX;
 
 /// Commands that have arrived this recently show that the way from their client works, so that a close would arrive too.
 const RECENT: Duration = Duration::from_secs(1);
 
 /// A client that wants no reply closes within this time. One that closes later may have timed out.
 const CLOSE_TIME_MAX: Duration = Duration::from_millis(50);
-/// Only a fault makes a reply take longer than this, and it may have delayed the command too.
-const REPLY_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Watches a client for as long as it has commands without replies.
 pub(super) struct ClientWatch {
+    /// When the client was last served before. The network may have held its commands ever since.
+    served: Moment,
     /// The commands were read at `began`, but may have waited in the socket since `arrived`.
     arrived: Moment,
     began: Moment,
@@ -35,12 +40,17 @@ impl ClientWatch {
         let now = outages.now();
         let arrived = outages.arrival(now, || connection.stream.input_age());
         let is_balanced = connection.closes_at_outage();
+        let served_us = connection.session.client.shown.last_used_us.load(Relaxed);
+        let idle_us = connection.node.clock.monotonic_us().saturating_sub(served_us);
+        let idle = Duration::from_micros(idle_us);
         Self {
+            served: now.earlier_by(idle),
             arrived,
             began: now,
             checked: arrived,
             answered: arrived,
-            has_waited_long: false,
+            // Nothing tells a command that TCP has repeated from one that was just sent.
+            has_waited_long: idle > CLOSE_TIME_MAX,
             has_closed: false,
             is_balanced,
             may_be_dropped: false,
@@ -81,9 +91,22 @@ impl ClientWatch {
         self.answered = self.checked;
     }
 
-    /// Whether some results have taken so long that the client may have timed out.
+    /// Whether the client may have waited so long for some results that it has timed out.
     pub(super) fn has_waited_long(&self) -> bool {
         self.has_waited_long
+    }
+
+    /// What it would mean if the client closed, now that its pop has a result.
+    pub(super) fn pop(&self, outages: &Outages, row: &Command) -> Pop {
+        let now = outages.now();
+        let since = self.served.max(now.earlier_by(RETRANSMISSION_MAX));
+        if !outages.held(since, since, now).is_zero() {
+            Pop::Interrupted
+        } else if self.has_waited_long || row.flags.has(Flags::BLOCKING) {
+            Pop::Awaited
+        } else {
+            Pop::Prompt
+        }
     }
 
     /// The delay for a command that is in flight no more, so that it cannot be late.

@@ -15,6 +15,7 @@ use holdfast_cluster::{
 };
 use holdfast_engine::Reply;
 use holdfast_raft::runtime::tasks;
+use tokio::time::Instant;
 
 use super::client_watch::ClientWatch;
 use super::last_ids;
@@ -24,6 +25,7 @@ use crate::net::connection::outage::owed_replies;
 use crate::net::connection::presence::{Delay, HELD_MAX, Stage, Verdict, decide};
 use crate::net::connection::sizes::READ_AHEAD_MAX;
 use crate::net::connection::state::{Connection, End, Event};
+use crate::node::departed::Offer;
 use crate::route::{CommandEntry, deliver, rights};
 use crate::session::PackedCommand;
 
@@ -47,6 +49,7 @@ pub(super) struct InFlight {
     watch: Option<ClientWatch>,
     /// What becomes of the commands that are not in flight.
     verdict: Verdict,
+    offer: Option<Offer>,
 }
 
 impl InFlight {
@@ -57,6 +60,7 @@ impl InFlight {
             pipeline: Pipeline::new(&cluster.router),
             watch: None,
             verdict: Verdict::GoOn,
+            offer: None,
         }
     }
 
@@ -85,6 +89,11 @@ impl InFlight {
         if self.verdict == Verdict::Refuse {
             self.enforce(Verdict::GoOn);
         }
+    }
+
+    /// Whether the network may have held the commands for so long that their client has given up.
+    pub(super) fn may_be_late(&self) -> bool {
+        self.watch.as_ref().is_some_and(ClientWatch::has_waited_long)
     }
 
     /// Stops the commands that are not in flight, if they must not run. It must be called before any of them is sent.
@@ -175,12 +184,17 @@ impl InFlight {
             if results.is_pending() && connection.held_len > 0 {
                 connection.check_output_limit()?;
             }
+            let has_input = !connection.input.is_empty() || !connection.aside.is_empty();
+            if results.is_pending() && !has_input && connection.departure.has_input_ended() {
+                self.offer_place(connection);
+            } else {
+                self.offer = None;
+            }
             // With held messages nothing is sent, because the reply to a write must bring its invalidation along.
             if results.is_ready() || connection.has_held_messages() {
                 return results.map(Ok);
             }
             // Without input it reads to notice a hang-up. Where batches run alone, it also gathers the next one.
-            let has_input = !connection.input.is_empty() || !connection.aside.is_empty();
             let is_paused = self.pipeline.control().is_paused();
             let has_enough = connection.input.len() >= READ_AHEAD_MAX
                 || has_input && !is_paused && (self.may_overlap() || self.is_crowded());
@@ -190,6 +204,18 @@ impl InFlight {
                 Ok(Event::Flushed | Event::Unblocked | Event::Deadline) | Err(End::Left) => {}
                 Err(closed) => return Poll::Ready(Err(closed)),
             }
+        }
+    }
+
+    /// Offers the place of a client that has left, for as long as all its writes would run without it.
+    #[cold]
+    fn offer_place(&mut self, Connection { node, session, .. }: &Connection) {
+        match self.pipeline.handed_over_len() {
+            Some(_) if self.offer.is_some() => {}
+            Some(len) => {
+                self.offer = Some(node.departed.offer(&session.client, Instant::now(), len))
+            }
+            None => self.offer = None,
         }
     }
 
@@ -253,10 +279,14 @@ impl InFlight {
                 self.abandon_with(results.collect());
                 return Err(if verdict == Verdict::Close { End::Left } else { End::Reset });
             }
-            let has_waited_long = self.watch.as_ref().is_some_and(ClientWatch::has_waited_long);
-            let pop = if sent.may_block || has_waited_long { Pop::Awaited } else { Pop::Prompt };
-            let delivery =
-                delivery.map(|delivery| WorkerDelivery::new(delivery, &sent.command.args(), pop));
+            let delivery = delivery.map(|delivery| {
+                WorkerDelivery::new(
+                    delivery,
+                    &sent.command.args(),
+                    self.pop(&sent),
+                    &connection.output,
+                )
+            });
             connection.owes_reply = results.len() >= unowed + usize::from(is_refused);
             connection
                 .answer(&self.cluster, &mut sent, result, self.pipeline.take_queued())
@@ -276,6 +306,12 @@ impl InFlight {
             }
         }
         Ok(())
+    }
+
+    /// What it would mean if the client closed without the reply to this pop.
+    fn pop(&self, sent: &Sent) -> Pop {
+        let outages = self.cluster.home().peers().outages();
+        self.watch.as_ref().map_or(Pop::Awaited, |watch| watch.pop(outages, sent.entry.row))
     }
 
     /// Answers the oldest commands while they have taken nothing and wait for nothing. Moving their results and slots

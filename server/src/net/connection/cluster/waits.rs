@@ -75,6 +75,7 @@ impl Connection {
         let mut delivery = reply.as_mut().and_then(|reply| cluster.router.deliveries.begin(reply));
         // A command that has moved its job, or has failed, cannot be undone and keeps its reply.
         let watch = watch.filter(|_| reply.is_none() || undo.is_some() || delivery.is_some());
+        let pop = watch.as_ref().map_or(Pop::Awaited, |watch| watch.pop(outages, entry.row));
         let delay = watch.map_or(Delay::default(), |mut watch| watch.check(outages));
         let reply = match (self.judge_reply(Stage::Blocked, delay, || undo), reply) {
             // The job goes back, because its worker could send no further command and might drop it.
@@ -94,10 +95,10 @@ impl Connection {
         };
         self.scratch.tally.record(&self.node, entry.id, 0, reply.is_error());
         self.note_reply(entry, &args, &reply);
+        let delivery =
+            delivery.map(|delivery| WorkerDelivery::new(delivery, &args, pop, &self.output));
         self.answer_in_order(entry, &args, &reply);
-        self.follow_delivery(
-            delivery.map(|delivery| WorkerDelivery::new(delivery, &args, Pop::Awaited)),
-        );
+        self.follow_delivery(delivery);
         if blocked.command.is_read() && was_remote && self.session.tracking.is_some() {
             // The invalidation by the change that ended the wait may have overtaken the reply.
             let (node, id) = (&self.node, self.session.client.id);
