@@ -225,6 +225,8 @@ pub struct Effects {
     pub notices: Vec<Notice>,
     /// Number of changes to the data set, as in INFO `rdb_changes_since_last_save`.
     pub changes: u64,
+    /// The time of those steps of a transaction, and calls of a script, that have changed data. A replay runs no others.
+    pub replay_ns: u64,
     /// Number of expired keys that were removed.
     pub expired_keys: u64,
     /// Number of expired fields of hashes that were removed.
@@ -248,6 +250,7 @@ impl Effects {
             key_changes: Vec::new(),
             notices: Vec::new(),
             changes: 0,
+            replay_ns: 0,
             expired_keys: 0,
             expired_fields: 0,
             wait: None,

@@ -223,7 +223,7 @@ impl Engine {
                 view.heed_feeds();
             }
             let before = view.lookups();
-            let reply = Reply::from(self.call_in_view(step.row, step.args, view, effects));
+            let reply = Reply::from(self.run_step(step, view, effects));
             if effects.straying == Straying::Happened || view.is_taken_back() {
                 break;
             }
@@ -233,6 +233,25 @@ impl Engine {
         }
         view.finish(effects);
         outcomes
+    }
+
+    /// Runs a step, and notes its time if a replay would run it too. A script does that for each of its calls.
+    fn run_step(
+        &self,
+        step: &Step<'_>,
+        view: &mut View<'_>,
+        effects: &mut Effects,
+    ) -> CommandResult {
+        let is_timed = view.is_recorded() && matches!(step.row.handler, Handler::Write(_));
+        let began_ns = is_timed.then(|| view.host().monotonic_ns());
+        let changes = effects.changes;
+        let result = self.call_in_view(step.row, step.args, view, effects);
+        if let Some(began_ns) = began_ns
+            && effects.changes > changes
+        {
+            effects.replay_ns += view.host().monotonic_ns().saturating_sub(began_ns);
+        }
+        result
     }
 
     pub(crate) fn plan_of_transaction(&self, steps: &[Step<'_>], watches: &[Watch]) -> Plan {

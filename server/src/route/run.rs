@@ -405,6 +405,7 @@ fn run_in_engine(
         }
         // A command that blocks may still have changed something: XREADGROUP creates its consumer.
         let wait = effects.wait.take();
+        let is_replayed = effects.changes > 0 && matches!(row.handler, Handler::Write(_));
         tally.changes(effects);
         if !effects.is_quiet() {
             deliver::deliver_after(node, effects, tracked, *seen);
@@ -421,6 +422,9 @@ fn run_in_engine(
             deliver::note_uncovered_pop(node, row, session.db, reply);
         }
         count(node, session, (entry, args), tally, (began, reply.is_error()));
+        if is_replayed {
+            tally.replayed();
+        }
         answered(reply);
         Flow::Done
     })

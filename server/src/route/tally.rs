@@ -1,5 +1,7 @@
 //! Counters of one connection for a batch of commands. They are added to the node's when it ends.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::handler::Command;
@@ -35,6 +37,7 @@ pub struct Tally {
     hits: u64,
     misses: u64,
     changes: u64,
+    replay_ns: u64,
     expired: u64,
     expired_fields: u64,
     received: u64,
@@ -135,11 +138,18 @@ impl Tally {
     #[inline]
     pub fn changes(&mut self, effects: &mut Effects) {
         self.changes += std::mem::take(&mut effects.changes);
+        self.replay_ns += std::mem::take(&mut effects.replay_ns);
         // With a branch, for the same reason.
         if effects.expired_keys > 0 || effects.expired_fields > 0 {
             self.expired_fields += std::mem::take(&mut effects.expired_fields);
             self.expired += std::mem::take(&mut effects.expired_keys);
         }
+    }
+
+    /// Notes that a replay would run the command that has just ended.
+    #[inline]
+    pub fn replayed(&mut self) {
+        self.replay_ns += self.last_took_ns;
     }
 
     /// Counts a read from the socket.
@@ -174,8 +184,8 @@ impl Tally {
         add(Counter::ReadsProcessed, &mut self.reads);
         add(Counter::WritesProcessed, &mut self.writes);
         if self.changes > 0 {
-            node.changes
-                .fetch_add(std::mem::take(&mut self.changes), std::sync::atomic::Ordering::Relaxed);
+            node.changes.fetch_add(std::mem::take(&mut self.changes), Relaxed);
+            node.replay_ns.fetch_add(std::mem::take(&mut self.replay_ns), Relaxed);
         }
         self.last_ns = 0;
         self.request_len_max = 0;

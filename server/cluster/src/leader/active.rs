@@ -12,7 +12,6 @@ use futures_util::FutureExt;
 use holdfast_blocking::{Attempt, Key, Progress, Queues, Waiter, WaiterOrigin};
 use holdfast_engine::Reply;
 use holdfast_engine::effects::Wait;
-use holdfast_engine::handler::Handler;
 use holdfast_raft::runtime::tasks;
 use tokio::sync::RwLockReadGuard;
 use tokio::time::{sleep, timeout};
@@ -31,7 +30,6 @@ use crate::entry::batch::{DecodedBatch, Item, Proposal};
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::{Ticket, Tickets};
 use crate::host::Environment;
-use crate::machine::command_host::SCRIPT_CALLS_NS;
 use crate::protocol::requests::Origin;
 use crate::state::access::{WriteAccess, WriteBarrier};
 use crate::state::applied::Applied;
@@ -41,7 +39,7 @@ use crate::state::snapshot::Store;
 use crate::state::tenure::Tenure;
 
 /// Commands wait while more bytes of records than this are not committed.
-const WAITING_LEN_MAX: usize = 64 << 20;
+pub const WAITING_LEN_MAX: usize = 64 << 20;
 /// Delay before a waiter is tried again that CLIENT PAUSE has held back.
 const PAUSED_RETRY_MS: i64 = 20;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -123,7 +121,9 @@ impl Leader {
             // end of the term, the client's node would first send the command to the next leader.
             ran.seen = ran.records.last().map_or(0, |(number, _)| *number);
         }
-        self.count_replay_time(&ran, batch);
+        if !ran.records.is_empty() {
+            self.applied.replay_us.fetch_add(ran.replay_ns / 1000, Relaxed);
+        }
         let gate = self.gate(&ran, batch, origin);
 
         let count = batch.items.len();
@@ -171,24 +171,6 @@ impl Leader {
             SpeculativeExecution::new((env, applied, &self.snapshots), (tenure, batch), foreign);
         work(&mut ahead);
         Ok(ahead.end())
-    }
-
-    /// Adds the time that a restart would need for a batch that has just run. That repeats only the calls of a script.
-    fn count_replay_time(&self, ran: &SpeculativeResult, batch: &DecodedBatch<'_>) {
-        let calls_us = SCRIPT_CALLS_NS.take() / 1000;
-        if ran.records.is_empty() {
-            return;
-        }
-        let is_write = |item: &Item<'_>| {
-            item.row(self.env.engine().table())
-                .is_some_and(|row| matches!(row.handler, Handler::Write(_)))
-        };
-        let times = batch.items.iter().zip(&ran.outcomes).map(|(item, outcome)| match outcome {
-            Outcome::Reply { took_us, .. } if *took_us > 0 && is_write(item) => *took_us,
-            Outcome::Transaction(Some((_, took_us))) => *took_us,
-            _ => 0,
-        });
-        self.applied.replay_us.fetch_add(calls_us + times.sum::<u64>(), Relaxed);
     }
 
     /// What a batch that has just run must wait for.

@@ -55,6 +55,8 @@ pub(crate) struct SpeculativeResult {
     pub(crate) records: SmallVec<(u64, usize), 2>,
     /// The bytes of its replies, with those of its sequence so far.
     pub(crate) replies_len: usize,
+    /// The time of its calls that have changed data, which a restart would run again.
+    pub(crate) replay_ns: u64,
     /// The last record that it may have seen, or that an earlier batch of its sequence waits for.
     pub(crate) seen: u64,
     /// The last record of any batch when it ended. The commit of a later one proves that this node has led after that.
@@ -280,10 +282,17 @@ impl<'a> SpeculativeExecution<'a> {
             let row = item.row(node.engine().table());
             let rejection = rejected.next_if(|(place, _)| *place == nth);
             let refusal = rejection.map(|(_, error)| error.clone().into());
-            let outcome = match refusal.or_else(|| self.refusal(item, row)) {
-                Some(outcome) => outcome,
-                None => self.run_one(item, row, (header, &mut now_us), &mut notes),
-            };
+            let refusal = refusal.or_else(|| self.refusal(item, row));
+            let changes = self.effects.changes;
+            let outcome = refusal
+                .unwrap_or_else(|| self.run_one(item, row, (header, &mut now_us), &mut notes));
+            self.ran.replay_ns += std::mem::take(&mut self.effects.replay_ns);
+            if let Outcome::Reply { took_us, .. } = &outcome
+                && self.effects.changes > changes
+                && row.is_some_and(|row| matches!(row.handler, Handler::Write(_)))
+            {
+                self.ran.replay_ns += took_us * 1000;
+            }
             if tenure.has_diverged() {
                 let abandoned = self.log.pending().abandoned.take();
                 if let Some(error) = abandoned {

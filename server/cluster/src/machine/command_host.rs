@@ -1,6 +1,5 @@
 //! What the engine may ask while a replica runs a command.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,12 +23,6 @@ use crate::state::tenure::Tenure;
 /// While a member applies a long script, it sometimes sleeps this long, so that another thread
 /// takes over the other tasks of its worker.
 const OFFER: Duration = Duration::from_micros(500);
-
-thread_local! {
-    /// The time of the calls that scripts have made on this thread at the leader. A batch runs on one thread, and takes
-    /// it when it ends.
-    pub(crate) static SCRIPT_CALLS_NS: Cell<u64> = const { Cell::new(0) };
-}
 
 /// What a command has that runs at the leader alone.
 #[derive(Clone, Copy)]
@@ -270,9 +263,6 @@ impl Host for CommandHost<'_> {
     }
 
     fn script_called(&self, args: &[&[u8]], end: CallEnd<'_>, took_ns: u64) {
-        if self.leading.is_some() {
-            SCRIPT_CALLS_NS.set(SCRIPT_CALLS_NS.get() + took_ns);
-        }
         if self.counts_calls {
             self.ask_node(|host| host.script_called(args, end, took_ns));
         }

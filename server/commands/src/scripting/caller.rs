@@ -142,12 +142,16 @@ impl<'r, 'k> ScriptCaller<'r, 'k> {
     fn execute(&mut self, args: Args<'_>) -> Reply {
         let host = self.view.host();
         let began_ns = host.monotonic_ns();
+        let changes = self.effects.changes;
         let ran = self.admit(args).and_then(|callee| match callee {
             Callee::Select(index) => Ok(self.select(index).into()),
             Callee::Engine(row) => Ok(self.run(row, args)),
             Callee::Server => self.view.showing_sizes(|| host.server_command(args)),
         });
         let took_ns = host.monotonic_ns().saturating_sub(began_ns);
+        if self.effects.changes > changes {
+            self.effects.replay_ns += took_ns;
+        }
         match ran {
             // The script will run again, and the call is counted then.
             Err(error) if self.starts_again => Reply::error(error),

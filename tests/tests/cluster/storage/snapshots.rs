@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::followers::in_one_packet;
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
 const KEYS: i64 = 100_000;
@@ -167,12 +169,58 @@ fn slow_commands_cause_a_snapshot_by_their_time_on_the_leader_and_on_a_follower(
     for key in ["a", "b"] {
         assert!(client.cmd(&["EVAL", FILL, "1", key]).is_nil());
     }
-    for line in ["ZUNIONSTORE u 2 a b", "EVAL return(redis.call('zunionstore','u',2,'a','b')) 0"] {
+    let script = "EVAL return(redis.call('zunionstore','u',2,'a','b')) 0";
+    for lines in
+        [&["ZUNIONSTORE u 2 a b"][..], &[script], &["MULTI", "ZUNIONSTORE u 2 a b", "EXEC"]]
+    {
         let before = client.info("raft", "raft_applied_index").parse::<u64>().unwrap();
         wait_until("both have a snapshot", || {
-            assert_eq!(client.line(line).int(), 40_000);
+            lines.iter().for_each(|line| assert!(!client.line(line).is_any_error(), "{line}"));
+            assert_eq!(client.line("ZCARD u").int(), 40_000);
             cluster.nodes.iter().all(|node| node.number("raft_snapshot_index") > before)
         });
     }
     cluster.assert_alike();
+}
+
+/// Sends each kind of slow search beside a write, until the searches have taken longer than a replay may.
+fn search_beside_writes(client: &mut Client) {
+    const FILL: &str = "for i = 1, 20000 do redis.call('geoadd', KEYS[1], i / 1e5, 0, i) end";
+    const SEARCH: &str = "GEORADIUS places 0 0 100 km COUNT 1";
+    const SCRIPT: &str = "redis.call('incr','n')return(redis.call(unpack(ARGV)))";
+    /// More than the 2 s of a replay, and the quarter of that by which a member may put its snapshot off.
+    const SEARCHES_US: u64 = 2_800_000;
+    assert!(client.cmd(&["EVAL", FILL, "1", "places"]).is_nil());
+    let script = format!("EVAL {SCRIPT} 0 {SEARCH}");
+    for lines in [&[SEARCH, "INCR n"][..], &["MULTI", SEARCH, "INCR n", "EXEC"], &[&script]] {
+        assert!(client.line("CONFIG RESETSTAT").is_ok());
+        let searches_us = |client: &mut Client| {
+            let stats = client.info("commandstats", "cmdstat_georadius");
+            stats.split(['=', ',']).nth(3).unwrap().parse::<u64>().unwrap()
+        };
+        loop {
+            in_one_packet(client, lines);
+            lines.iter().for_each(|line| assert!(!client.read().is_any_error(), "{line}"));
+            // The commands of a transaction count equal shares of its time.
+            let shares = if lines.contains(&"MULTI") { 2 } else { 1 };
+            if shares * searches_us(client) > SEARCHES_US {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn searches_beside_writes_cause_no_snapshot() {
+    let mut cluster = Cluster::new(1, &[]);
+    let before = cluster.nodes[0].number("raft_snapshot_index");
+    search_beside_writes(&mut cluster.client());
+    assert_eq!(cluster.nodes[0].number("raft_snapshot_index"), before);
+}
+
+#[test]
+fn searches_beside_writes_cause_no_rewrite_on_one_server() {
+    let server = Server::start(Kind::Ours, &["--appendonly", "yes"]);
+    search_beside_writes(&mut server.client());
+    assert!(!server.log().contains("Starting automatic rewriting"), "{}", server.log());
 }
