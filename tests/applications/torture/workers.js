@@ -1,5 +1,6 @@
 'use strict';
 // Workers on the lists that `redeliver-keys` covers: 20 that are busy with a backlog, and some that wait for each job.
+// The argument `hasty` adds some that give a pop up after a second.
 
 const { Client } = require('./client');
 const { ROUTES, TIMEOUT_MS, isStopped, pause, rest } = require('./reports');
@@ -12,6 +13,9 @@ const BACKLOG = 300;
 const BATCH = 50;
 const JOB_MS = 10;
 const BLOCK_S = 2;
+const PATIENT = { socketTimeout: TIMEOUT_MS + BLOCK_S * 1000 };
+// Handshakes must not use up the processor time of an overloaded machine.
+const HASTY = { socketTimeout: 1000, retryStrategy: () => 4000 };
 // It does nothing when it is sent again, so only the server can make a second copy of a job.
 const SUPPLY = `
   if tonumber(redis.call('GET', KEYS[2]) or 0) < tonumber(ARGV[2]) then
@@ -28,6 +32,12 @@ const POPS = [
   brpop,
   async (redis, list) => (await redis.blmpop(BLOCK_S, 1, list, 'RIGHT', 'COUNT', 1))?.[1][0],
 ];
+/** @type {Pop} */
+const rpop = (redis, list) => redis.rpop(list);
+/** @type {Pop} */
+const briefBrpop = async (redis, list) => (await redis.brpop(list, 0.1))?.[1];
+/** @type {Pop[]} */
+const HASTY_POPS = process.argv[2] === 'hasty' ? [rpop, briefBrpop] : [];
 
 let lastJob = 0;
 
@@ -48,9 +58,9 @@ async function produce(route) {
   }
 }
 
-/** @type {(role: string, route: Route, list: string, pop: Pop) => Promise<void>} */
-async function work(role, route, list, pop) {
-  const client = new Client(role, route, { socketTimeout: TIMEOUT_MS + BLOCK_S * 1000 });
+/** @type {(role: string, route: Route, list: string, pop: Pop, options?: object) => Promise<void>} */
+async function work(role, route, list, pop, options = PATIENT) {
+  const client = new Client(role, route, options);
   while (!isStopped()) {
     await client.call(`fetch ${list}`, (redis) => pop(redis, list));
     await pause(JOB_MS);
@@ -62,5 +72,6 @@ Promise.all(ROUTES.flatMap((route) => [
   produce(route),
   work('idle-worker', route, 'queue:idle', brpop),
   ...POPS.map((pop, nth) => work(`busy-worker-${nth}`, route, 'queue:busy', pop)),
-  work('polling-worker', route, 'queue:busy', (redis, list) => redis.rpop(list)),
+  work('polling-worker', route, 'queue:busy', rpop),
+  ...HASTY_POPS.map((pop, nth) => work(`hasty-worker-${nth}`, route, 'queue:busy', pop, HASTY)),
 ])).then(() => process.exit(0));

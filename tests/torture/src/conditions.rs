@@ -31,6 +31,8 @@ pub(super) struct NodeFaults {
     pub(super) is_powerless: bool,
     pub(super) sync_ms: u64,
     pub(super) is_stalled: bool,
+    /// Whether its file system takes no change at all.
+    pub(super) is_frozen: bool,
     pub(super) look_up_ms: u64,
     pub(super) wall_offset_s: i64,
     pub(super) wall_ppm: i64,
@@ -40,13 +42,14 @@ pub(super) struct NodeFaults {
 impl NodeFaults {
     /// Whether the node runs, and its syncs end.
     pub(super) fn works(self) -> bool {
-        self.life == Life::Running && !self.is_stalled
+        self.life == Life::Running && !self.is_stalled && !self.is_frozen
     }
 
     fn overlay(&mut self, other: Self) {
         self.life = self.life.max(other.life);
         self.sync_ms = self.sync_ms.max(other.sync_ms);
         self.is_stalled |= other.is_stalled;
+        self.is_frozen |= other.is_frozen;
         self.is_powerless |= other.is_powerless;
         self.look_up_ms = self.look_up_ms.max(other.look_up_ms);
         // Invariant: at most one fault in force sets each of these.
@@ -61,6 +64,7 @@ impl NodeFaults {
             (self.is_powerless, "forgets its connections".to_owned()),
             (self.sync_ms != 0, format!("syncs take {} ms", self.sync_ms)),
             (self.is_stalled, "disk stalls".to_owned()),
+            (self.is_frozen, "file system frozen".to_owned()),
             (self.look_up_ms != 0, format!("look-ups take {} ms", self.look_up_ms)),
             (self.wall_offset_s != 0, format!("wall clock {:+} s", self.wall_offset_s)),
             (self.wall_ppm != 0, format!("wall clock {:+} ppm", self.wall_ppm)),

@@ -89,9 +89,15 @@ pub(super) const KINDS: &[Kind] = &[
     kind("loss", Needs::Links, loss),
 ];
 
+/// A node's machine is off the network until the hasty workers have given up, and back before anybody drops it.
+pub(super) const SHORT_CUT: &str = "a short cut";
+
 /// Further kinds for the application, which is the only workload that requires `nft`, and always has large writes.
 pub(super) const APPLICATION_KINDS: &[Kind] = &[
     kind("all disks stalled", Needs::Disks, stall_all),
+    kind("one frozen file system", Needs::Disks, |all, at| all.nodes[at.node].is_frozen = true),
+    kind("all file systems frozen", Needs::Disks, freeze_all),
+    kind(SHORT_CUT, Needs::Links, isolate),
     kind("one link fails one way", Needs::Links, cut_one_way),
     kind("one node drops calls", Needs::Links, |all, at| all.filter(at.node, Filter::DropsCalls)),
     kind("refused ports", Needs::Links, |all, at| all.filter(at.node, Filter::RefusesCalls)),
@@ -102,6 +108,10 @@ pub(super) const APPLICATION_KINDS: &[Kind] = &[
 
 fn stall_all(all: &mut Conditions, _: &mut Target<'_>) {
     all.nodes.iter_mut().for_each(|node| node.is_stalled = true);
+}
+
+fn freeze_all(all: &mut Conditions, _: &mut Target<'_>) {
+    all.nodes.iter_mut().for_each(|node| node.is_frozen = true);
 }
 
 fn cut_one_way(all: &mut Conditions, at: &mut Target<'_>) {

@@ -258,6 +258,11 @@ fn impose_surroundings(dir: &Path, old: NodeFaults, new: NodeFaults) {
             false => slow_disk::set_delay(dir, new.sync_ms),
         }
     }
+    match (old.is_frozen, new.is_frozen) {
+        (false, true) => slow_disk::freeze(dir),
+        (true, false) => slow_disk::thaw(dir),
+        _ => {}
+    }
     if old.look_up_ms != new.look_up_ms {
         slow_names::set_delay(dir, new.look_up_ms);
     }

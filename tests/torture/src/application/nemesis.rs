@@ -11,7 +11,7 @@ use super::stage::Stage;
 use super::{Counts, NODES, SOAK_MIN};
 use crate::cluster::Plan;
 use crate::conditions::{Conditions, Life};
-use crate::faults::{APPLICATION_KINDS, KINDS, Kind, Target};
+use crate::faults::{APPLICATION_KINDS, KINDS, Kind, SHORT_CUT, Target};
 
 /// Most faults in force at once.
 const OVERLAP_MAX: usize = 3;
@@ -19,6 +19,8 @@ const FAULT_MS_MIN: u64 = 200;
 /// Half of the faults are at most this long, so that they end in the middle of what they have set off.
 const SHORT_FAULT_MS_MAX: u64 = 4_000;
 const FAULT_MS_MAX: u64 = 20_000;
+/// A [`SHORT_CUT`] outlasts the timeout of the hasty workers in `workers.js`, but not the checks of the proxy.
+const SHORT_CUT_MS: u64 = 1_200;
 /// The longest time from the start of one fault to that of the next.
 const INTERVAL_MS_MAX: u64 = 11_000;
 /// The hosts in the timeline. The last is the application's.
@@ -63,7 +65,8 @@ pub(super) fn run(plan: &Plan, stage: &mut Stage<'_>) -> Counts {
         let next_ms =
             nemesis.faults.iter().map(|fault| fault.until_ms).fold(next_fault_ms, u64::min);
         // Without the check, the next change may come in the middle of an election.
-        if nemesis.random.below(3) > 0 {
+        let must_end_soon = nemesis.faults.iter().any(|fault| fault.name == SHORT_CUT);
+        if nemesis.random.below(3) > 0 && !must_end_soon {
             nemesis.check_progress(changed);
         }
         let next = changed + Duration::from_millis(next_ms - now_ms);
@@ -94,7 +97,9 @@ impl Nemesis<'_, '_> {
         let kind = kinds[self.random.index(kinds.len())];
         let random = &mut self.random.fork();
         let longest_ms = [SHORT_FAULT_MS_MAX, FAULT_MS_MAX][random.index(2)];
-        let time_ms = random.between(FAULT_MS_MIN, longest_ms);
+        let is_short_cut = kind.name == SHORT_CUT;
+        let time_ms =
+            if is_short_cut { SHORT_CUT_MS } else { random.between(FAULT_MS_MIN, longest_ms) };
         let any = random.index(NODES);
         let node = if random.below(2) == 0 {
             self.stage.deployment().leader().unwrap_or(any)
@@ -109,7 +114,8 @@ impl Nemesis<'_, '_> {
             return;
         }
         // The fault is between the nodes only, or the application shares the zone of another node.
-        let hits_application = target.random.below(2) == 0 || conditions.nodes[node].is_powerless;
+        let hits_application =
+            target.random.below(2) == 0 || conditions.nodes[node].is_powerless || is_short_cut;
         conditions.add_host(hits_application.then(|| target.other()));
         self.stage.rush();
         let details = conditions.describe(&HOSTS);

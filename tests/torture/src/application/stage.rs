@@ -154,7 +154,9 @@ impl<'a> Stage<'a> {
         self.start_script("ioredis", &["torture/application.js"], Ends::WhenTold);
         self.start_script("redis-py", &["torture/impatient.py"], Ends::WhenTold);
         if self.is_holdfast() {
-            self.start_script("workers", &["torture/workers.js"], Ends::WhenTold);
+            // On a calm day, a timeout would fail the run whenever the machine is slow.
+            let workers = if self.mode == Mode::Faults { "hasty" } else { "patient" };
+            self.start_script("workers", &["torture/workers.js", workers], Ends::WhenTold);
             self.start_lock_client("locks-proxy", &[self.deployment.proxy_url()]);
             self.start_lock_client("locks-direct", &self.deployment.node_urls());
         }

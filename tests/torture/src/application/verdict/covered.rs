@@ -97,7 +97,7 @@ fn judge_repeats(id: &str, job: &Job<'_>, excuses: &Excuses<'_>, verdict: &mut V
     found.into_iter().for_each(|excuse| verdict.excuse(REPEATED, excuse));
 }
 
-/// Each loss needs a pop of its own whose worker was cut off from a healthy node while the job was in its list.
+/// Each loss needs a pop of its own whose worker was cut off from a healthy node, or gave up, while the job was in its list.
 fn judge_losses(
     jobs: &BTreeMap<String, Job<'_>>,
     pops: &[&Call],
@@ -108,7 +108,10 @@ fn judge_losses(
     let mut grounds: Vec<Ground> = Vec::new();
     for pop in pops {
         grounds.extend(pop.doubts().filter_map(|attempt| {
-            excuses.for_covered_loss(attempt).or_else(|| excuses.for_lost_poll(pop, attempt))
+            excuses
+                .for_covered_loss(attempt)
+                .or_else(|| excuses.for_lost_poll(pop, attempt))
+                .or_else(|| excuses.for_crossed_timeout(pop, attempt))
         }));
     }
     let mut lost = Vec::new();

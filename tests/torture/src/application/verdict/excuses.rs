@@ -180,6 +180,16 @@ impl<'a> Excuses<'a> {
         call.client.starts_with("polling-worker").then_some(ground)
     }
 
+    /// A fault can delay a reply until just the moment at which a hasty worker gives up. No reply crosses a cut link.
+    pub(super) fn for_crossed_timeout(&self, call: &Call, attempt: &Attempt) -> Option<Ground> {
+        let Attempt { node, span, outcome, .. } = *attempt;
+        let is_cut = self.incidents.during(node, Trouble::Severed, Span::at(span.to)).is_some();
+        if !call.client.starts_with("hasty-worker") || outcome != Outcome::TimedOut || is_cut {
+            return None;
+        }
+        Some(Ground { excuse: Reason::Crossed.by(self.cause(node, span)?), span })
+    }
+
     /// After a cut the node cannot know that nobody listens, and waits until the pop times out.
     fn unheard(&self, attempt: &Attempt) -> Option<Ground> {
         let Attempt { node, span, .. } = *attempt;

@@ -55,6 +55,17 @@ fn a_proxy_that_drops_a_lossy_link_excuses_only_a_pop_that_does_not_block() {
 }
 
 #[test]
+fn a_hasty_worker_may_lose_a_late_reply_but_no_pop_that_it_has_given_up_during_a_cut() {
+    let patient = format!("{FETCH}; 11 w@proxy close timeout");
+    let hasty = patient.replace("w@", "hasty-worker@");
+    let slow = || Run::calm().hindered(5.0..15.0);
+    assert!(slow().judge(&hasty, "queue:q 2").starts_with("excused"));
+    assert_eq!(slow().judge(&patient, "queue:q 2"), LOST);
+    assert_eq!(Run::calm().judge(&hasty, "queue:q 2"), LOST);
+    assert_eq!(slow().with(1, Trouble::Severed, 10.0..11.2).judge(&hasty, "queue:q 2"), LOST);
+}
+
+#[test]
 fn a_repeat_needs_a_fault_of_the_node_that_has_just_delivered_the_job() {
     let once = format!("{FETCH}; 10 w@proxy ok 1");
     let twice = format!("{once}; 30 x@3 open 3; 30 x@3 fetch queue:q; 30 x@3 ok 1");
