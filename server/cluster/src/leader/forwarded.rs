@@ -17,11 +17,12 @@ use holdfast_raft::types::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::queued::QueuedBatches;
 use super::sequence::Sequences;
 use super::uncommitted::Uncommitted;
 use super::{LeaderHandle, slow};
 use crate::entry::outcome::{Outcome, Refusal};
-use crate::entry::tickets::{SequenceState, Ticket};
+use crate::entry::tickets::SequenceState;
 use crate::protocol::delegate::Delegate;
 use crate::protocol::message::SequencedBatch;
 use crate::protocol::requests::Executed;
@@ -74,8 +75,6 @@ struct State {
     arrived: VecDeque<Arrival>,
     /// The connections of which a batch runs, with the batches that have met it.
     running: HashMap<u64, VecDeque<Arrival>>,
-    /// How many batches of each ticket have arrived and not run, wherever they wait.
-    queued: HashMap<u64, usize>,
     sequences: Sequences,
     /// Whether a task is about to look at `arrived`.
     has_standby: bool,
@@ -102,19 +101,6 @@ impl State {
         };
         self.uncommitted.insert(place, answer);
         place == 0
-    }
-
-    fn note_arrived(&mut self, ticket: Ticket) {
-        *self.queued.entry(ticket.number).or_default() += 1;
-    }
-
-    fn note_run(&mut self, ticket: Ticket) {
-        if let Entry::Occupied(mut queued) = self.queued.entry(ticket.number) {
-            *queued.get_mut() -= 1;
-            if *queued.get() == 0 {
-                queued.remove();
-            }
-        }
     }
 
     fn next_answer(&mut self, context: &mut Context<'_>) -> Option<Answer<Vec<Outcome>>> {
@@ -160,19 +146,8 @@ pub(crate) struct Forwarded {
     leader: Arc<LeaderHandle>,
     /// The member at the other end.
     from: NodeId,
+    queued: Arc<QueuedBatches>,
     state: Mutex<State>,
-}
-
-/// A lone batch counts as queued until this is dropped.
-pub(crate) struct QueuedBatch {
-    forwarded: Arc<Forwarded>,
-    ticket: Ticket,
-}
-
-impl Drop for QueuedBatch {
-    fn drop(&mut self) {
-        self.forwarded.state.lock().note_run(self.ticket);
-    }
 }
 
 impl Forwarded {
@@ -180,32 +155,30 @@ impl Forwarded {
         let state = State {
             arrived: VecDeque::new(),
             running: HashMap::default(),
-            queued: HashMap::default(),
             sequences: Sequences::new(),
             has_standby: false,
             unconfirmed: VecDeque::new(),
             uncommitted: VecDeque::new(),
             writer: None,
         };
-        Arc::new(Self { leader: Arc::clone(leader), from, state: Mutex::new(state) })
+        Arc::new(Self {
+            leader: Arc::clone(leader),
+            from,
+            queued: Arc::default(),
+            state: Mutex::new(state),
+        })
     }
 
     pub(crate) fn push(self: &Arc<Self>, arrival: Arrival) {
+        self.queued.note_arrived(arrival.place.ticket);
         let mut state = self.state.lock();
-        state.note_arrived(arrival.place.ticket);
         state.arrived.push_back(arrival);
         self.stand_by(&mut state);
     }
 
-    /// Counts a batch that belongs to no sequence, and has a task of its own.
-    pub(crate) fn queue_lone(self: &Arc<Self>, ticket: Ticket) -> QueuedBatch {
-        self.state.lock().note_arrived(ticket);
-        QueuedBatch { forwarded: Arc::clone(self), ticket }
-    }
-
-    /// Whether a batch with this ticket is late only because this node is busy, so that its member must not give it up.
-    pub(crate) fn is_queued(&self, ticket: u64) -> bool {
-        self.state.lock().queued.contains_key(&ticket)
+    /// The batches of this link that have not run.
+    pub(crate) fn queued(&self) -> &Arc<QueuedBatches> {
+        &self.queued
     }
 
     fn stand_by(self: &Arc<Self>, state: &mut State) {
@@ -246,8 +219,8 @@ impl Forwarded {
         place: &SequencedBatch,
         sequence: Option<SequenceState>,
     ) {
+        self.queued.note_run(place.ticket);
         let mut state = self.state.lock();
-        state.note_run(place.ticket);
         if let Some(sequence) = sequence {
             state.sequences.put_back(place, sequence);
         }

@@ -26,8 +26,9 @@ use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::Ticket;
 use crate::groups::local::LocalGroup;
 use crate::leader::delegated::Reporter;
-use crate::leader::forwarded::{Answer, Arrival, Forwarded, QueuedBatch};
+use crate::leader::forwarded::{Answer, Arrival, Forwarded};
 use crate::leader::liveness::Liveness;
+use crate::leader::queued::QueuedBatch;
 use crate::leader::slow;
 use crate::multi::waiters::remote::keep_place;
 use crate::peers::link::{WRITE_LEN_AIM, push_answer, request_of};
@@ -181,7 +182,7 @@ async fn read(
             Request::Groups(ref bytes) if request.is_submit_blocking() => {
                 forwarded.push(blocking_arrival(id, member.node, bytes)?)
             }
-            Request::Runs(ticket) if forwarded.is_queued(ticket) => {
+            Request::Runs(ticket) if forwarded.queued().contains(ticket) => {
                 let state = BatchState { is_running: true };
                 let _ = answers.send((id, respond::<GetBatchState>(state)));
             }
@@ -192,7 +193,9 @@ async fn read(
                     (Arc::clone(cluster), Arc::clone(group), answers.clone());
                 let from = member.node;
                 let queued = match request {
-                    Request::Submit(ticket, _) if takes_turns => Some(forwarded.queue_lone(ticket)),
+                    Request::Submit(ticket, _) if takes_turns => {
+                        Some(forwarded.queued().add_lone(ticket))
+                    }
                     _ => None,
                 };
                 let task = async move {
