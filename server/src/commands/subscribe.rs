@@ -44,6 +44,7 @@ fn count(call: &Call<'_>, kind: Kind) -> Reply {
 }
 
 fn enter(call: &mut Call<'_>, kind: Kind) -> Answer {
+    call.session.note_listening(call.node.clock.monotonic_us());
     let mut replies = Vec::with_capacity(call.args.len() - 1);
     for name in &call.args[1..] {
         let subscriptions = &mut call.session.subscriptions;

@@ -117,6 +117,12 @@ impl Subscriptions {
         }
     }
 
+    /// Whether it listens to anything in that way.
+    #[must_use]
+    pub fn listens_early(&self) -> bool {
+        !self.early.is_empty()
+    }
+
     /// Ends once such a message is kept.
     pub fn until_early_message(&self) -> impl Future<Output = ()> + use<> {
         let inlet = Arc::clone(&self.inlet);

@@ -13,6 +13,7 @@ pub mod relay;
 pub mod tracking;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 pub use client::{Client, Kill};
 use holdfast_cluster::Position;
@@ -269,6 +270,13 @@ impl Session {
         !self.subscriptions.is_empty()
     }
 
+    /// To be called before a subscription begins. What this node has missed before the first one is no gap for the client.
+    pub fn note_listening(&self, now_us: u64) {
+        if !self.is_subscriber() && !self.subscriptions.listens_early() {
+            self.client.shown.listens_since_us.store(now_us, Relaxed);
+        }
+    }
+
     /// Whether it gets messages, invalidations or the lines of MONITOR.
     #[inline]
     #[must_use]
@@ -307,7 +315,6 @@ impl Session {
 
     /// Updates what CLIENT LIST shows.
     pub fn publish(&self) {
-        use std::sync::atomic::Ordering::Relaxed;
         let shown = &self.client.shown;
         shown.db.store(u32::from(self.db.0), Relaxed);
         shown.resp.store(if self.protocol == Protocol::Resp3 { 3 } else { 2 }, Relaxed);

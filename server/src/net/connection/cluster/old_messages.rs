@@ -6,7 +6,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, Bytes};
 use holdfast_cluster::Cluster;
@@ -72,16 +71,12 @@ impl OldMessages {
         // A member that is loading delivers no message of a script or transaction.
         let node = Arc::clone(&connection.node);
         connection.waiting_for(park_while(|| node.persist.loading.is_active())).await?;
-        if self.examined == 0 && !connection.session.is_subscriber() {
-            // What this node has missed while it was down or loading is no gap for a client that only begins to listen.
-            let shown = &connection.session.client.shown;
-            shown.listens_since_us.store(node.clock.monotonic_us(), Relaxed);
-        }
         if cluster.home().applied().is_loading() {
             // This wait must not end early, or the client would get the messages of the whole log.
             self.covered = connection.aside.len();
             return connection.finishing(deliver(cluster)).await;
         }
+        connection.session.note_listening(node.clock.monotonic_us());
         let mut parsed_len = 0;
         self.look_ahead(connection, &mut parsed_len);
         self.covered = connection.aside.len();
