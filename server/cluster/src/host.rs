@@ -94,6 +94,17 @@ pub enum Runner<'a> {
     Waiter(&'a [u8]),
 }
 
+/// Where a change of a user comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UserChange {
+    /// The entry at this index.
+    Entry(u64),
+    /// The same, but this node has later users already, which must stay in force.
+    Overtaken(u64),
+    /// All entries so far, as from a snapshot or from the leader.
+    Latest,
+}
+
 /// The server, as one replica sees it.
 pub trait Host: Send + Sync {
     /// Microseconds of a monotonic clock with any origin.
@@ -164,10 +175,8 @@ pub trait Host: Send + Sync {
     ///
     /// # Errors
     /// When this version does not know a rule.
-    fn change_user(&self, name_and_rules: &[&[u8]]) -> Result<(), CommandError>;
-
-    /// Tells of each entry that changes a user, also of one whose change a later one has overtaken.
-    fn note_user_entry(&self, index: u64, name_and_rules: &[&[u8]]);
+    fn change_user(&self, name_and_rules: &[&[u8]], change: UserChange)
+    -> Result<(), CommandError>;
 
     /// Runs a command of the server, such as CLIENT KILL, for another member. No command on keys comes this way.
     fn run_command(&self, args: Vec<Vec<u8>>) -> BoxFuture<'_, Response>;

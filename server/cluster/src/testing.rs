@@ -16,7 +16,7 @@ use holdfast_raft::types::NodeId;
 use crate::entry::batch::Sender;
 use crate::entry::batch::decode::Decoder;
 use crate::entry::outcome::{Outcome, Refusal};
-use crate::host::{Changes, EvictionGoal, Host, Memory, Missed, Runner, TrackedClient};
+use crate::host::{Changes, EvictionGoal, Host, Memory, Missed, Runner, TrackedClient, UserChange};
 use crate::protocol::held_lock::HeldLock;
 use crate::protocol::message::{Listeners, Publication, Response};
 use crate::protocol::requests::Subscriptions;
@@ -124,11 +124,9 @@ impl<T: StubHost> Host for T {
         Ok(())
     }
 
-    fn change_user(&self, _: &[&[u8]]) -> Result<(), CommandError> {
+    fn change_user(&self, _: &[&[u8]], _: UserChange) -> Result<(), CommandError> {
         Ok(())
     }
-
-    fn note_user_entry(&self, _: u64, _: &[&[u8]]) {}
 
     fn run_command(&self, _: Vec<Vec<u8>>) -> BoxFuture<'_, Response> {
         Box::pin(async { Response::Refused(Refusal::NotLeader) })

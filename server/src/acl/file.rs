@@ -9,6 +9,7 @@ use holdfast_config::secrets::without_values;
 use holdfast_config::special::reason_of;
 use holdfast_config::{Config, Origin, Settings, UserLine, words};
 
+use super::facts::all_passwords;
 use super::precedence::{self, Winner};
 use super::{InFiles, RuleError, User, Users, has_spaces, merge_selectors};
 
@@ -169,8 +170,21 @@ pub fn save(users: &Users, path: &Path) -> std::io::Result<()> {
     replace(path, &content)
 }
 
+/// Records the order of the passwords of `default` for the next start. Call it before a file gets that user's line, or
+/// another `requirepass`.
+///
+/// # Errors
+/// I/O errors, if the passwords have changed since the start. Otherwise the files do not depend on the record.
+pub fn record_passwords(users: &Users, dir: &Path) -> std::io::Result<()> {
+    let now = all_passwords(&users.default_user());
+    match precedence::write(dir, &users.past_passwords()) {
+        Err(_) if users.in_files().users.iter().any(|user| all_passwords(user) == now) => Ok(()),
+        written => written,
+    }
+}
+
 /// Loads the users at the start: from `aclfile` if it is set, else from the configuration's `user`
-/// lines. `dir` has the record of [`precedence`].
+/// lines. `dir` has the record of [`record_passwords`].
 ///
 /// # Errors
 /// An error in the users' rules. The server must not start then.

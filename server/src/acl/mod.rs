@@ -19,7 +19,7 @@ pub mod file;
 mod log;
 mod login;
 mod password;
-pub mod precedence;
+mod precedence;
 mod rules;
 mod selector;
 #[cfg(test)]

@@ -10,8 +10,8 @@ use std::path::Path;
 
 use holdfast_store::files;
 
+use super::User;
 use super::facts::{Facts, all_passwords, digest, password_rules};
-use super::{User, Users};
 
 const FILE: &str = "holdfast-passwords";
 const HEADER: &str = "holdfast-passwords 1\n";
@@ -51,15 +51,8 @@ pub(super) fn winner(record: &Facts, configured: &User, line: &User) -> Option<W
     }
 }
 
-/// Writes the record for the next start. Call it before a file gets the line of `default`, or another `requirepass`.
-///
-/// # Errors
-/// I/O errors, if the passwords have changed since the start. Otherwise the files do not depend on the record.
-pub fn record(users: &Users, dir: &Path) -> io::Result<()> {
-    let text = HEADER.to_owned() + &users.past_passwords();
-    let now = all_passwords(&users.default_user());
-    match files::replace(&dir.join(FILE), |file| file.write_all(text.as_bytes())) {
-        Err(_) if users.in_files().users.iter().any(|user| all_passwords(user) == now) => Ok(()),
-        written => written,
-    }
+/// Replaces the record in `dir`.
+pub(super) fn write(dir: &Path, record: &Facts) -> io::Result<()> {
+    let text = HEADER.to_owned() + &record.text();
+    files::replace(&dir.join(FILE), |file| file.write_all(text.as_bytes()))
 }

@@ -267,7 +267,7 @@ fn the_records_of_users_and_passwords_are_frozen() {
     assert_eq!(lines, Vec::from_iter(include_str!("../../../tests/releases/users-2.txt").lines()));
     let users = users();
     users.set_default_password(b"a");
-    precedence::record(&users, dir.path()).expect("writable");
+    file::record_passwords(&users, dir.path()).expect("writable");
     assert_eq!(text("holdfast-passwords"), include_str!("../../../tests/releases/passwords-1.txt"));
 }
 

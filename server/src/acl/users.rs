@@ -247,9 +247,9 @@ impl Users {
         self.in_files.get_or_init(InFiles::default)
     }
 
-    /// The lines for the record of [`precedence`].
-    pub(super) fn past_passwords(&self) -> String {
-        self.past_passwords.lock().text()
+    /// The record of [`precedence`].
+    pub(super) fn past_passwords(&self) -> Facts {
+        self.past_passwords.lock().clone()
     }
 }
 

@@ -13,7 +13,7 @@ use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::run_long;
 
 use super::config::proposed;
-use crate::acl::{Entry, Selector, User, file, precedence};
+use crate::acl::{Entry, Selector, User, file};
 use crate::node::{Node, random_hex};
 use crate::route::{Answer, At, Call, ServerCommand, rights};
 use crate::session::Kill;
@@ -255,7 +255,7 @@ fn save(call: &mut Call<'_>) -> Answer {
     }
     let users = &call.node.acl;
     let saved = run_long(|| {
-        precedence::record(users, &call.node.persist.dir())?;
+        file::record_passwords(users, &call.node.persist.dir())?;
         file::save(users, &path(&name))
     });
     match saved {

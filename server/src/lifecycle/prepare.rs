@@ -7,7 +7,7 @@ use holdfast_store::claim::Claims;
 
 use super::directories::claim_dirs;
 use super::image;
-use crate::acl::{self, Catalogue, precedence};
+use crate::acl::{self, Catalogue};
 use crate::member::raft;
 use crate::net::bind::Listeners;
 use crate::node::{Node, random_u64};
@@ -24,7 +24,8 @@ pub(super) fn prepare(config: Config) -> Result<(Arc<Node>, Listeners), String> 
     acl::file::begin(&node.acl, &node.config, &node.persist.dir())
         .map_err(|error| format!("Aborting Redis startup because of ACL errors: {error}"))?;
     if node.acl.in_files().names_default {
-        precedence::record(&node.acl, &node.persist.dir()).map_err(|error| error.to_string())?;
+        acl::file::record_passwords(&node.acl, &node.persist.dir())
+            .map_err(|error| error.to_string())?;
     }
     profile::begin(&node)?;
     image::warn_if_protected(&node);

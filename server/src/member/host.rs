@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_cluster::entry::batch::{Decoder, Sender};
 use holdfast_cluster::host::{
-    Changes, Environment, EvictionGoal, Memory, Missed, Runner, TrackedClient,
+    Changes, Environment, EvictionGoal, Memory, Missed, Runner, TrackedClient, UserChange,
 };
 use holdfast_cluster::protocol::held_lock::HeldLock;
 use holdfast_cluster::protocol::message::{Listeners, Publication, Response};
@@ -345,11 +345,17 @@ impl holdfast_cluster::host::Host for ReplicaHost {
         }
     }
 
-    fn change_user(&self, name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
-        shared::change_user(&self.node, name_and_rules)
-    }
-
-    fn note_user_entry(&self, index: u64, name_and_rules: &[&[u8]]) {
-        edits::note_entry(&self.node, index, name_and_rules);
+    fn change_user(
+        &self,
+        name_and_rules: &[&[u8]],
+        change: UserChange,
+    ) -> Result<(), CommandError> {
+        if let UserChange::Entry(index) | UserChange::Overtaken(index) = change {
+            edits::note_entry(&self.node, index, name_and_rules);
+        }
+        match change {
+            UserChange::Overtaken(_) => Ok(()),
+            _ => shared::change_user(&self.node, name_and_rules),
+        }
     }
 }

@@ -9,7 +9,7 @@ use holdfast_engine::{CommandError, CommandResult};
 use holdfast_raft::runtime::threads::run_long;
 
 use super::stored_data;
-use crate::acl::{User, edits, file, precedence};
+use crate::acl::{User, edits, file};
 use crate::node::Node;
 use crate::settings::profile;
 
@@ -29,7 +29,7 @@ pub(crate) fn rewrite(node: &Arc<Node>) -> CommandResult {
         let users = if has_users { user_lines(node) } else { Vec::new() };
         stored_data::prepare_next_start(node).map_err(failed)?;
         if !has_users || users.iter().any(|line| line.starts_with(b"user default ")) {
-            precedence::record(&node.acl, &node.persist.dir()).map_err(failed)?;
+            file::record_passwords(&node.acl, &node.persist.dir()).map_err(failed)?;
         }
         if node.settings.raft() {
             edits::note_rewritten(&node.settings.dir());

@@ -93,6 +93,8 @@ pub struct Peer {
     pub addr: String,
     /// An error completes the sentence "… waits for ADDRESS: ".
     pub card: Result<Card, String>,
+    /// Whether the error is about the secret or the password of the node that has asked.
+    pub has_refused: bool,
 }
 
 /// This node's card, and what keeps it from being a member.

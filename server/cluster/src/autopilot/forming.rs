@@ -36,11 +36,6 @@ pub trait Site: Send + Sync {
     /// Asks each of `raft-peers` for its card, this node too.
     fn survey(&self) -> BoxFuture<'_, Vec<Peer>>;
 
-    /// What to correct, if peers refuse this node for its secret or its password.
-    fn refusal(&self, _peers: &[Peer]) -> Option<String> {
-        None
-    }
-
     /// Whether this node may form a cluster with the peers of the last survey. The error says what to wait for.
     fn may_enter(&self, _contents: Contents) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async { Ok(()) })
@@ -78,7 +73,7 @@ pub async fn wait_until_dispensable(site: &dyn Site, presence: &Presence) {
                 Some("a later release, as the others have".to_owned())
             }
             Ok(Some((_, of))) if of.is_everywhere => None,
-            Ok(_) => site.refusal(&peers).or_else(|| Some(MAJORITY.to_owned())),
+            Ok(_) => verdict::refusal(&peers).or_else(|| Some(MAJORITY.to_owned())),
             Err(text) => Some(text),
         };
         seen = if obstacle.is_none() { seen + 1 } else { 0 };

@@ -92,6 +92,11 @@ pub(crate) fn silent(peers: &[Peer]) -> Option<String> {
     Some(silent.collect::<Vec<_>>().join("; and for ")).filter(|text| !text.is_empty())
 }
 
+/// What to correct, if a peer refuses this node.
+pub(super) fn refusal(peers: &[Peer]) -> Option<String> {
+    silent(std::slice::from_ref(peers.iter().find(|peer| peer.has_refused)?))
+}
+
 /// The error says what to wait for.
 pub(super) fn of<'a>(own: &Card, peers: &'a [Peer]) -> Result<Verdict<'a>, String> {
     match existing(own, peers)? {

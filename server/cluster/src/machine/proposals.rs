@@ -247,7 +247,6 @@ impl<'a> ProposalApplier<'a> {
     }
 
     fn change_user(&mut self, args: Args<'_>) -> Outcome {
-        self.run.node.note_user_entry(self.id.index, args);
         let changed = self.applied.users.change(self.id.index, args, self.run.node);
         match &changed {
             Ok(()) => self.shared.note_user(args),

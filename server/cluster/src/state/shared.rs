@@ -12,7 +12,7 @@ use holdfast_raft::wire::{self, Malformed, Reader};
 use parking_lot::Mutex;
 
 use crate::entry::codec::{Wire, wire_struct};
-use crate::host::Environment;
+use crate::host::{Environment, UserChange};
 use crate::state::multi::ledger::Saved;
 
 /// Logs that this node refuses a setting. If another member accepts it, the two run different
@@ -55,7 +55,7 @@ impl UsersInForce {
         *next = users.next;
         for line in &users.lines {
             let words: Vec<&[u8]> = line.iter().map(Bytes::as_ref).collect();
-            if let Err(error) = node.change_user(&words) {
+            if let Err(error) = node.change_user(&words, UserChange::Latest) {
                 warn_of_user(words[0], &error);
             }
         }
@@ -70,11 +70,11 @@ impl UsersInForce {
     ) -> Result<(), CommandError> {
         let mut next = self.next.lock();
         if index < *next {
-            return Ok(());
+            return node.change_user(name_and_rules, UserChange::Overtaken(index));
         }
         // The entry may have further changes.
         *next = index;
-        node.change_user(name_and_rules)
+        node.change_user(name_and_rules, UserChange::Entry(index))
     }
 }
 

@@ -79,7 +79,8 @@ impl<'a> Peers<'a> {
                 self.contacts.lock().push(contact);
                 card
             });
-            Peer { addr, card }
+            let has_refused = card.as_ref().is_err_and(|why| REFUSALS.contains(&why.as_str()));
+            Peer { addr, card, has_refused }
         };
         if self.node.settings.raft_expect() == self.node.settings.raft_peers().len() {
             return vec![ask(entry.to_owned()).await];
@@ -87,7 +88,8 @@ impl<'a> Peers<'a> {
         let all: BTreeSet<_> = match tokio::net::lookup_host(entry).await {
             Ok(all) => all.collect(),
             Err(error) => {
-                return vec![Peer { addr: entry.to_owned(), card: Err(error.to_string()) }];
+                let card = Err(error.to_string());
+                return vec![Peer { addr: entry.to_owned(), card, has_refused: false }];
             }
         };
         // A node may have an address of each kind, and listen on one.
@@ -106,13 +108,6 @@ impl Site for Peers<'_> {
             join_all(self.node.settings.raft_peers().iter().map(|entry| self.ask(entry)))
                 .await
                 .concat()
-        })
-    }
-
-    fn refusal(&self, peers: &[Peer]) -> Option<String> {
-        peers.iter().find_map(|peer| {
-            let why = peer.card.as_ref().err().filter(|why| REFUSALS.contains(&why.as_str()))?;
-            Some(format!("{}: {why}", peer.addr))
         })
     }
 

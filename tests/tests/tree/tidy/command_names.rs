@@ -61,6 +61,7 @@ const BUILD: &[&str] = &[
     "src/replicaof/cluster.rs",
     "src/replicaof/handshake.rs",
     "src/replicaof/push.rs",
+    "src/tools/migration/announcement.rs",
     "src/tools/migration/checks.rs",
     "src/tools/migration/copy.rs",
     "src/tools/migration/cut_over.rs",

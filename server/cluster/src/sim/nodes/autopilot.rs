@@ -46,7 +46,8 @@ impl Site for Host {
                 Some(self.world.presences.lock().get(&at)?.card(Some(&node.gossip)))
             });
             sleep_below(30).await;
-            Peer { addr: format!("{at}:1"), card: card.ok_or_else(|| "it is silent".into()) }
+            let card = card.ok_or_else(|| "it is silent".into());
+            Peer { addr: format!("{at}:1"), card, has_refused: false }
         };
         Box::pin(join_all(self.world.nodes.ids().into_iter().map(ask)))
     }
