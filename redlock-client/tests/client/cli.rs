@@ -66,6 +66,20 @@ async fn a_command_runs_under_the_lock_and_its_status_is_returned() {
 }
 
 #[tokio::test]
+async fn a_job_of_a_hundred_ttls_prints_nothing() {
+    let servers = ours(1).await;
+    // A busy machine loses a lock with so short a TTL, and then gets a longer one.
+    for (ttl, seconds) in [("100ms", "11"), ("300ms", "31"), ("1s", "101")] {
+        let mut job = holdfast_lock(&servers, &["--ttl", ttl, "job", "--", "sleep", seconds]);
+        let done = job.output().await.unwrap();
+        if done.status.success() {
+            return assert_eq!(String::from_utf8_lossy(&done.stderr), "");
+        }
+    }
+    panic!("every lock was lost");
+}
+
+#[tokio::test]
 async fn a_short_job_with_a_shortest_hold_runs_once() {
     for (_, binary) in binaries() {
         let servers = Server::many(&binary, 3).await;

@@ -20,6 +20,7 @@ mod watcher;
 
 use std::process::ExitCode;
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Parser as _;
@@ -131,7 +132,13 @@ async fn run(options: &Options, signals: &mut Signals) -> Result<u8, Failure> {
     let redlock = builder.build().map_err(|error| failed(name, &error))?;
     let mut lock = redlock.lock(name.as_str(), options.ttl).describe(options.description());
     // Otherwise a program that waits without a limit would not show that a URL is wrong.
-    lock = lock.on_warning(|text| warn(&text));
+    // A long hold is not reported: cron would mail that, and a full pipe would block the renewals.
+    static IS_WAITING: AtomicBool = AtomicBool::new(true);
+    lock = lock.on_warning(|text| {
+        if IS_WAITING.load(Ordering::SeqCst) {
+            warn(&text);
+        }
+    });
     if options.shared {
         lock = lock.shared();
     }
@@ -175,6 +182,7 @@ async fn run(options: &Options, signals: &mut Signals) -> Result<u8, Failure> {
             return Err((format!("stopped while waiting for {name:?}"), signalled(received.signal.as_raw())));
         }
     };
+    IS_WAITING.store(false, Ordering::SeqCst);
     let has_queued = acquired.is_err() && options.wait != Some(Duration::ZERO);
     if has_queued || matches!(acquired, Err(Error::Unreachable { .. })) {
         tokio::time::sleep(CLEAN_UP_TIME).await;
