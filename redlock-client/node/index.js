@@ -8,7 +8,7 @@ const { Callbacks } = require('./callbacks.js');
 const {
   RedlockError, ExecutionError, ResourceLockedError, LockLostError, ConfigurationError, translated,
 } = require('./errors.js');
-const { databaseOf, resolveNodes } = require('./ioredis.js');
+const { hasSelected, resolveNodes } = require('./ioredis.js');
 const { Scope } = require('./nesting.js');
 const { askDatabases, isNodeRedis } = require('./node-redis.js');
 const native = require('./redlock-client.node');
@@ -147,8 +147,6 @@ class Redlock extends EventEmitter {
   #hasRetryCount;
   /** The nodes that are clients of ioredis. A program that has any was written for npm's redlock. */
   #ioredis;
-  /** The database that is used on each node. */
-  #databases;
   /** Settles once the first call has looked for a `select`. */
   #firstCall;
 
@@ -167,11 +165,6 @@ class Redlock extends EventEmitter {
       settings: { value: this.#settings, writable: true, configurable: true },
     });
     if (this.#settings.inMemory) this.#nodes = ['memory'];
-    this.#connect(given);
-  }
-
-  /** Makes the client of the binding, with what the given nodes say now. */
-  #connect(given) {
     const { urls, tls, keyPrefix, providers: ofClients } = resolveNodes(given);
     const { cluster, classic, bestEffort, ca, credentials, onEvent, inMemory } = this.#settings;
     const providers = ofClients.map((provider) => credentials ?? provider);
@@ -189,18 +182,17 @@ class Redlock extends EventEmitter {
       keyPrefix: keyPrefix + (this.#settings.keyPrefix ?? ''),
     }));
     this.#callbacks = new Callbacks(this.#client, onEvent, providers);
-    this.#databases = this.#nodes.map(databaseOf);
   }
 
-  /** Locks go where the application's clients are at the first call. Later ones must exclude the earlier ones. */
-  async #followSelect() {
-    const hasMoved = () => this.#nodes.some((node, place) => databaseOf(node) !== this.#databases[place]);
-    await (this.#firstCall ??= askDatabases(this.#nodes).then(() => {
-      if (hasMoved()) this.#connect(this.#nodes);
-    }));
-    if (hasMoved()) {
-      throw new ConfigurationError('a client has selected another database since the first lock: '
-        + 'give Redlock a client that stays in one, or a URL');
+  /**
+   * Locks stay in the configured database, whatever a client has selected: processes that followed their
+   * clients could disagree. Other libraries do follow, and would not be excluded.
+   */
+  async #refuseSelect() {
+    await (this.#firstCall ??= askDatabases(this.#nodes));
+    if (this.#nodes.some(hasSelected)) {
+      throw new ConfigurationError('a client has selected another database: '
+        + 'give Redlock a client that was created for its database, or a URL');
     }
   }
 
@@ -232,7 +224,7 @@ class Redlock extends EventEmitter {
   }
 
   async #acquire(resources, duration, { signal, ...others }, renewed) {
-    await this.#followSelect();
+    await this.#refuseSelect();
     const isEndless = others.retryCount < 0 || others.retryCount >= 2 ** 32;
     for (const outer of isEndless && !signal ? Scope.around(this, resources) : []) {
       if (await outer.blocksForEver(others)) {
@@ -376,13 +368,13 @@ class Redlock extends EventEmitter {
 
   /** Who holds a resource, if a majority of the nodes names the same one; otherwise `null`. */
   async holder(resource) {
-    await this.#followSelect();
+    await this.#refuseSelect();
     return (await call(this.#client.holder(resource))) ?? null;
   }
 
   /** Takes a resource away from its holders. Returns whether there were any. */
   async breakLock(resource) {
-    await this.#followSelect();
+    await this.#refuseSelect();
     return call(this.#client.breakLock(resource));
   }
 

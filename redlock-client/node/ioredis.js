@@ -86,13 +86,14 @@ function masterOf(options, query) {
 }
 
 /**
- * The database that a client is in, also after a `select`.
+ * Whether a client is known to have left the database that it was created for.
  * @param {any} client
- * @returns {number | undefined}
  */
-function databaseOf(client) {
-  if (isNodeRedis(client)) return selected.get(client) ?? Number(client.options.database ?? 0);
-  return client.condition?.select ?? client.options?.db;
+function hasSelected(client) {
+  const [current, configured] = isNodeRedis(client)
+    ? [selected.get(client), client.options.database]
+    : [client.condition?.select, client.options?.db];
+  return Number(current ?? configured ?? 0) !== Number(configured ?? 0);
 }
 
 /**
@@ -103,12 +104,12 @@ function nodeOf(client) {
   if (typeof client === 'string') return { url: client, keyPrefix: '' };
   if (isNodeRedis(client)) {
     const options = asIoredis(client.options);
-    return { ...nodeWith({ ...options, db: databaseOf(client) }), provider: options.provider };
+    return { ...nodeWith(options), provider: options.provider };
   }
   if (client?.isCluster) throw refusal('a Cluster of ioredis is not supported');
   // Clients of other packages and mocks have `options` too, but no connector.
   if (!client?.connector || !client.options) throw refusal('a node is a URL or a client of one server, of ioredis or node-redis');
-  return nodeWith({ ...client.options, db: databaseOf(client) });
+  return nodeWith(client.options);
 }
 
 /**
@@ -155,4 +156,4 @@ function resolveNodes(clients) {
   return { urls, providers, tls, keyPrefix: nodes[0]?.keyPrefix ?? '' };
 }
 
-module.exports = { databaseOf, resolveNodes };
+module.exports = { hasSelected, resolveNodes };

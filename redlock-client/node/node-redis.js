@@ -53,7 +53,7 @@ async function ask(provider) {
  * @param {Options} options
  * @returns {Options}
  */
-function asIoredis({ socket = {}, url, username, password, keyPrefix, credentialsProvider }) {
+function asIoredis({ socket = {}, url, username, password, database, keyPrefix, credentialsProvider }) {
   // The provider of a URL's password replaces any other, and would need JavaScript's thread for nothing.
   const provider = credentialsProvider && (() => ask(credentialsProvider));
   const login = password && /\/\/[^/]*:[^/]+@/.test(url ?? '') ? { username, password } : { provider };
@@ -63,6 +63,7 @@ function asIoredis({ socket = {}, url, username, password, keyPrefix, credential
     host,
     port,
     path,
+    db: database,
     keyPrefix: keyPrefix?.toString(),
     tls: tls === true && trust,
     ...login,

@@ -189,18 +189,17 @@ test('a lock outlasts a broken connection while its routine computes', options, 
   }
 });
 
-test('locks go to the database that a client has selected', options, async (t) => {
-  const ioredis = new Redis(urls[0]);
+test('a client that has selected another database is refused', options, async (t) => {
+  const url = `${urls[0]}/2`;
+  const ioredis = new Redis(url);
   t.after(() => ioredis.disconnect());
-  for (const redis of [await connected(t, { url: urls[0] }), ioredis]) {
-    const early = new Redlock([redis], patient);
+  for (const redis of [await connected(t, { url }), ioredis]) {
     await redis.select(2);
+    assert.equal(await new Redlock([redis], patient).using(['selected'], 60000, () => redis.exists('selected')), 1);
+    const early = new Redlock([redis], patient);
+    await redis.select(3);
     for (const locks of [early, new Redlock([redis], patient)]) {
-      assert.equal(await locks.using(['selected'], 60000, () => redis.exists('selected')), 1);
+      await assert.rejects(locks.acquire(['selected'], 1000), { name: 'ConfigurationError', message: /another database/ });
     }
   }
-  const locks = new Redlock([ioredis], patient);
-  await locks.holder('selected');
-  await ioredis.select(3);
-  await assert.rejects(locks.acquire(['selected'], 1000), { name: 'ConfigurationError', message: /another database/ });
 });
