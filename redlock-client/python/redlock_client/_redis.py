@@ -160,7 +160,8 @@ def _refuse_select(master: Any, pool: Any, database: int) -> None:
 
     # The pools for asyncio, which cannot be asked here, have neither attribute.
     has_connected = getattr(pool, "_created_connections", 0) or getattr(pool, "_connections", ())
-    if has_connected and pool not in _selected:
+    # A pipeline would only queue the question among the application's commands.
+    if has_connected and pool not in _selected and not hasattr(master, "command_stack"):
         _selected[pool] = database
         asking = threading.Thread(target=ask, daemon=True)
         asking.start()

@@ -236,6 +236,16 @@ def test_a_client_that_has_selected_another_database_is_refused(urls, library, i
         assert moved.exists("selected")
 
 
+def test_a_pipeline_is_not_asked_for_its_database(urls):
+    client = redis.Redis.from_url(urls[0])
+    assert client.ping()
+    pipeline = client.pipeline().ping()
+    for master in (pipeline, client):
+        with Lock(master, "piped"):
+            pass
+    assert pipeline.execute() == [True]
+
+
 def test_sentinels_that_are_a_holdfast_cluster_give_tokens():
     with server("--raft", "yes", "--sentinel", "yes") as port:
         redis.Redis("127.0.0.1", port).execute_command("RAFT.CLUSTER INIT")
