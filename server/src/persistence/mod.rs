@@ -3,6 +3,7 @@
 //! The formats of these files are in `holdfast_store`. It must never delete or replace a file that holds data which it has
 //! not loaded.
 
+mod beside_redis;
 pub mod clock;
 pub(crate) mod config_file;
 pub(crate) mod deleted_files;

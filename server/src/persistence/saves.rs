@@ -23,7 +23,7 @@ use holdfast_store::rdb::{Written, write_functions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 use holdfast_store::{Job, JobEnd, files, replay_time, tenant};
 
-use super::{deleted_files, stored_data};
+use super::{beside_redis, deleted_files};
 use crate::context::next_sequence;
 use crate::node::Node;
 use crate::observe::CommandId;
@@ -423,7 +423,7 @@ fn switch_journal(node: &Arc<Node>, on: bool) -> Result<(), String> {
         node.persist.update_refusal(&node.replica.engine);
         return Ok(());
     }
-    stored_data::check_beside_redis(node).map_err(|error| error.to_string())?;
+    beside_redis::check(node).map_err(|error| error.to_string())?;
     let now_us = node.clock.monotonic_us();
     if node.persist.begin(Job::Rewrite, now_us).is_err() {
         tracing::info!("the journal begins once the running snapshot is written");

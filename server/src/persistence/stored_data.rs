@@ -13,7 +13,7 @@ use holdfast_store::sharing::keeps_data;
 use holdfast_store::{aside, files};
 
 use super::saves::on_failure;
-use super::{clock, ignored_files, import, redis_aof};
+use super::{beside_redis, clock, ignored_files, import, redis_aof};
 use crate::node::Node;
 use crate::route::live::Live;
 use crate::settings::limits;
@@ -39,25 +39,6 @@ fn refusal(node: &Node, other: Source, redis: Option<&redis_aof::Files>) -> io::
     ))
 }
 
-/// Redis reads the manifest in `appendonlydir` even with `appendonly no`, and does not start on ours. So no journal
-/// may begin under Redis's names in the directory of a Redis that is running.
-///
-/// # Errors
-/// If one would. The text says what to do.
-pub(super) fn check_beside_redis(node: &Node) -> io::Result<()> {
-    let (dir, settings) = (node.persist.dir(), &node.settings);
-    let has_other_names = *settings.appenddirname() != *b"appendonlydir"
-        || *settings.appendfilename() != *b"appendonly.aof";
-    if has_other_names && journaling(node) != Journaling::Default || !aside::is_redis_in(&dir) {
-        return Ok(());
-    }
-    Err(io::Error::other(format!(
-        "Redis is running in {}, and would not start again beside this server's journal. To take its \
-         data over, stop it first. To run beside it, name another directory with --dir",
-        dir.display()
-    )))
-}
-
 fn dump_digest(node: &Node, now: ClockMillis) -> io::Result<u64> {
     tracing::info!("the snapshot is compared with the other data in this directory");
     let staged = node.replica.engine.stage();
@@ -81,7 +62,7 @@ pub(crate) fn load(node: &Arc<Node>) -> io::Result<()> {
     let redis_changed = redis.as_ref().map(redis_aof::Files::last_change).transpose()?;
     let survey = persist.survey(engine, redis_changed)?;
     if node.settings.appendonly() && survey.found.journal == Journal::Missing {
-        check_beside_redis(node)?;
+        beside_redis::check(node)?;
     }
     import::forget(node);
     let choice = choose(survey.found, journaling(node));
