@@ -71,6 +71,7 @@ fn start_server(config: Config) -> Result<ExitCode, String> {
         Ok(runtimes) => {
             let code = runtimes.run(|workers| serve(config, workers));
             runtimes.end(DRAIN);
+            logging::flush();
             Ok(code)
         }
         Err(error) => {

@@ -41,7 +41,7 @@ class Acquisition:
         if self._is_long_at is not None and time.monotonic() > self._is_long_at:
             self._is_long_at = None
             logging.getLogger("redlock_client").warning(
-                "the lock %r has been held for %d times its timeout: if it can be abandoned, give it a max_hold",
+                "the lock %r has been held for %d times its timeout: if it can be abandoned, it needs a max_hold",
                 self.name,
                 LONG_HOLD_TIMEOUTS,
             )

@@ -13,7 +13,6 @@ use super::{run, status};
 use crate::net::bind::Listeners;
 use crate::net::workers::Workers;
 use crate::node::Node;
-use crate::observe::logging;
 use crate::persistence::saves;
 use crate::process::supervise::PidFile;
 use crate::{admin_port, task};
@@ -28,7 +27,6 @@ pub(crate) async fn serve(config: Config, workers: Arc<Workers>) -> ExitCode {
     match load_run_and_stop(&node, &workers, listeners).await {
         Ok(code) => {
             tracing::warn!("Holdfast is now ready to exit, bye bye...");
-            logging::flush();
             code
         }
         Err(error) => fail(&error),

@@ -154,12 +154,6 @@ impl CommandStats {
         self.used().map(|id| self.of(id).ns).sum::<u64>() / 1_000
     }
 
-    /// How long these commands took since the start, in µs. A reset does not change it.
-    #[must_use]
-    pub fn lifetime_us(&self, ids: impl Iterator<Item = CommandId>) -> u64 {
-        ids.map(|id| self.sum(id).ns).sum::<u64>() / 1_000
-    }
-
     fn sum(&self, id: CommandId) -> CallStats {
         let mut stats = CallStats::default();
         for cell in self.stripes.all().filter_map(|cells| cells.get(usize::from(id.0))) {

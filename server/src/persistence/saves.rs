@@ -15,7 +15,6 @@ use holdfast_config::types::{REDIS_SAVE_POINTS, SavePoint};
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
 use holdfast_engine::dump::record::Detail;
-use holdfast_engine::handler::Handler;
 use holdfast_engine::keyspace::Keyspace;
 use holdfast_raft::runtime::threads::run_long;
 use holdfast_store::journal::OnFailure;
@@ -26,10 +25,8 @@ use holdfast_store::{Job, JobEnd, files, replay_time, tenant};
 use super::{beside_redis, deleted_files};
 use crate::context::next_sequence;
 use crate::node::Node;
-use crate::observe::CommandId;
 use crate::route::deliver;
 use crate::route::live::Live;
-use crate::route::table::table;
 use crate::session::SnapshotContent;
 use crate::settings::profile;
 
@@ -335,7 +332,7 @@ pub fn tick(node: &Arc<Node>) {
         tracing::info!("{changes} changes in {} seconds. Saving...", point.seconds);
         return start(Job::BackgroundSave);
     }
-    let replay_us = node.persist.replay_us(writes_us(node));
+    let replay_us = node.persist.replay_us(node.replay_ns.load(Relaxed) / 1000);
     let percentage = node.settings.auto_aof_rewrite_percentage();
     if !node.persist.journal.is_on() || percentage == 0 || !may_rewrite {
         return;
@@ -361,14 +358,6 @@ pub fn tick(node: &Arc<Node>) {
 /// the file, or a Redis that returns, must not get old data.
 fn refreshes_dump(node: &Node) -> bool {
     node.persist.journal.is_on() && !node.config.is_told_of_save() && node.persist.has_own_dump()
-}
-
-/// The time of all writes so far. A script counts by its calls, as in the journal. A transaction counts by the
-/// share of its writes, because many clients wrap every pipeline of reads in one.
-fn writes_us(node: &Node) -> u64 {
-    let entries = table().entries().iter().flat_map(|entry| entry.children.iter().chain([entry]));
-    let writes = entries.filter(|entry| matches!(entry.row.handler, Handler::Write(_)));
-    node.observe.commands.lifetime_us(writes.map(|entry| CommandId(entry.id)))
 }
 
 /// Applies changes of the settings of this module.

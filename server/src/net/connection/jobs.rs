@@ -4,8 +4,9 @@
 //! because this node may be cut off, or lose its power. [`decide`] is pure, and the rest gathers its input.
 //!
 //! A client that has given up answers a reply with a reset. So does one like Jedis that has read it and closes at once,
-//! before its machine has sent the delayed acknowledgement. To tell them apart, the last byte of a reply has a packet
-//! of its own: TCP acknowledges two packets at the latest when they are read.
+//! before its machine has sent the delayed acknowledgement. To tell them apart, the last byte of a late reply has a
+//! packet of its own: TCP acknowledges two packets at the latest when they are read. Other replies stay whole, because
+//! a relay without `TCP_NODELAY` holds that byte for 40 ms, which would slow a busy worker down.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -37,7 +38,8 @@ enum Transfer {
     Unsent,
     /// The socket has all of it.
     Unacknowledged,
-    /// The client's machine has all but its last packet, which is not overdue. The jobs came to this node so long ago.
+    /// The client's machine has all but its last packet, or the client has had no time to give up. That packet is not
+    /// overdue. The jobs came to this node so long ago.
     AllButLastPacket(Duration),
     /// The client's machine has all of it. It was written so long ago.
     Acknowledged(Duration),
@@ -105,12 +107,25 @@ fn decide(transfer: Transfer, sign: Sign, members: Members, pop: Pop) -> Option<
 /// What it means if a client closes without the reply to its pop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pop {
-    /// It may have given up: the pop is a blocking one, or it may have waited for the reply.
+    /// It has wanted the reply of a blocking pop, which has come at once.
     Awaited,
+    /// It may have given up, because it has waited for the reply, or the network may have held the pop back.
+    Late,
     /// It may have given up during a recent outage of this node, which has held its close back.
     Interrupted,
     /// It has not wanted the reply, as when it trims a list.
     Prompt,
+}
+
+impl Pop {
+    fn may_be_given_up(self) -> bool {
+        matches!(self, Self::Late | Self::Interrupted)
+    }
+
+    /// The same for a pop that has had to wait for its job.
+    pub(super) fn after_waiting(self) -> Self {
+        if self.may_be_given_up() { self } else { Self::Late }
+    }
 }
 
 /// Jobs on their way to a worker.
@@ -173,7 +188,9 @@ impl JobReplies {
     /// How much of the output the next write may take.
     #[inline]
     pub(super) fn writable_len(&self, output: &Output) -> usize {
-        let has_jobs = self.replies.back().is_some_and(|reply| reply.end > output.sent_len());
+        let mut unsent =
+            self.replies.iter().rev().take_while(|reply| reply.end > output.sent_len());
+        let has_jobs = unsent.any(|reply| reply.pop.may_be_given_up());
         if has_jobs && output.len() > 1 { output.len() - 1 } else { output.len() }
     }
 
@@ -247,7 +264,8 @@ impl JobReplies {
         let acknowledged = output.sent_len().saturating_sub(unacknowledged_len);
         // If a long reply has waited for room, its last byte has joined the packet before it.
         let lacks_last_packet = |reply: &JobReply| {
-            unacknowledged_len <= stream.lone_byte_len()
+            !reply.pop.may_be_given_up()
+                || unacknowledged_len <= stream.lone_byte_len()
                 || acknowledged > reply.start && unacknowledged_len <= stream.packet_len()
         };
         let followed_len = self.followed_len;

@@ -77,13 +77,18 @@ fn every_pop_has_its_usual_reply_and_is_confirmed_however_its_client_goes_on() {
         assert_eq!(idle.read().texts(), ["queue:later", "d"]);
         assert_eq!(node.client().line("RPOP queue:later").text(), "c");
 
-        let mut resets = TcpStream::connect(node.addr()).unwrap();
-        for _ in 0..2 {
-            resets.write_all(&encode(&["RPOP", "queue:later"])).unwrap();
-            resets.read_exact(&mut [0; 7]).unwrap();
+        client.line("RPUSH queue:later c d");
+        // After a pause, the node cannot tell whether the client has given up.
+        for pause in [0, 100].map(Duration::from_millis) {
+            let mut resets = TcpStream::connect(node.addr()).unwrap();
+            for _ in 0..2 {
+                sleep(pause);
+                resets.write_all(&encode(&["RPOP", "queue:later"])).unwrap();
+                resets.read_exact(&mut [0; 7]).unwrap();
+            }
+            tokio::net::TcpSocket::from_std_stream(resets).set_zero_linger().unwrap();
+            wait_for_counts(client, [0, 0]);
         }
-        tokio::net::TcpSocket::from_std_stream(resets).set_zero_linger().unwrap();
-        wait_for_counts(client, [0, 0]);
     }
     cluster.assert_alike();
 }

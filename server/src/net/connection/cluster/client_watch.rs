@@ -102,7 +102,9 @@ impl ClientWatch {
         let since = self.served.max(now.earlier_by(RETRANSMISSION_MAX));
         if !outages.held(since, since, now).is_zero() {
             Pop::Interrupted
-        } else if self.has_waited_long || row.flags.has(Flags::BLOCKING) {
+        } else if self.has_waited_long {
+            Pop::Late
+        } else if row.flags.has(Flags::BLOCKING) {
             Pop::Awaited
         } else {
             Pop::Prompt

@@ -311,7 +311,7 @@ impl InFlight {
     /// What it would mean if the client closed without the reply to this pop.
     fn pop(&self, sent: &Sent) -> Pop {
         let outages = self.cluster.home().peers().outages();
-        self.watch.as_ref().map_or(Pop::Awaited, |watch| watch.pop(outages, sent.entry.row))
+        self.watch.as_ref().map_or(Pop::Late, |watch| watch.pop(outages, sent.entry.row))
     }
 
     /// Answers the oldest commands while they have taken nothing and wait for nothing. Moving their results and slots

@@ -75,7 +75,8 @@ impl Connection {
         let mut delivery = reply.as_mut().and_then(|reply| cluster.router.deliveries.begin(reply));
         // A command that has moved its job, or has failed, cannot be undone and keeps its reply.
         let watch = watch.filter(|_| reply.is_none() || undo.is_some() || delivery.is_some());
-        let pop = watch.as_ref().map_or(Pop::Awaited, |watch| watch.pop(outages, entry.row));
+        let pop =
+            watch.as_ref().map_or(Pop::Late, |watch| watch.pop(outages, entry.row).after_waiting());
         let delay = watch.map_or(Delay::default(), |mut watch| watch.check(outages));
         let reply = match (self.judge_reply(Stage::Blocked, delay, || undo), reply) {
             // The job goes back, because its worker could send no further command and might drop it.
