@@ -111,6 +111,8 @@ pub fn flush_and_wait_for_backup(
     ahead_s: i64,
 ) -> String {
     const ADVICE: &str = "restore with --until ";
+    // A moment is a whole millisecond, so the flush must not share one with the writes before it.
+    std::thread::sleep(std::time::Duration::from_millis(2));
     assert!(client.line("FLUSHALL").is_ok());
     server.wait_logged(ADVICE);
     let log = server.log();
