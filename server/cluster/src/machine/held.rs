@@ -2,7 +2,7 @@
 //!
 //! The reason may be a bug, or memory that runs out. Every member gets the same entry, at every
 //! start, so one such entry could end a cluster for good. Therefore a node that starts after a crash
-//! records each entry in the file `applying` before it applies it. An entry that has ended the process
+//! records each entry of its log in the file `applying` before it replays it. An entry that has ended the process
 //! twice in that way is not applied again. The node is then *held*: it votes and keeps the log, but its data
 //! stays as it was before that entry. This lasts until the cluster agrees to skip the entry, which
 //! is itself an entry of the log (`Proposal::Skip`), or until an operator has it applied once more.
@@ -22,7 +22,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::Duration;
 
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::versions::OURS;
@@ -30,7 +29,6 @@ use holdfast_raft::types::Entry;
 use marks::Marks;
 use openraft::EntryPayload;
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::VERSION;
 use crate::entry::batch::{Decoder, Proposal};
@@ -38,9 +36,6 @@ use crate::entry::outcome::Refusal;
 
 /// An entry that ended the process this many times while it was applied is not applied again.
 const DEATHS_MAX: u64 = 2;
-/// Entries are recorded for this long after such a start, and until those that were in the log then are
-/// applied, whichever is later.
-const WATCHED_FOR: Duration = Duration::from_secs(60);
 /// Maximum number of bytes shown of each word of a command.
 const WORD_LEN_MAX: usize = 48;
 
@@ -157,8 +152,8 @@ pub(crate) struct Guard {
     path: PathBuf,
     /// Entries that the cluster has agreed to skip.
     left_out: BTreeSet<u64>,
-    /// Entries are recorded up to this index and until this time. `None` after both.
-    watched: Option<(u64, Instant)>,
+    /// Entries are recorded up to this index. A later one that ends the process is in the log at the next start.
+    watched: Option<u64>,
     /// The last entry that was not applied because this node is held.
     last_not_applied: u64,
 }
@@ -170,7 +165,8 @@ impl Guard {
     /// When a file cannot be read or is damaged.
     pub(crate) fn open(dir: &Path, log: LogStore) -> io::Result<Self> {
         let (marks, suspect) = Marks::open(&dir.join("applying"))?;
-        let watched = marks.follows_crash.then(|| (log.last_index(), Instant::now() + WATCHED_FOR));
+        let suspected = suspect.map_or(0, |suspect| suspect.index);
+        let watched = marks.follows_crash.then(|| log.last_index().max(suspected));
         let hold = Arc::new(Hold::default());
         *hold.marks.lock() = Some(marks);
         let path = dir.join("skipped");
@@ -199,8 +195,8 @@ impl Guard {
     }
 
     fn begin(&mut self, index: u64) {
-        let Some((last, until)) = self.watched else { return };
-        if index > last && Instant::now() > until {
+        let Some(last) = self.watched else { return };
+        if index > last {
             self.watched = None;
             self.rest();
         } else if let Some(marks) = &mut *self.hold.marks.lock() {

@@ -2,7 +2,7 @@
 //! entries that the cluster has agreed to skip.
 //!
 //! `applying` is written in place and never synced: it must survive the process, not the machine. It is empty
-//! after an orderly stop. A write waits while the file system is frozen, so the worker's other tasks move on first.
+//! after an orderly stop. Only the replay after a crash writes it, so a frozen file system holds up no later entry.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -93,7 +93,7 @@ impl Marks {
     fn write(&mut self, applying: u64) {
         self.applying = applying;
         // If this fails, a crash is not counted. That must not stop the node.
-        let _ = run_long(|| self.file.write_all_at(&encode(applying, self.suspect), 0));
+        let _ = self.file.write_all_at(&encode(applying, self.suspect), 0);
     }
 
     /// Clears the suspect if it is the entry that was being applied, which has succeeded.
@@ -121,8 +121,10 @@ impl Marks {
 
     /// Notes that nothing is being applied.
     pub(super) fn rest(&mut self) {
-        self.clear_suspect();
-        self.write(0);
+        if self.applying != 0 {
+            self.clear_suspect();
+            self.write(0);
+        }
     }
 
     /// Notes that the process ends on request.
