@@ -153,10 +153,21 @@ async fn exchange(link: &mut Link, address: &Address, questions: Questions) -> R
         link.dialect = probe_dialect(link).await.map_err(Failure::Closed)?;
     }
     if link.report.has_unknown_replicas() {
-        let clients = link.ask(&[b"CLIENT", b"LIST", b"TYPE", b"replica"]).await;
-        if let Reply::Text(clients) = clients.map_err(Failure::Closed)? {
-            link.report.read_replicas(&String::from_utf8_lossy(&clients));
-        }
+        ask_for_replicas(link).await.map_err(Failure::Closed)?;
+    }
+    Ok(())
+}
+
+/// Asks for the replicas' states and names in one write, so that both replies show one moment. A
+/// download that ended between them would be taken for a copy that is not online.
+async fn ask_for_replicas(link: &mut Link) -> Result<(), LinkError> {
+    let mut out = BytesMut::new();
+    encode(&mut out, &[b"INFO", b"replication"]);
+    encode(&mut out, &[b"CLIENT", b"LIST", b"TYPE", b"replica"]);
+    link.send(&mut out).await?;
+    if let (Reply::Text(info), Reply::Text(clients)) = (link.reply().await?, link.reply().await?) {
+        let (info, clients) = (String::from_utf8_lossy(&info), String::from_utf8_lossy(&clients));
+        link.report.read_replicas(&info, &clients);
     }
     Ok(())
 }

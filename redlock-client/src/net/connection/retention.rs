@@ -68,8 +68,10 @@ impl Report {
         self.failover_replicas.is_none() && self.online_replicas > 0
     }
 
-    /// Reads the reply to `CLIENT LIST TYPE replica`.
-    pub(crate) fn read_replicas(&mut self, clients: &str) {
+    /// Reads the replies to `INFO replication` and `CLIENT LIST TYPE replica`.
+    pub(crate) fn read_replicas(&mut self, info: &str, clients: &str) {
+        (self.online_replicas, self.syncing_replicas) = (0, 0);
+        self.read(info);
         let count = |field| clients.matches(field).count();
         // The list has no states, and a copy that is not online must not excuse a replica that is.
         let may_be_copies = self.syncing_replicas.saturating_sub(count(DOWNLOAD));
@@ -204,11 +206,12 @@ mod tests {
             (&["online", "send_bulk"], &[copy], true),
             (&["online", "send_bulk", "send_bulk"], &[copy, download], true),
         ] {
+            let line = |state| format!("slave0:ip=0.0.0.0,port=0,state={state},offset=0,lag=0\n");
             let mut report = Report::default();
-            for state in states {
-                report.read(&format!("slave0:ip=0.0.0.0,port=0,state={state},offset=0,lag=0"));
-            }
-            report.read_replicas(&clients.concat());
+            // The greeting has seen a download that is over by now.
+            report.read(&(line("online") + &line("wait_bgsave")));
+            let info: String = states.iter().copied().map(line).collect();
+            report.read_replicas(&info, &clients.concat());
             assert_eq!(report.has_replicas(), counts, "{states:?} {clients:?}");
         }
     }
