@@ -71,7 +71,7 @@ pub(super) fn is_removed(node: &Node) -> bool {
 
 fn obstacle(node: &Node) -> Option<&'static str> {
     if restart::files() == Files::SetAside {
-        return Some("it has given its Raft files up, and will join anew");
+        return Some("its Raft files were given up, so it will join anew");
     }
     if node.persist.loading.is_active() {
         return Some("it is loading its data");
