@@ -13,7 +13,7 @@ const ARGS: &[&str] = &["--worker-threads", "1", "--raft-wait-timeout", "2000"];
 /// Longer than that timeout, and than a node takes to count as cut off.
 const FREEZE: Duration = Duration::from_secs(4);
 
-/// Members that have just started after a crash, and so note each entry in a file before they apply it.
+/// Members that have just started after a crash, and so have noted the entries of their replay in a file.
 fn restarted() -> Option<Cluster> {
     let place = Place { slow_disk: true, ..Place::default() };
     let mut cluster = place.is_possible().then(|| Cluster::at(&vec![place; 3], ARGS))?;
