@@ -8,6 +8,7 @@ mod locks;
 mod pause;
 mod polls;
 mod queues;
+mod state;
 mod undo;
 mod waiter;
 
@@ -15,9 +16,9 @@ pub use awaited::AwaitedKeys;
 pub use elsewhere::Elsewhere;
 pub use locks::LockQueues;
 pub use pause::{Pause, PauseScope};
-pub use queues::{Attempt, Place, Queues, SWEEP_INTERVAL, Served};
+pub use queues::{Attempt, Place, Queues, SWEEP_INTERVAL};
 pub use undo::undoing;
 pub use waiter::{
-    BlockedClient, BlockingCommand, Delegation, Key, Progress, TurnSender, Waiter, WaiterOrigin,
-    may_block,
+    BlockedClient, BlockingCommand, Delegation, Key, Progress, Served, TurnSender, Waiter,
+    WaiterOrigin, may_block,
 };

@@ -34,7 +34,8 @@ use crate::elsewhere::Elsewhere;
 use crate::line::{Lane, Line, Rank};
 use crate::locks::{LockQueues, Queued};
 use crate::polls::Timeouts;
-use crate::waiter::{BlockingCommand, Key, Progress, Waiter};
+use crate::state::{Claim, Entry, State};
+use crate::waiter::{BlockingCommand, Key, Progress, Served, Waiter};
 
 /// The queues of locks are checked this often without a reason: if some unforeseen change has shortened a plain key's
 /// TTL, its waiters must not stay blocked.
@@ -45,52 +46,6 @@ const SERVICE_LOCKS: usize = 32;
 const SERVICE_WAIT: Duration = Duration::from_millis(1);
 /// How often a waiter that wants to leave looks whether it is still claimed.
 const LEAVE_RETRY: Duration = Duration::from_millis(1);
-
-/// Why a waiter can neither run nor leave.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Claim {
-    /// A thread runs it. If it finds nothing, and has missed a change of another key meanwhile, it runs again.
-    Runs { has_missed: bool },
-    /// It has its turn, or has run and waits for the commit.
-    Held,
-}
-
-struct Entry {
-    waiter: Arc<Waiter>,
-    /// Empty once it has run.
-    keys: Vec<Key>,
-    lane: Lane,
-    rank: Rank,
-    /// When its client began to wait, which for a lock may be before this command.
-    began_us: i64,
-    claim: Option<Claim>,
-    reply: oneshot::Sender<Served>,
-}
-
-/// Ordered maps, so that a simulation repeats itself.
-#[derive(Default)]
-struct State {
-    by_key: BTreeMap<Key, Line>,
-    by_arrival: BTreeMap<u64, Entry>,
-    arrivals: u64,
-    /// How many of the waiters are clients of other members.
-    remote_count: usize,
-}
-
-impl State {
-    fn arrivals_of(&self, key: &Key) -> Vec<u64> {
-        self.by_key.get(key).map(Line::arrivals).unwrap_or_default()
-    }
-}
-
-/// The end of a wait.
-#[derive(Debug)]
-pub struct Served {
-    /// The reply of its command.
-    pub reply: Reply,
-    /// How long that has run.
-    pub took_us: u64,
-}
 
 /// What has come of a waiter in [`Queues::serve`].
 #[derive(Debug)]

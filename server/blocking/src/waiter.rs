@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use holdfast_commands::lock::acquire::patience;
 use holdfast_commands::would_wait;
-use holdfast_engine::CommandError;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Wait;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::time::DbIndex;
+use holdfast_engine::{CommandError, Reply};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
@@ -97,6 +97,15 @@ pub enum Progress<'a> {
         /// How long that took; `None` if it was refused.
         took_us: Option<u64>,
     },
+}
+
+/// The end of a wait.
+#[derive(Debug)]
+pub struct Served {
+    /// The reply of its command.
+    pub reply: Reply,
+    /// How long that has run.
+    pub took_us: u64,
 }
 
 /// A blocked client of this node.
