@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use holdfast_engine::command::Group;
+use holdfast_engine::command::{Access, Group};
+use holdfast_engine::handler::Command;
 
 use crate::waiter::BlockingCommand;
 
@@ -23,6 +24,9 @@ pub(crate) enum Lane {
         /// The value of CLAIM; empty without.
         min_idle: Arc<[u8]>,
     },
+    /// A move such as BLMOVE wants nothing of its destination. It has a place there only so that it queues anew if
+    /// another group takes that key over.
+    Destination,
 }
 
 impl Lane {
@@ -34,6 +38,18 @@ impl Lane {
             Group::Stream => Self::of_consumer(&command.args),
             _ => Self::List,
         }
+    }
+
+    /// The lane that a command of this lane has at one of its keys. A move names its source first.
+    pub(crate) fn at_key(&self, row: &Command, nth_key: usize) -> Self {
+        let is_move = matches!(self, Self::List | Self::SortedSet)
+            && row.keys.iter().any(|spec| spec.access != Access::Take);
+        if is_move && nth_key > 0 { Self::Destination } else { self.clone() }
+    }
+
+    /// Whether its waiters want anything of the key.
+    pub(crate) fn awaits_key(&self) -> bool {
+        *self != Self::Destination
     }
 
     fn of_consumer(args: &[Vec<u8>]) -> Self {
@@ -63,6 +79,7 @@ impl Lane {
             Self::SortedSet => held == Some(Group::SortedSet),
             Self::Readers => held == Some(Group::Stream),
             Self::Lock | Self::Consumers { .. } => true,
+            Self::Destination => false,
         }
     }
 
@@ -86,8 +103,8 @@ pub(crate) struct Rank {
 pub(crate) struct Line(BTreeMap<Lane, BTreeSet<Rank>>);
 
 impl Line {
-    pub(crate) fn join(&mut self, lane: &Lane, rank: Rank) {
-        self.0.entry(lane.clone()).or_default().insert(rank);
+    pub(crate) fn join(&mut self, lane: Lane, rank: Rank) {
+        self.0.entry(lane).or_default().insert(rank);
     }
 
     pub(crate) fn leave(&mut self, lane: &Lane, rank: Rank) {
@@ -116,9 +133,10 @@ impl Line {
         self.0.get(lane)?.range((Excluded(rank), Unbounded)).next().copied()
     }
 
-    /// The arrivals of all its waiters, in their order.
-    pub(crate) fn arrivals(&self) -> Vec<u64> {
-        let ranks: BTreeSet<&Rank> = self.0.values().flatten().collect();
+    /// The arrivals of the waiters in some lanes, in their order.
+    pub(crate) fn arrivals(&self, is_wanted: fn(&Lane) -> bool) -> Vec<u64> {
+        let lanes = self.0.iter().filter(|(lane, _)| is_wanted(lane));
+        let ranks: BTreeSet<&Rank> = lanes.flat_map(|(_, ranks)| ranks).collect();
         ranks.into_iter().map(|rank| rank.arrival).collect()
     }
 }

@@ -187,7 +187,7 @@ impl Queues {
         }
         let (state, mut is_awaited) = (self.state.lock(), false);
         let _ = row.each_key(args, |index, _| {
-            is_awaited |= state.by_key.contains_key(&(db, args[index].to_vec()));
+            is_awaited |= state.has_lane(&(db, args[index].to_vec()), Lane::awaits_key);
         });
         if !is_awaited {
             return None;
@@ -211,19 +211,18 @@ impl Queues {
         if let Some(args) = engine.arguments_of_wait(command.row, &command.arg_slices(), context) {
             command.args = args;
         }
-        let (mut keys, wakes_on_any_change) = (command.keys(), command.wakes_on_any_change());
+        let (keys, wakes_on_any_change) = (command.keys(), command.wakes_on_any_change());
         let lane = Lane::of(command);
         self.awaited.add(command);
         waiter.notify(Progress::Queued);
 
         let (mut state, (sender, reply)) = (self.state.lock(), oneshot::channel());
         let (rank, began_us) = self.enqueue(&mut state, &keys, &lane, &waiter);
-        let is_reader = lane == Lane::Readers;
         let waiter = Arc::new(waiter);
         let entry = Entry {
             waiter: Arc::clone(&waiter),
             keys: keys.clone(),
-            lane,
+            lane: lane.clone(),
             rank,
             began_us,
             claim: None,
@@ -237,13 +236,16 @@ impl Queues {
         // A key that is still absent has nothing for this waiter, and the command that creates it serves it.
         // The service of a stream runs all its readers, so each that arrives looks for itself.
         let args = waiter.command.arg_slices();
-        let may_serve = |record: &Record, key: &[u8]| !is_reader || may_find(&args, key, record);
-        keys.retain(|(db, key)| {
+        let may_serve = |lane: Lane, (db, key): &Key| {
+            let may_take = |record: &Record| lane != Lane::Readers || may_find(&args, key, record);
             wakes_on_any_change
-                || engine.look_at(*db, key, now, |record| may_serve(record, key)) == Some(true)
+                || lane.awaits_key() && engine.look_at(*db, key, now, may_take) == Some(true)
                 || !engine.keyspace().owns(key)
+        };
+        let ready = keys.into_iter().enumerate().filter_map(|(nth, key)| {
+            may_serve(lane.at_key(waiter.command.row, nth), &key).then_some(key)
         });
-        (Place { queues: self, arrival: rank.arrival, reply }, keys)
+        (Place { queues: self, arrival: rank.arrival, reply }, ready.collect())
     }
 
     /// Adds a waiter at the end of the lines of its keys. Those for a lock are ordered by the time that they have waited.
@@ -279,20 +281,23 @@ impl Queues {
             self.locks.join(&keys[0], queued);
         }
         let rank = Rank { since_us, arrival };
-        keys.iter().for_each(|key| state.by_key.entry(key.clone()).or_default().join(lane, rank));
+        for (nth, key) in keys.iter().enumerate() {
+            let line = state.by_key.entry(key.clone()).or_default();
+            line.join(lane.at_key(waiter.command.row, nth), rank);
+        }
         (rank, began_us)
     }
 
     /// Takes a waiter out of the lines of its keys.
     fn dequeue(&self, state: &mut State, arrival: u64) {
         let Some(entry) = state.by_arrival.get_mut(&arrival) else { return };
-        for key in std::mem::take(&mut entry.keys) {
+        for (nth, key) in std::mem::take(&mut entry.keys).into_iter().enumerate() {
             if entry.lane == Lane::Lock {
                 self.locks.leave(&key, arrival);
             }
             let line = state.by_key.get_mut(&key);
             let line = line.expect("Invariant: a waiter is in the line of each of its keys");
-            line.leave(&entry.lane, entry.rank);
+            line.leave(&entry.lane.at_key(entry.waiter.command.row, nth), entry.rank);
             if line.is_empty() {
                 state.by_key.remove(&key);
             }
@@ -347,7 +352,7 @@ impl Queues {
         (engine, now): (&Engine, &dyn Fn() -> ClockMillis),
         run: &mut Run<'_>,
     ) -> Vec<Key> {
-        self.serve_lanes(ready, |_| true, (engine, now), run)
+        self.serve_lanes(ready, Lane::awaits_key, (engine, now), run)
     }
 
     /// As [`Self::serve`], for the reads of this node's clients alone.
@@ -376,7 +381,7 @@ impl Queues {
     ) -> Vec<Key> {
         let (mut ready, mut need_turns) = (VecDeque::from(ready), Vec::new());
         while let Some(key) = ready.pop_front() {
-            if !self.state.lock().by_key.get(&key).is_some_and(|line| line.lanes().any(is_wanted)) {
+            if !self.state.lock().has_lane(&key, is_wanted) {
                 continue;
             }
             let _service = self.lock_service(&key, engine);
@@ -459,11 +464,11 @@ impl Queues {
     #[must_use]
     pub fn waiters_of(&self, key: &Key) -> Vec<(u64, Arc<Waiter>)> {
         let state = self.state.lock();
-        let arrivals = state.arrivals_of(key).into_iter();
+        let arrivals = state.arrivals_of(key, Lane::awaits_key).into_iter();
         arrivals.map(|arrival| (arrival, Arc::clone(&state.by_arrival[&arrival].waiter))).collect()
     }
 
-    /// All keys that have waiters.
+    /// All keys that waiters name.
     #[must_use]
     pub fn keys(&self) -> Vec<Key> {
         self.state.lock().by_key.keys().cloned().collect()
@@ -483,8 +488,7 @@ impl Queues {
     /// Whether a command waits for the value of a key, and not for a lock.
     #[must_use]
     pub fn is_value_awaited(&self, key: &Key) -> bool {
-        let state = self.state.lock();
-        state.by_key.get(key).is_some_and(|line| line.lanes().any(|lane| *lane != Lane::Lock))
+        self.state.lock().has_lane(key, |lane| lane.awaits_key() && *lane != Lane::Lock)
     }
 
     /// Claims a waiter for a turn, if it may run on a key of this type. [`Self::complete`], [`Self::release`] or
@@ -518,7 +522,7 @@ impl Queues {
     /// Dismisses the waiters of a key that another group owns now, except those that are running.
     pub fn dismiss_key(&self, key: &Key) {
         let mut state = self.state.lock();
-        for arrival in state.arrivals_of(key) {
+        for arrival in state.arrivals_of(key, |_| true) {
             if state.by_arrival[&arrival].claim.is_none() {
                 self.remove(&mut state, arrival);
             }
@@ -602,3 +606,6 @@ impl Queues {
         self.awaited.keys()
     }
 }
+
+#[cfg(test)]
+mod tests;

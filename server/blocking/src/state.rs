@@ -40,7 +40,11 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(crate) fn arrivals_of(&self, key: &Key) -> Vec<u64> {
-        self.by_key.get(key).map(Line::arrivals).unwrap_or_default()
+    pub(crate) fn arrivals_of(&self, key: &Key, is_wanted: fn(&Lane) -> bool) -> Vec<u64> {
+        self.by_key.get(key).map(|line| line.arrivals(is_wanted)).unwrap_or_default()
+    }
+
+    pub(crate) fn has_lane(&self, key: &Key, is_wanted: fn(&Lane) -> bool) -> bool {
+        self.by_key.get(key).is_some_and(|line| line.lanes().any(is_wanted))
     }
 }
