@@ -109,7 +109,7 @@ fn copy_without_expired<'v, C: Collection>(view: &'v View<'_>, set: &C) -> Optio
         return None;
     }
     let mut living = set.clone();
-    living.remove_expired(view.now(), usize::MAX);
+    living.remove_expired(view.now(), usize::MAX, None);
     Some(view.keep(living.into_object()))
 }
 
@@ -254,13 +254,7 @@ impl Swept {
         work: impl FnOnce(&mut C) -> Result<Edit<T>, CommandError>,
     ) -> Edited<T> {
         let due = set.first_expiry();
-        if let Some(names) = self.names.as_mut().filter(|_| set.expired_len(now) > 0) {
-            set.each_expiry(|member, at| names.extend((at <= now).then(|| member.to_vec())));
-        }
-        self.expired = set.remove_expired(now, most);
-        if let Some(names) = &mut self.names {
-            names.retain(|member| !set.has(member));
-        }
+        self.expired = set.remove_expired(now, most, self.names.as_mut());
         if self.expired > 0 && set.count() == 0 {
             self.emptied = true;
             return Edit::Made(Ok(None));

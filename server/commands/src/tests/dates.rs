@@ -57,7 +57,7 @@ const LINES: &[&str] = &[
 ];
 
 #[derive(Default)]
-struct Replica(Mutex<Vec<String>>);
+pub(super) struct Replica(pub(super) Mutex<Vec<String>>);
 
 impl ReplicaSink for Replica {
     fn append(&self, told: &Told) {

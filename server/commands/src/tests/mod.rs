@@ -6,5 +6,6 @@ mod keys;
 mod protocol;
 mod records;
 mod replaced_data;
+mod replicas;
 mod snapshots;
 mod syntax;

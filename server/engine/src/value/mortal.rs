@@ -113,10 +113,18 @@ impl<T: Perishable> Mortal<T> {
         });
     }
 
-    fn remove_expired(&mut self, now: ClockMillis, most: usize) -> usize {
+    fn remove_expired(
+        &mut self,
+        now: ClockMillis,
+        most: usize,
+        names: Option<&mut Vec<Vec<u8>>>,
+    ) -> usize {
         let mut numbers = self.deadlines.take_due(now, most);
         let count = numbers.len();
         if self.has_handles {
+            if let Some(names) = names {
+                names.extend(numbers.iter().map(|number| self.members.member_of(*number).to_vec()));
+            }
             self.members.remove_numbered(numbers);
             return count;
         }
@@ -130,6 +138,9 @@ impl<T: Perishable> Mortal<T> {
         gone.iter().for_each(|member| {
             self.members.take(member);
         });
+        if let Some(names) = names {
+            names.append(&mut gone);
+        }
         count
     }
 
@@ -187,6 +198,9 @@ pub trait Perishable: Sized + Default + Clone {
 
     /// Removes the members with these numbers. The encoding must be the large one.
     fn remove_numbered(&mut self, numbers: Vec<u32>);
+
+    /// The member with this number. The encoding must be the large one.
+    fn member_of(&self, number: u32) -> &[u8];
 
     /// Where the member with this number is in the collection's order. The encoding must be the large one.
     fn index_of(&self, number: u32) -> usize;
@@ -281,9 +295,14 @@ pub trait Perishable: Sized + Default + Clone {
     }
 
     /// Removes members that have expired at `now`: all, or about `most` of the earliest. Returns
-    /// their number.
-    fn remove_expired(&mut self, now: ClockMillis, most: usize) -> usize {
-        let removed = self.mortal_mut().map_or(0, |mortal| mortal.remove_expired(now, most));
+    /// their number, and appends them to `names`.
+    fn remove_expired(
+        &mut self,
+        now: ClockMillis,
+        most: usize,
+        names: Option<&mut Vec<Vec<u8>>>,
+    ) -> usize {
+        let removed = self.mortal_mut().map_or(0, |mortal| mortal.remove_expired(now, most, names));
         self.forget_expiries();
         removed
     }

@@ -88,6 +88,11 @@ impl Perishable for Set {
         }
     }
 
+    fn member_of(&self, number: u32) -> &[u8] {
+        let Self::Table(table) = self else { unreachable!("Invariant: only a table has handles") };
+        table.member_of(number)
+    }
+
     fn index_of(&self, number: u32) -> usize {
         let Self::Table(table) = self else { unreachable!("Invariant: only a table has handles") };
         table.index_of(number)

@@ -96,6 +96,13 @@ impl Perishable for SortedSet {
         }
     }
 
+    fn member_of(&self, number: u32) -> &[u8] {
+        let Self::Boxed(Boxed::Table(table)) = self else {
+            unreachable!("Invariant: only a table has handles")
+        };
+        table.member_of(number)
+    }
+
     fn index_of(&self, number: u32) -> usize {
         let Self::Boxed(Boxed::Table(table)) = self else {
             unreachable!("Invariant: only a table has handles")

@@ -86,6 +86,11 @@ impl Table {
         self.order.iter().for_each(|handle| found(handle.number(), self.members.member(*handle)));
     }
 
+    /// The member with this handle.
+    pub(super) fn member_of(&self, number: u32) -> &[u8] {
+        self.members.member(Handle::of_number(number))
+    }
+
     /// The index of the member with this handle.
     pub(super) fn index_of(&self, number: u32) -> usize {
         u32::from_le_bytes(self.members.owned(Handle::of_number(number))) as usize

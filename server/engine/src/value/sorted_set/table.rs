@@ -133,6 +133,11 @@ impl Table {
         });
     }
 
+    /// The member with this handle.
+    pub(super) fn member_of(&self, number: u32) -> &[u8] {
+        self.members.member(Handle::of_number(number))
+    }
+
     /// The rank of the member with this handle.
     pub(super) fn index_of(&self, number: u32) -> usize {
         let handle = Handle::of_number(number);
