@@ -16,6 +16,7 @@ mod databases;
 pub mod edits;
 mod facts;
 pub mod file;
+mod leased;
 mod log;
 mod login;
 mod password;

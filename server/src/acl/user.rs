@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::password::{self, Hash};
 use super::selector::Need;
-use super::{Catalogue, Reading, RuleError, Selector, merge_selectors};
+use super::{Catalogue, Reading, RuleError, Selector, leased, merge_selectors};
 
 /// What a user may not do. The number is the index of the argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -264,19 +264,17 @@ impl User {
     /// Whether for each key one of its selectors allows both writing it and one of the commands with these ids.
     #[must_use]
     pub fn may_write_keys(&self, ids: &[u16], keys: &LeasedKeys) -> bool {
-        let (Some((db, first)), Some((last_db, last))) = (keys.first(), keys.last()) else {
-            return true;
-        };
         let need = Need { read: false, write: true };
         let selectors = |db| {
             self.all_selectors().filter(move |one| {
                 one.databases.contain(db) && ids.iter().any(|id| one.allows_command(*id, None))
             })
         };
-        // The keys are sorted, so usually their common prefix decides, and filling a large lease is not quadratic.
-        let prefix = &first[..first.iter().zip(last).take_while(|(a, b)| a == b).count()];
-        db == last_db && selectors(*db).any(|one| one.allows_prefix(prefix, need))
-            || keys.iter().all(|(db, key)| selectors(*db).any(|one| one.allows_key(key, need)))
+        leased::are_all_allowed(
+            keys,
+            |db, key| selectors(db).any(|one| one.allows_key(key, need)),
+            |db, prefix| selectors(db).any(|one| one.allows_prefix(prefix, need)),
+        )
     }
 
     /// Whether it accepts every password that an earlier state of it did.
