@@ -36,6 +36,13 @@ def collections(fill: str) -> list[Data]:
     return [sized("small", SMALL, SMALL_KEYS), sized("large", LARGE, 1)]
 
 
+def integers(count: int) -> Data:
+    """Two sets of scattered integers, with half of their members in common."""
+    numbers = random.Random(count).sample(range(1_000_000), count + count // 2)
+    return Data(f"of {count} integers", "SADD k:$N @SOME; SADD other:$N @OTHERS", 32,
+                lists={"SOME": numbers[:count], "OTHERS": numbers[-count:]})
+
+
 def strings(fill: str) -> list[Data]:
     return [Data("small", fill, SMALL_KEYS, {"V": text(16), **LATER}), Data("large", fill, 1, {"V": text(MEGABYTE), **LATER})]
 
@@ -234,6 +241,15 @@ SETS = [
         SUNIONSTORE to:$N k:$N other:$N
         SDIFFSTORE to:$N k:$N other:$N"""),
     (collections("SADD k:$N @NUMBERS"), "SISMEMBER numbers: SISMEMBER k:$N $MID\nSMEMBERS numbers: SMEMBERS k:$N"),
+    ([integers(20), integers(250), integers(500)], """
+        SADD of all: SADD new:$N @SOME; DEL new:$N
+        SINTER k:$N other:$N
+        SUNION k:$N other:$N
+        SDIFF k:$N other:$N
+        SINTERCARD 2 k:$N other:$N
+        SINTERSTORE to:$N k:$N other:$N
+        SUNIONSTORE to:$N k:$N other:$N
+        SDIFFSTORE to:$N k:$N other:$N"""),
     expiring("S", "MEMBERS", "SADD k:$N @MEMBERS"),
     whole_values("set", "SADD k:$N @MEMBERS"),
 ]

@@ -11,6 +11,7 @@ use holdfast_engine::limits::Limits;
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::Object;
+use holdfast_engine::value::intset::{IntSet, Kept};
 use holdfast_engine::value::listpack::{Entry, Listpack};
 use holdfast_engine::value::mortal::Perishable;
 use holdfast_engine::value::set::Set;
@@ -48,15 +49,44 @@ fn sets_to_intersect<'v>(
 
 /// The members of the intersection. Walks the smallest set and looks up its members in the others,
 /// smaller sets first.
-fn intersection<'v>(sets: &[Input<'v>]) -> impl Iterator<Item = Entry<'v>> {
+fn intersection<'v>(sets: &[Input<'v>], limit: usize) -> impl Iterator<Item = Entry<'v>> {
     let present: Option<Vec<_>> = sets.iter().map(Option::as_ref).collect();
     let mut others = present.unwrap_or_default();
     others.sort_by_key(|set| set.len());
     let smallest = others.first().copied();
     // The same set may be named twice.
     others.retain(|set| smallest.is_some_and(|first| !std::ptr::eq(set.stored(), first.stored())));
-    let members = smallest.into_iter().flat_map(Living::iter);
-    members.filter(move |member| others.iter().all(|other| other.contains_entry(*member)))
+    sifted(smallest, others, Kept::Members, limit)
+}
+
+/// The members of `first` that are in all of the `others`, or in none of them. The caller takes at most `limit`, unless
+/// that is 0.
+fn sifted<'s, 'v>(
+    first: Option<&'s Living<'v, Set>>,
+    others: Vec<&'s Living<'v, Set>>,
+    kept: Kept,
+    limit: usize,
+) -> impl Iterator<Item = Entry<'v>> {
+    // A search for each member can stop at the limit, which a pass over whole sets cannot.
+    let (numbers, searched) = match first.and_then(intset_of) {
+        Some(first) if limit == 0 && others.iter().all(|other| intset_of(other).is_some()) => {
+            let mut numbers = Vec::from_iter(first.iter());
+            for other in others.iter().filter_map(|other| intset_of(other)) {
+                other.sift(&mut numbers, kept);
+            }
+            (numbers, None)
+        }
+        _ => (Vec::new(), first),
+    };
+    let found = searched.into_iter().flat_map(Living::iter).filter(move |member| {
+        others.iter().all(|other| other.contains_entry(*member) == (kept == Kept::Members))
+    });
+    numbers.into_iter().map(Entry::Integer).chain(found)
+}
+
+/// `None` also if any member expires.
+fn intset_of<'v>(set: &Living<'v, Set>) -> Option<&'v IntSet> {
+    if let Set::Ints(ints) = set.stored() { Some(ints) } else { None }
 }
 
 fn reply_of<'v>(members: impl Iterator<Item = Entry<'v>>) -> CommandResult {
@@ -75,7 +105,7 @@ fn card(members: impl Iterator, limit: usize) -> CommandResult {
 /// `SINTER key [key ...]`: the members that all sets have in common. O(N × M) for M sets, the
 /// smallest with N members.
 fn sinter(view: &View<'_>, args: Args<'_>) -> CommandResult {
-    reply_of(intersection(&sets_to_intersect(view, &args[1..])?))
+    reply_of(intersection(&sets_to_intersect(view, &args[1..])?, 0))
 }
 
 /// Parses the arguments of `SINTERCARD numkeys key [key ...] [LIMIT limit]` into the keys and the
@@ -110,7 +140,7 @@ fn keys_and_limit<'a>(
 /// common, at most the limit. O(N × M).
 fn sintercard(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let (keys, limit) = keys_and_limit(args, &[])?;
-    card(intersection(&sets_to_intersect(view, keys)?), limit)
+    card(intersection(&sets_to_intersect(view, keys)?, limit), limit)
 }
 
 /// The value of LIMIT in SINTERCARD and ZINTERCARD.
@@ -153,7 +183,7 @@ fn union<'v>(sets: &[Input<'v>]) -> impl Iterator<Item = Entry<'v>> {
 
 /// The members of the first set that are in no other set, in its order. `None` if looking up each of them takes more
 /// steps than all sets have members.
-fn difference<'v>(sets: &[Input<'v>]) -> Option<impl Iterator<Item = Entry<'v>>> {
+fn difference<'v>(sets: &[Input<'v>], limit: usize) -> Option<impl Iterator<Item = Entry<'v>>> {
     let (first, others) = sets.split_first()?;
     let first = first.as_ref()?;
     let mut others: Vec<_> = others.iter().flatten().collect();
@@ -163,11 +193,7 @@ fn difference<'v>(sets: &[Input<'v>]) -> Option<impl Iterator<Item = Entry<'v>>>
     }
     // The largest set is the most likely to contain a member.
     others.sort_by_key(|set| std::cmp::Reverse(set.len()));
-    Some(
-        first
-            .iter()
-            .filter(move |member| !others.iter().any(|other| other.contains_entry(*member))),
-    )
+    Some(sifted(Some(first), others, Kept::Others, limit))
 }
 
 /// The difference where [`difference`] gives none: copies the first set, and removes the members of the others.
@@ -202,7 +228,7 @@ fn sunion(view: &View<'_>, args: Args<'_>) -> CommandResult {
 /// `SDIFF key [key ...]`: the members of the first set that are in no other. O(N).
 fn sdiff(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let sets = whole_sets_at(view, &args[1..])?;
-    match difference(&sets) {
+    match difference(&sets, 0) {
         Some(members) => reply_of(members),
         None => reply_of(subtract(&sets, empty_result(&sets), view.limits()).iter()),
     }
@@ -220,7 +246,7 @@ fn sunioncard(view: &View<'_>, args: Args<'_>) -> CommandResult {
 fn sdiffcard(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let (keys, limit) = keys_and_limit(args, &[])?;
     let sets = whole_sets_at(view, keys)?;
-    match difference(&sets) {
+    match difference(&sets, limit) {
         Some(members) => card(members, limit),
         None => card(subtract(&sets, empty_result(&sets), view.limits()).iter(), limit),
     }
@@ -286,7 +312,7 @@ fn sinterstore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Co
         Some(Set::Ints(_)) => Set::default(),
         _ => Set::Pack(Listpack::new()),
     };
-    let mut result = empty.filled(intersection(&sets), limits);
+    let mut result = empty.filled(intersection(&sets, 0), limits);
     result.prefer_ints(limits);
     keep_earliest_expiries(&mut result, &expiring(view, &sets));
     store(view, args[1], result, "sinterstore", effects)
@@ -305,7 +331,7 @@ fn sunionstore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Co
 fn sdiffstore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let limits = view.limits();
     let sets = whole_sets_at(view, &args[2..])?;
-    let mut result = match difference(&sets) {
+    let mut result = match difference(&sets, 0) {
         Some(members) => Set::default().filled(members, limits),
         None => subtract(&sets, Set::default(), limits),
     };

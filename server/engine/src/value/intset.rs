@@ -39,6 +39,15 @@ fn read(bytes: &[u8]) -> i64 {
     }
 }
 
+/// Which numbers [`IntSet::sift`] keeps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kept {
+    /// Those in the set.
+    Members,
+    /// Those that the set lacks.
+    Others,
+}
+
 impl IntSet {
     /// An empty set without an allocation.
     #[must_use]
@@ -111,6 +120,41 @@ impl IntSet {
     #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = i64> + DoubleEndedIterator {
         self.packed().chunks_exact(self.width()).map(read)
+    }
+
+    /// Keeps some of these ascending numbers, in one pass over both.
+    pub fn sift(&self, numbers: &mut Vec<i64>, kept: Kept) {
+        fn among<const WIDTH: usize>(packed: &[u8], numbers: &mut Vec<i64>, kept: Kept) {
+            let members = packed.as_chunks::<WIDTH>().0;
+            let (mut member_at, mut number_at, mut len) = (0, 0, 0);
+            // Which side advances cannot be predicted, so the loop has no branch on it.
+            while let (Some(member), Some(&number)) =
+                (members.get(member_at), numbers.get(number_at))
+            {
+                let member = read(member);
+                numbers[len] = number;
+                len += usize::from(match kept {
+                    Kept::Members => number == member,
+                    Kept::Others => number < member,
+                });
+                member_at += usize::from(member <= number);
+                number_at += usize::from(number <= member);
+            }
+            match kept {
+                Kept::Members => numbers.truncate(len),
+                Kept::Others => drop(numbers.drain(len..number_at)),
+            }
+        }
+        /// A bisection takes about as long as so many steps of the pass.
+        const SEARCH_STEPS: usize = 4;
+        if self.len() > SEARCH_STEPS * numbers.len() {
+            return numbers.retain(|number| self.contains(*number) == (kept == Kept::Members));
+        }
+        match self.width() {
+            2 => among::<2>(self.packed(), numbers, kept),
+            4 => among::<4>(self.packed(), numbers, kept),
+            _ => among::<8>(self.packed(), numbers, kept),
+        }
     }
 
     /// The index of `number`, or the index at which to insert it.
@@ -252,6 +296,22 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn sifting_keeps_what_single_searches_would(
+            members in prop::collection::btree_set(-60i64..60, 0..80),
+            numbers in prop::collection::btree_set(-60i64..60, 0..80),
+            wide in prop::sample::select(vec![None, Some(-70_000), Some(i64::MAX)]),
+        ) {
+            let set: IntSet = members.into_iter().chain(wide).collect();
+            let (inside, outside): (Vec<i64>, Vec<i64>) =
+                numbers.iter().copied().partition(|number| set.contains(*number));
+            for (kept, expected) in [(Kept::Members, inside), (Kept::Others, outside)] {
+                let mut sifted = Vec::from_iter(numbers.iter().copied());
+                set.sift(&mut sifted, kept);
+                prop_assert_eq!(sifted, expected);
+            }
+        }
+
         #[test]
         fn is_a_sorted_set(steps in prop::collection::vec(
             (any::<bool>(), prop_oneof![-5i64..5, -70_000i64..70_000, any::<i64>()]), 0..200))

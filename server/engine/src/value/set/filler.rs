@@ -1,6 +1,8 @@
 //! Fills a new set with many members. It becomes what single insertions would make it.
 
-use super::{Entry, Set, has_room};
+use std::iter::Peekable;
+
+use super::{Entry, IntSet, Set, has_room, intset_max};
 use crate::limits::Limits;
 use crate::value::listpack::{Listpack, Packed};
 use crate::value::seen::Seen;
@@ -12,10 +14,31 @@ impl Set {
     /// This empty set with these members.
     #[must_use]
     pub fn filled<'a>(self, members: impl Iterator<Item = Entry<'a>>, limits: &Limits) -> Self {
+        let mut members = members.peekable();
         let mut filler = Filler::new(self);
+        if let Self::Ints(ints) = &mut filler.set
+            && let Some(first) = leading_integers(&mut members, intset_max(limits))
+        {
+            *ints = first;
+        }
         members.for_each(|member| _ = filler.insert(member, limits));
         filler.finish()
     }
+}
+
+/// Takes up to `count_max` integers from the start of `members`. Sorting them once is faster than inserting each.
+fn leading_integers<'a>(
+    members: &mut Peekable<impl Iterator<Item = Entry<'a>>>,
+    count_max: usize,
+) -> Option<IntSet> {
+    let integers = std::iter::from_fn(|| {
+        members.next_if_map(|member| member.canonical().integer().ok_or(member))
+    });
+    let mut numbers = Vec::from_iter(integers.take(count_max));
+    // The stable sort merges the ascending runs that come from intsets.
+    numbers.sort();
+    numbers.dedup();
+    (!numbers.is_empty()).then(|| IntSet::of_ascending(&numbers))
 }
 
 /// A set that was empty, and has got all its members from here.

@@ -131,3 +131,24 @@ fn filling_gives_the_set_of_single_insertions() {
         assert!(filled.iter().eq(inserted.iter()));
     }
 }
+
+#[test]
+fn filling_with_integers_gives_the_set_of_single_insertions() {
+    let mut seed = 7;
+    let mut below = |bound: u64| crate::random::next(&mut seed) % bound;
+    let limits = Limits::default();
+    for _ in 0..500 {
+        limits.set("set-max-intset-entries", below(60) as i64);
+        let (count, spread) = (below(120), 1 << below(40));
+        let member = |_| match below(100) {
+            0 => Entry::Bytes(b"text"),
+            _ => Entry::Integer((below(80) as i64 - 40) * spread),
+        };
+        let members: Vec<_> = (0..count).map(member).collect();
+        let mut inserted = Set::default();
+        members.iter().for_each(|member| _ = inserted.insert(&member.to_vec(), &limits));
+        let filled = Set::default().filled(members.into_iter(), &limits);
+        assert_eq!(filled.encoding(), inserted.encoding());
+        assert!(filled.iter().eq(inserted.iter()));
+    }
+}
