@@ -7,6 +7,8 @@
 
 use holdfast_alloc::defrag::{Defrag, Mover};
 
+use super::size_class::size_class;
+
 /// A sorted set of integers in one allocation.
 #[derive(Clone, Default)]
 pub struct IntSet {
@@ -188,9 +190,7 @@ impl IntSet {
         let width = self.width();
         let (at, end) = (index * width, self.len() * width);
         if end + width > self.buf.len() {
-            // Reserve only 1/8 more than needed, because there are many small sets of this
-            // encoding.
-            self.resize(self.len() + 1 + self.len() / 8, width);
+            self.resize(self.len() + 1, width);
         }
         self.buf.copy_within(at..end, at + width);
         super::copy(&mut self.buf[at..at + width], &number.to_le_bytes()[..width]);
@@ -200,8 +200,7 @@ impl IntSet {
 
     /// Moves the integers to an allocation for `count` integers of `width` bytes.
     fn resize(&mut self, count: usize, width: usize) {
-        const STEP: usize = 8;
-        let mut buf = Vec::with_capacity((count * width).next_multiple_of(STEP));
+        let mut buf = Vec::with_capacity(size_class(count * width));
         if width == self.width() {
             buf.extend_from_slice(self.packed());
         } else {

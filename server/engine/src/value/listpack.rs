@@ -18,6 +18,7 @@ mod search;
 use holdfast_alloc::cow::CowBlock;
 use holdfast_alloc::defrag::{Defrag, Mover};
 
+use super::size_class::size_class;
 pub(crate) use entry::signed;
 use entry::{BODY_LEN, LONG, decode, len_at, len_before};
 pub use entry::{Entry, Packed};
@@ -61,13 +62,17 @@ enum Side {
     Back,
 }
 
-/// Capacity for `used` bytes: rounded up to 16 for small ones, which are many; a quarter more for
-/// large ones.
-fn capacity_for(used: usize) -> usize {
+/// Capacity for `used` bytes: rounded up to 16 for small ones, which are many. A large one fills the
+/// allocator's block that has room for `spare` bytes more.
+fn capacity_for(used: usize, spare: usize) -> usize {
     const EXACT_MAX: usize = 512;
     const STEP: usize = 16;
     const SPARE_MAX: usize = GAP_MAX / 4;
-    if used <= EXACT_MAX { used.next_multiple_of(STEP) } else { used + (used / 4).min(SPARE_MAX) }
+    if used <= EXACT_MAX {
+        used.next_multiple_of(STEP)
+    } else {
+        size_class(used + spare).min(used + SPARE_MAX)
+    }
 }
 
 /// Sets a gap to a length of at most [`GAP_MAX`].
@@ -235,7 +240,7 @@ impl Listpack {
             "Invariant: callers keep listpacks within LISTPACK_ENTRIES_MAX"
         );
         let used = self.bodies_len() - (end - at) + body + heads;
-        let capacity = capacity_for(used);
+        let capacity = capacity_for(used, self.spare_for(used));
         // A quarter of the spare room is for heads: bodies seldom have fewer than three bytes, and
         // each has a head of one.
         let (front, tail) = match side {
@@ -269,6 +274,12 @@ impl Listpack {
         };
     }
 
+    /// The least room to spare in a new allocation for `used` bytes. If they fit the present one, its gaps are on the
+    /// wrong side, as in a queue, which would otherwise move again at once.
+    fn spare_for(&self, used: usize) -> usize {
+        if used <= self.buf.len() { used / 16 } else { 0 }
+    }
+
     /// Bytes of the bodies of `count` entries from `index` on, the first of which is at `at`.
     fn bodies_between(&self, index: usize, count: usize, at: usize) -> usize {
         let bodies = self.bodies();
@@ -299,7 +310,7 @@ impl Listpack {
         /// Allocations up to this size are never shrunk: it would save too little.
         const SMALL: usize = 64;
         if self.buf.len() > SMALL && self.packed_len() < self.buf.len() / 4 {
-            self.relocate(capacity_for(self.packed_len()));
+            self.relocate(capacity_for(self.packed_len(), 0));
         }
     }
 
@@ -308,7 +319,8 @@ impl Listpack {
     pub fn reserve(&mut self, more: usize) {
         const MUCH: usize = GAP_MAX / 2;
         if usize::from(self.gap) < more && more <= MUCH {
-            self.relocate(capacity_for(self.packed_len() + more));
+            let used = self.packed_len() + more;
+            self.relocate(capacity_for(used, self.spare_for(used)));
         }
     }
 

@@ -18,6 +18,7 @@ pub mod offered;
 pub(crate) mod search;
 mod seen;
 pub mod set;
+mod size_class;
 pub mod sorted_set;
 pub mod stream;
 pub mod vector;
