@@ -176,14 +176,13 @@ fn zrangestore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Co
     if let Some(set) = living_sorted_set_at(view, args[2])? {
         let run = query.run(&set);
         view.expects(run.count)?;
-        if matches!(query.range, Range::Rank(..)) {
-            // As in Redis, only the size of a range by rank determines the encoding in advance.
-            result = SortedSet::for_members(run.count, 0, limits);
-        }
-        run.visit(&set, |member, score| {
-            let text = &mut itoa::Buffer::new();
-            result.upsert(member.text(text), score, limits, |_| None);
+        let mut elements = Vec::with_capacity(run.count);
+        set.visit(run.start, run.count, run.direction, |member, score| {
+            elements.push((member, score));
         });
+        // As in Redis, only the size of a range by rank determines the encoding in advance.
+        let expected = if matches!(query.range, Range::Rank(..)) { run.count } else { 0 };
+        result = SortedSet::of_added(elements, expected, limits);
     }
     store(view, args[1], result, "zrangestore", effects)
 }

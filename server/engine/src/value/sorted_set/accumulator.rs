@@ -23,6 +23,20 @@ impl SortedSet {
         elements.into_iter().for_each(|(member, score)| _ = all.insert(member, score));
         all.finish(limits)
     }
+
+    /// What [`SortedSet::for_members`] for `expected` members becomes if these distinct ones are added in turn.
+    #[must_use]
+    pub fn of_added(mut elements: Vec<Element<'_>>, expected: usize, limits: &Limits) -> Self {
+        for (nth, (member, score)) in elements.iter_mut().enumerate() {
+            if !fits_pack(expected.max(nth + 1), member.text_len(), limits) {
+                break;
+            }
+            // It would pass through the small encoding, which turns -0 into 0.
+            *score += 0.0;
+        }
+        let room = elements.len();
+        Self::of_distinct(elements, room, limits)
+    }
 }
 
 /// Elements with distinct members.

@@ -211,3 +211,30 @@ fn equal_content_has_one_digest() {
     large.upsert(b"7", -0.0, &limits, |_| Some(-0.0));
     assert_eq!(digest(&small), digest(&large));
 }
+
+#[test]
+fn a_set_that_is_built_at_once_is_that_of_single_additions() {
+    let mut seed = 7;
+    let mut below = |bound: u64| (crate::random::next(&mut seed) % bound) as usize;
+    let limits = Limits::default();
+    let contents = |set: &SortedSet| {
+        let mut found = Vec::new();
+        set.for_each(|member, score| found.push((member.to_vec(), score.to_bits())));
+        (set.encoding(), found)
+    };
+    for _ in 0..300 {
+        limits.set("zset-max-listpack-entries", below(30) as i64);
+        let count = below(40);
+        let name = |nth| format!("{}{nth}", ["", "m", &"x".repeat(65)][below(41) / 20]);
+        let names: Vec<String> = (0..count).map(name).collect();
+        let scores = [-0.0, 0.0, 1.5, f64::NEG_INFINITY];
+        let elements: Vec<_> =
+            names.iter().map(|name| (Entry::Bytes(name.as_bytes()), scores[below(4)])).collect();
+        let expected = count * below(2);
+        let mut added = SortedSet::for_members(expected, 0, &limits);
+        for (member, score) in &elements {
+            added.upsert(&member.to_vec(), *score, &limits, |_| None);
+        }
+        assert_eq!(contents(&SortedSet::of_added(elements, expected, &limits)), contents(&added));
+    }
+}
