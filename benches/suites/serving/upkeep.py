@@ -10,8 +10,7 @@ from .work import Side, Turn, Work, ask_each, for_clients, repeating
 
 COUNTS = (1, 50)
 LARGE_LEN = 200_000
-# Holdfast sends a replica the whole of such a hash at each change, so a longer one would take minutes.
-HASH_LEN = 2_000
+HASH_LEN = 20_000
 EXPIRING_KEYS = 2_000
 LEASED_KEYS = 5_000
 # A member with a TTL of 1 ms has expired after this time.

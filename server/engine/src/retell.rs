@@ -38,7 +38,7 @@ pub(crate) fn remove_expired(
 /// Must be called before the command runs here.
 ///
 /// Redis 7.0 has no expiries of fields and members, so a replica may still have some that are gone
-/// here. A command on one set first tells it to remove those.
+/// here. A command on one set or hash first tells it to remove those.
 pub(crate) fn is_repeatable(row: &Command, args: Args<'_>, view: &View<'_>) -> bool {
     let mut repeatable = true;
     if matches!(row.group, Group::Hash | Group::Set | Group::SortedSet) {
@@ -47,6 +47,7 @@ pub(crate) fn is_repeatable(row: &Command, args: Args<'_>, view: &View<'_>) -> b
             repeatable &= record.is_none_or(|record| match record.value() {
                 Value::Object(Object::Set(set)) => row.keys.len() == 1 || set.mortal().is_none(),
                 Value::Object(Object::SortedSet(set)) => set.mortal().is_none(),
+                Value::Object(Object::Hash(_)) if row.group == Group::Hash => true,
                 Value::Object(Object::Stream(_)) => true,
                 _ => record.first_field_expiry().is_none(),
             });

@@ -10,7 +10,8 @@ use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::hash::FieldExpiry;
 use holdfast_engine::value::long_double::LongDouble;
 
-use super::{Draft, change_or_create, tell_field};
+use super::replicas::tell_field;
+use super::{Draft, change_or_create};
 
 /// Sets the field to a new sum. The expiry stays.
 fn store(draft: &mut Draft<'_>, field: &[u8], sum: &[u8]) {

@@ -14,6 +14,7 @@ use holdfast_engine::value::hash::{FIELD_EXPIRY_MAX, Hash};
 use holdfast_engine::value::set::Set;
 use holdfast_engine::value::sorted_set::SortedSet;
 
+use super::replicas::tell_fields;
 use super::{change, find};
 use crate::live_members::sweep;
 
@@ -278,8 +279,7 @@ fn hsweep(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         _ => {}
     }
     let removed = change(view, args[1], None, effects, |draft| {
-        let removed = draft.hash.remove_some_expired(draft.now, SWEPT_AT_ONCE);
-        draft.expired += removed;
+        let removed = draft.sweep(SWEPT_AT_ONCE);
         Ok(if removed > 0 { Edit::Made(removed) } else { Edit::Declined(0) })
     })?;
     let removed = removed.unwrap_or(0);
@@ -337,11 +337,26 @@ const SET_FLAGS: Flags = Flags::DENYOOM.with(Flags::FAST);
 const COMPLEXITY: &str = "O(N) where N is the number of specified fields";
 const FIELDS: &str = "key FIELDS numfields field [field ...]";
 
-/// Tells replicas what a hash or set is now. The entries of streams were told when they were added.
+fn tell_expiries(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    let (_, fields) =
+        parse_condition_and_fields(&args[3..]).expect("Invariant: the command has run");
+    tell_fields(view, args[1], fields.iter().copied(), told);
+}
+
+/// Tells replicas the fields of a command whose key is followed by `FIELDS`.
+pub(super) fn tell_listed(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    let fields = parse_fields(&args[2..]).expect("Invariant: the command has run");
+    tell_fields(view, args[1], fields.iter().copied(), told);
+}
+
+/// Tells replicas what a value is now, unless the sweep itself has told what it removed or added.
 fn tell_swept(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
     let record = view.peek(args[1]);
     let has_told = |record: &Record| {
-        matches!(record.value(), Value::Object(Object::Stream(_) | Object::Set(_)))
+        matches!(
+            record.value(),
+            Value::Object(Object::Stream(_) | Object::Set(_) | Object::Hash(_))
+        )
     };
     if !record.is_some_and(has_told) {
         told.value(view.db(), args[1], record, view.date_offset());
@@ -363,19 +378,28 @@ pub const HSWEEP: Command = Command::write("hsweep", 2, Group::Hash, hsweep)
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("hexpire", -6, Group::Hash, hexpire).keys(UPDATE).flags(SET_FLAGS).doc(
-        "7.4.0",
-        COMPLEXITY,
-        "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-        "Set expiry for hash field using relative time to expire (seconds)",
-    ),
-    Command::write("hpexpire", -6, Group::Hash, hpexpire).keys(UPDATE).flags(SET_FLAGS).doc(
-        "7.4.0",
-        COMPLEXITY,
-        "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-        "Set expiry for hash field using relative time to expire (milliseconds)",
-    ),
+    Command::write("hexpire", -6, Group::Hash, hexpire)
+        .retold(Retold::With(tell_expiries))
+        .keys(UPDATE)
+        .flags(SET_FLAGS)
+        .doc(
+            "7.4.0",
+            COMPLEXITY,
+            "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+            "Set expiry for hash field using relative time to expire (seconds)",
+        ),
+    Command::write("hpexpire", -6, Group::Hash, hpexpire)
+        .retold(Retold::With(tell_expiries))
+        .keys(UPDATE)
+        .flags(SET_FLAGS)
+        .doc(
+            "7.4.0",
+            COMPLEXITY,
+            "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+            "Set expiry for hash field using relative time to expire (milliseconds)",
+        ),
     Command::write("hexpireat", -6, Group::Hash, hexpireat)
+        .retold(Retold::With(tell_expiries))
         .deadline(ExpiryForm::AtSecond)
         .keys(UPDATE)
         .flags(SET_FLAGS)
@@ -386,6 +410,7 @@ pub const ROWS: &[Command] = &[
             "Set expiry for hash field using an absolute Unix timestamp (seconds)",
         ),
     Command::write("hpexpireat", -6, Group::Hash, hpexpireat)
+        .retold(Retold::With(tell_expiries))
         .deadline(ExpiryForm::AtMilli)
         .keys(UPDATE)
         .flags(SET_FLAGS)
@@ -395,12 +420,11 @@ pub const ROWS: &[Command] = &[
             "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
             "Set expiry for hash field using an absolute Unix timestamp (milliseconds)",
         ),
-    Command::write("hpersist", -5, Group::Hash, hpersist).keys(UPDATE).flags(Flags::FAST).doc(
-        "7.4.0",
-        COMPLEXITY,
-        FIELDS,
-        "Removes the expiration time for each specified field",
-    ),
+    Command::write("hpersist", -5, Group::Hash, hpersist)
+        .retold(Retold::With(tell_listed))
+        .keys(UPDATE)
+        .flags(Flags::FAST)
+        .doc("7.4.0", COMPLEXITY, FIELDS, "Removes the expiration time for each specified field"),
     HSWEEP,
     Command::read("httl", -5, Group::Hash, httl).keys(READ).flags(Flags::FAST).doc(
         "7.4.0",

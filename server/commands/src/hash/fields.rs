@@ -9,7 +9,8 @@ use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::hash::FieldExpiry;
 use holdfast_engine::value::listpack::Entry;
 
-use super::{change, change_or_create, find, tell_field};
+use super::replicas::tell_field;
+use super::{change, change_or_create, find};
 
 /// Sets alternating fields and values. Returns the number of new fields.
 fn set_all(

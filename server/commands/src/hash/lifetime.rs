@@ -5,17 +5,18 @@ use std::collections::BTreeSet;
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{ExpiryForm, is};
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::hash::{FieldExpiry, Hash};
 
 use super::expire::{
-    NO_FIELDS, REPEATED_FIELDS, parse_fields, parse_instant, split_fields, type_first,
+    NO_FIELDS, REPEATED_FIELDS, parse_fields, parse_instant, split_fields, tell_listed, type_first,
     unknown_argument,
 };
+use super::replicas::tell_fields;
 use super::{change, change_or_create, find, hash_in};
 
 fn values_of(hash: Option<&Hash>, fields: Args<'_>, now: ClockMillis) -> BulkList {
@@ -269,12 +270,25 @@ fn parse_options<'a>(
     Ok((Conditions { key: of_key, fields: condition }, lifetime, fields.ok_or(NO_FIELDS)?))
 }
 
+fn tell_hgetex(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    let (.., fields) =
+        parse_options(view, args, Form::Hgetex).expect("Invariant: the command has run");
+    tell_fields(view, args[1], fields.iter().copied(), told);
+}
+
+fn tell_hsetex(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    let (.., pairs) =
+        parse_options(view, args, Form::Hsetex).expect("Invariant: the command has run");
+    tell_fields(view, args[1], pairs.iter().copied().step_by(2), told);
+}
+
 const COMPLEXITY: &str = "O(N) where N is the number of specified fields";
 const FLAGS: Flags = Flags::DENYOOM.with(Flags::FAST);
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
     Command::write("hgetdel", -5, Group::Hash, hgetdel)
+        .retold(Retold::With(tell_listed))
         .keys(&[KeySpec::one(1, Access::Take)])
         .flags(Flags::FAST)
         .doc(
@@ -284,6 +298,7 @@ pub const ROWS: &[Command] = &[
             "Returns the value of a field and deletes it from the hash.",
         ),
     Command::write("hgetex", -5, Group::Hash, hgetex)
+        .retold(Retold::With(tell_hgetex))
         .keys(&[KeySpec::one(1, Access::Update)])
         .flags(Flags::FAST)
         .doc(
@@ -293,6 +308,7 @@ pub const ROWS: &[Command] = &[
             "Get the value of one or more fields of a given hash key, and optionally set their expiration.",
         ),
     Command::write("hsetex", -6, Group::Hash, hsetex)
+        .retold(Retold::With(tell_hsetex))
         .keys(&[KeySpec::one(1, Access::Modify)])
         .flags(FLAGS)
         .doc(

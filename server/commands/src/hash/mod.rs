@@ -8,14 +8,13 @@ pub mod counter;
 pub mod expire;
 pub mod fields;
 pub mod lifetime;
+mod replicas;
 pub mod whole;
 
-use holdfast_engine::command::Args;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::keyspace::{Edit, Told, View};
+use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::record::{Record, Value};
-use holdfast_engine::reply::Reply;
 use holdfast_engine::time::ClockMillis;
 use holdfast_engine::value::Object;
 use holdfast_engine::value::hash::{Hash, HashLimits};
@@ -43,14 +42,24 @@ struct Draft<'h> {
     now: ClockMillis,
     limits: HashLimits,
     expired: usize,
+    /// Collects the expired fields that were removed, if replicas are to be told.
+    names: Option<&'h mut Vec<Vec<u8>>>,
 }
 
 impl Draft<'_> {
     /// The hash without its expired fields. The caller must then change the hash.
     #[inline]
     fn swept(&mut self) -> &mut Hash {
-        self.expired += self.hash.remove_expired(self.now);
+        self.sweep(usize::MAX);
         self.hash
+    }
+
+    /// Removes at most `limit` expired fields, and returns their number.
+    #[inline]
+    fn sweep(&mut self, limit: usize) -> usize {
+        let removed = self.hash.remove_expired(self.now, limit, self.names.as_deref_mut());
+        self.expired += removed;
+        removed
     }
 }
 
@@ -75,13 +84,14 @@ fn change<T>(
 ) -> Result<Option<T>, CommandError> {
     let (now, limits) = (view.now(), HashLimits::from(view.limits()));
     let mut rest = None;
+    let mut names = view.tells().then(Vec::new);
     let result = view.edit(key, effects, |record| {
         let in_record = record.expires_at();
         let Some(Object::Hash(hash)) = record.object_mut() else {
             return Edit::Declined(Err(CommandError::WRONG_TYPE));
         };
         let had_expiries = hash.expiries().is_some();
-        let mut draft = Draft { hash, now, limits, expired: 0 };
+        let mut draft = Draft { hash, now, limits, expired: 0, names: names.as_mut() };
         match work(&mut draft) {
             Ok(Edit::Made(result)) => {
                 let (hash, expired) = (&*draft.hash, draft.expired);
@@ -97,6 +107,9 @@ fn change<T>(
             Err(error) => Edit::Declined(Err(error)),
         }
     });
+    if let Some(names) = &names {
+        replicas::tell_expired(view, key, names);
+    }
     if let Some(rest) = rest {
         finish(view, key, event, rest, effects);
     }
@@ -141,7 +154,7 @@ fn change_or_create<T>(
     }
     let mut hash = Hash::default();
     let (now, limits) = (view.now(), HashLimits::from(view.limits()));
-    let mut draft = Draft { hash: &mut hash, now, limits, expired: 0 };
+    let mut draft = Draft { hash: &mut hash, now, limits, expired: 0, names: None };
     let result = work(&mut draft)?.into_result();
     if hash.stored_len() > 0 {
         let expires_at = hash.settle_expiry(None);
@@ -149,15 +162,6 @@ fn change_or_create<T>(
         effects.event(EventClass::HASH, event, view.db(), key);
     }
     Ok(result)
-}
-
-/// Tells replicas the new value of the field that is the second argument.
-fn tell_field(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
-    let (key, field) = (args[1], args[2]);
-    let hash = view.peek(key).and_then(|record| hash_in(record).ok());
-    if let Some(value) = hash.and_then(|hash| hash.get(field, view.now())) {
-        told.push(view.db(), &[b"HSET", key, field, value.text(&mut itoa::Buffer::new())]);
-    }
 }
 
 #[cfg(test)]

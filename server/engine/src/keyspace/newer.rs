@@ -49,8 +49,7 @@ impl<'a> Newer<'a> {
         match record.value() {
             Value::Object(Object::Hash(hash)) => {
                 for (field, at) in hash.expiries().into_iter().flat_map(|all| all.iter()) {
-                    let at = offset.date(at).min(FIELD_EXPIRY_MAX).0.to_string();
-                    newer.attempt(&[b"HPEXPIREAT", at.as_bytes(), b"FIELDS", b"1", field], &[]);
+                    newer.expire_field(field, offset.date(at));
                 }
             }
             Value::Object(Object::Set(set)) => {
@@ -60,6 +59,12 @@ impl<'a> Newer<'a> {
             _ => {}
         }
         newer
+    }
+
+    /// Sets the expiry of a hash's field.
+    pub fn expire_field(&mut self, field: &[u8], date: Date) {
+        let at = date.min(FIELD_EXPIRY_MAX).0.to_string();
+        self.attempt(&[b"HPEXPIREAT", at.as_bytes(), b"FIELDS", b"1", field], &[]);
     }
 
     /// Sets or clears the expiry of a set's member.

@@ -399,16 +399,15 @@ impl Hash {
         }
     }
 
-    /// Removes the fields that have expired at `now`. Returns their number.
-    #[inline]
-    pub fn remove_expired(&mut self, now: ClockMillis) -> usize {
-        self.remove_some_expired(now, usize::MAX)
-    }
-
     /// Removes at most `limit` fields that have expired at `now`, the earliest first. Returns their
-    /// number.
+    /// number, and appends them to `names`.
     #[inline]
-    pub fn remove_some_expired(&mut self, now: ClockMillis, limit: usize) -> usize {
+    pub fn remove_expired(
+        &mut self,
+        now: ClockMillis,
+        limit: usize,
+        mut names: Option<&mut Vec<Vec<u8>>>,
+    ) -> usize {
         if self.expiries().is_none_or(|expiries| !expiries.is_due(now)) {
             return 0;
         }
@@ -417,6 +416,9 @@ impl Hash {
             && let Some(field) = self.rich().expiries.first_due(now)
         {
             self.remove(&field);
+            if let Some(names) = &mut names {
+                names.push(field.to_vec());
+            }
             removed += 1;
         }
         removed

@@ -65,7 +65,7 @@ proptest! {
         for op in ops {
             match op {
                 Op::Set(field, value, keep) => {
-                    hash.remove_expired(now);
+                    hash.remove_expired(now, usize::MAX, None);
                     model.retain(|_, (_, at): &mut (Vec<u8>, Option<ClockMillis>)| at.is_none_or(|at| at > now));
                     let expiry = if keep { FieldExpiry::Kept } else { FieldExpiry::Dropped };
                     let set = hash.set(&name(field), &value, expiry, LIMITS);
@@ -75,7 +75,7 @@ proptest! {
                     model.insert(name(field), (value, at));
                 }
                 Op::Remove(field) => {
-                    hash.remove_expired(now);
+                    hash.remove_expired(now, usize::MAX, None);
                     model.retain(|_, (_, at)| at.is_none_or(|at| at > now));
                     prop_assert_eq!(hash.remove(&name(field)), model.remove(&name(field)).is_some());
                 }
@@ -85,7 +85,7 @@ proptest! {
                     model.get_mut(&name(field)).unwrap().1 = at;
                 },
                 Op::Tick(ms) => now.0 += ms,
-                Op::Sweep => { hash.remove_expired(now); }
+                Op::Sweep => { hash.remove_expired(now, usize::MAX, None); }
             }
             let live: BTreeMap<_, _> = model
                 .iter()
