@@ -92,7 +92,17 @@ fn listpack_entries<'a>(
         return Err(BAD_LISTPACK);
     }
     let mut entries = Vec::with_capacity(usize::from(count).min(rest.len() / 2));
-    while !rest.is_empty() {
+    while let [head, after @ ..] = rest {
+        // Most entries are strings of up to 63 bytes, whose back length is one byte.
+        if let 0x80..=0xbf = head
+            && let Some((text, [back, after @ ..])) =
+                after.split_at_checked(usize::from(head & 0x3f))
+            && usize::from(*back) == 1 + text.len()
+        {
+            entries.push(Entry::Bytes(text));
+            rest = after;
+            continue;
+        }
         let (entry, len) = element::decode(rest).ok_or(BAD_LISTPACK)?;
         let is_shortened = shortened_lens.contains(&len) && rest.get(len) != Some(&0);
         let back = back_len(len) - usize::from(is_shortened);
