@@ -7,7 +7,8 @@ from .counts import instructions, round_trips
 from .jobs import suite as jobs
 from .overload import suite as overload
 from .processor import suite as commands
+from .serving import suite as serving
 
 SUITES = {module.SUITE.name: module.SUITE for module in (
-    zones, mixed, loopback, fixed_rate, overload, jobs, round_trips, instructions, commands, server, etcd, feed, groups, locks,
-    migration, stalls, default_run, durable, restarts, fragmentation, sizing, month, soak, builds)}
+    zones, mixed, loopback, fixed_rate, overload, jobs, round_trips, instructions, commands, serving, server, etcd, feed, groups,
+    locks, migration, stalls, default_run, durable, restarts, fragmentation, sizing, month, soak, builds)}

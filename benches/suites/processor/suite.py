@@ -111,8 +111,15 @@ def programs(bench: Bench) -> dict[str, list[str]]:
     return {**found, OURS: bench.ours()}
 
 
+def leave_out(bench: Bench, name: str, refusal: Refusal) -> None:
+    """Notes the error of a server that refuses a row. Ours must not refuse it."""
+    if name == OURS:
+        raise refusal
+    bench.detail(("left out of", "server", "its error"), bench.row.name, name, str(refusal)[:60])
+
+
 def start(bench: Bench, load: Load, commands: Mapping[str, Sequence[str]]) -> dict[str, Side]:
-    """Leaves out the servers that refuse the load, and notes their errors. Ours must not refuse it."""
+    """Leaves out the servers that refuse the load."""
     keys = bench.scaled(load.data.keys) if load.data.is_scaled else load.data.keys
     sides = {}
     for name, command in commands.items():
@@ -120,9 +127,7 @@ def start(bench: Bench, load: Load, commands: Mapping[str, Sequence[str]]) -> di
         try:
             sides[name] = Side(begin(bench, [*command, *load.data.directives]), load, keys)
         except Refusal as refusal:
-            if name == OURS:
-                raise
-            bench.detail(("left out of", "server", "its error"), load.name, name, str(refusal)[:60])
+            leave_out(bench, name, refusal)
     return sides
 
 
@@ -141,15 +146,20 @@ def measure(kind: str, load: Load, bench: Bench) -> None:
         bench.results.remembered.setdefault(WRITES, set()).add(load.name)
     for side in sides.values():
         side.require_no_errors()
+    compare(bench, kind, EACH_ROW, list(commands), found)
+
+
+def compare(bench: Bench, kind: str, unit: str, names: Sequence[str], found: Mapping[str, Sequence[float]]) -> None:
+    """Notes the times of each side in the bench's row, and their ratios for the summary."""
     cheapest = min(found.keys() - {OURS, BASELINE}, key=lambda name: median(found[name]), default="")
     quotients = []
     for column, other in (TO_PEER, cheapest), (TO_BASELINE, BASELINE):
         quotients.append(ratio(found[OURS], found[other]) if other in found else "")
         if other in found:
             by_kind = bench.results.remembered.setdefault(column, {})
-            by_kind.setdefault(kind, {})[load.name] = median(ratios(found[OURS], found[other]))
-    cells = [load.name, *(middle(found[name]) if name in found else "" for name in commands), *quotients]
-    bench.detail((EACH_ROW, *commands, TO_PEER, TO_BASELINE), *cells)
+            by_kind.setdefault(kind, {})[bench.row.name] = median(ratios(found[OURS], found[other]))
+    cells = [bench.row.name, *(middle(found[name]) if name in found else "" for name in names), *quotients]
+    bench.detail((unit, *names, TO_PEER, TO_BASELINE), *cells)
     print(f"  {' | '.join(cells)}", flush=True)
 
 
