@@ -44,7 +44,7 @@ def make_parser() -> argparse.ArgumentParser:
     add("--peers", default=f"{REDIS} {VALKEY}", help="commands, serving: peers as for --against, separated by spaces (%(default)s)")
     add("--mode", choices=MODES, default=MODES[0],
         help="commands: one server in memory, one with its synced journal, or the leader of three (%(default)s)")
-    add("--baseline", metavar="SERVER", help="commands, serving: another build of Holdfast to compare with")
+    add("--baseline", metavar="SERVER", help="commands, serving, limit: another build of Holdfast to compare with")
     add("--source", metavar="SERVER", default="redis-server", help="migration: a Redis or Valkey of version 7 or later")
     add("--tasks", type=int, default=16, help="locks: the larger number of tasks")
     add("--on-redis", action="store_true", help="locks: the five servers are redis-server")

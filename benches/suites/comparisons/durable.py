@@ -27,8 +27,12 @@ COLUMNS = ("", "disk", "Redis", "Redis, `always`", "Holdfast", "÷ Redis", "÷ `
 LIMIT_COLUMNS = ("", "disk", "Holdfast ÷ the limit")
 
 
-def fill(node: Node, case: Case, _: int) -> None:
+def fill_strings(node: Node, case: Case, _: int) -> None:
     node.connect().repeat(case.keys, f"'set', 'key:' .. padded, '{VALUE}'")
+
+
+def fill(node: Node, case: Case, requests: int) -> None:
+    fill_strings(node, case, requests)
     node.connect().repeat(case.keys, "'zadd', 'sorted', n, 'm:' .. padded")
 
 
@@ -51,7 +55,7 @@ def default_redis(bench: Bench) -> Deployment:
 def sync_limit(bench: Bench) -> list[str]:
     """Builds the server that does nothing but sync, and returns its command."""
     program = str(bench.site.directory / "sync-limit")
-    output(["cc", "-std=c23", "-O2", "-o", program, str(Path(__file__).parents[1] / "sync_limit.c")])
+    output(["cc", "-std=c23", "-O2", "-pthread", "-o", program, str(Path(__file__).parents[1] / "sync_limit.c")])
     return [*bench.disk, program]
 
 
