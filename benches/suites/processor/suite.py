@@ -1,7 +1,9 @@
 """The processor time of every command, beside the cheapest peer and beside another build."""
 
 import time
+from argparse import Namespace
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import batched, chain, cycle, islice
 from statistics import median
@@ -12,13 +14,13 @@ from harness.processes import Failure
 
 from .. import charts, peers
 from ..build import find_build
-from ..suite import Bench, Row, Suite
+from ..suite import Bench, Results, Row, Suite
 from ..table import middle, ratio, ratios
 from .connection import exchange, pipeline, scalars
 from .key_loads import KEY_LOADS
 from .load import Command, Load, parse
 from .lua_loads import LUA_LOADS
-from .modes import start_ours, start_peer
+from .modes import MEMORY, start_ours, start_peer
 from .server_loads import SERVER_LOADS
 from .summary import EACH_ROW, MODE, TO_BASELINE, TO_PEER, WRITES, conclude, illustrate
 
@@ -131,13 +133,23 @@ def start(bench: Bench, load: Load, commands: Mapping[str, Sequence[str]]) -> di
     return sides
 
 
+def cycles_per_pipeline(bench: Bench, load: Load, sides: Mapping[str, Side]) -> int:
+    """Slow or large commands get shorter pipelines. Servers in memory decide that, so that all modes have the same ones."""
+    if bench.options.mode != MEMORY:
+        options = Namespace(**{**vars(bench.options), "mode": MEMORY})
+        commands = programs(bench)
+        with replace(bench, options=options, results=Results()).apart() as in_memory:
+            return cycles_per_pipeline(in_memory, load, start(in_memory, load, commands))
+    return max(1, min(PIPELINE_COMMANDS_MAX // len(sides[OURS].commands),
+                      PIPELINE_BYTES_MAX // max(side.cycle_bytes for side in sides.values()),
+                      int(STRETCH_MAX * bench.options.seconds / max(side.cycle_s for side in sides.values()))))
+
+
 def measure(kind: str, load: Load, bench: Bench) -> None:
     commands, seconds = programs(bench), bench.options.seconds
     bench.results.remembered[MODE] = bench.options.mode
     sides = start(bench, load, commands)
-    cycles = max(1, min(PIPELINE_COMMANDS_MAX // len(sides[OURS].commands),
-                        PIPELINE_BYTES_MAX // max(side.cycle_bytes for side in sides.values()),
-                        int(STRETCH_MAX * seconds / max(side.cycle_s for side in sides.values()))))
+    cycles = cycles_per_pipeline(bench, load, sides)
     times = [side.prepare(cycles) for side in sides.values()]
     pipelines = max(1, int(seconds / max(min(times), max(times) / STRETCH_MAX)))
     changes = sides[OURS].changes()
