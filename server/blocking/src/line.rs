@@ -33,11 +33,15 @@ impl Lane {
     pub(crate) fn of(command: &BlockingCommand) -> Self {
         match command.row.group {
             Group::Lock => Self::Lock,
-            Group::SortedSet => Self::SortedSet,
             Group::Stream if command.is_read() => Self::Readers,
             Group::Stream => Self::of_consumer(&command.args),
-            _ => Self::List,
+            _ => Self::of_pop(command.row),
         }
+    }
+
+    /// The lane of a command that takes from a list or a sorted set.
+    pub(crate) fn of_pop(row: &Command) -> Self {
+        if row.group == Group::SortedSet { Self::SortedSet } else { Self::List }
     }
 
     /// The lane that a command of this lane has at one of its keys. A move names its source first.

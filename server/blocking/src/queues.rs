@@ -178,6 +178,7 @@ impl Queues {
         db: DbIndex,
         row: &'static Command,
         args: Args<'_>,
+        engine: &Engine,
         now: ClockMillis,
     ) -> Option<Wait> {
         if matches!(row.group, Group::Lock | Group::Stream) {
@@ -189,7 +190,8 @@ impl Queues {
         let _ = row.each_key(args, |index, _| {
             is_awaited |= state.has_lane(&(db, args[index].to_vec()), Lane::awaits_key);
         });
-        if !is_awaited {
+        drop(state);
+        if !is_awaited || meets_wrong_type(db, row, args, engine, now) {
             return None;
         }
         // If its arguments are wrong, it need not wait for its error.
@@ -605,6 +607,25 @@ impl Queues {
     pub fn awaited_keys(&self) -> AwaitedKeys {
         self.awaited.keys()
     }
+}
+
+/// Whether the first of a pop's sources that exists has another type. No service would run it there, so it must run now to
+/// get its error.
+fn meets_wrong_type(
+    db: DbIndex,
+    row: &Command,
+    args: Args<'_>,
+    engine: &Engine,
+    now: ClockMillis,
+) -> bool {
+    let (lane, mut nth, mut held) = (Lane::of_pop(row), 0, None);
+    let _ = row.each_key(args, |index, _| {
+        if held.is_none() && lane.at_key(row, nth).awaits_key() {
+            held = engine.group_of(db, args[index], now);
+        }
+        nth += 1;
+    });
+    held.is_some() && !lane.runs_on(held)
 }
 
 #[cfg(test)]

@@ -383,7 +383,7 @@ fn run_in_engine(
         && let Some(waiting) = node
             .replica
             .blocked
-            .queue_behind(session.db, row, args, context.now)
+            .queue_behind(session.db, row, args, &node.replica.engine, context.now)
             .map(|wait| waiting_for_keys(node, session, (row, args), wait))
     {
         return Flow::Wait(Box::new(waiting));

@@ -59,7 +59,8 @@ fn a_move_does_not_wait_for_its_destination() {
         assert!(queues.waiters_of(&key("to")).is_empty(), "{line}");
         assert!(!queues.is_value_awaited(&key("to")), "{line}");
         let pop = command("blpop to 0");
-        assert_eq!(queues.queue_behind(pop.db, pop.row, &pop.arg_slices(), NOW), None, "{line}");
+        let wait = queues.queue_behind(pop.db, pop.row, &pop.arg_slices(), &engine, NOW);
+        assert_eq!(wait, None, "{line}");
         drop(place);
         assert!(queues.keys().is_empty(), "{line}");
     }
