@@ -4,9 +4,9 @@
 
 use holdfast_engine::command::Args;
 use holdfast_engine::keyspace::{Newer, Told, View};
+use holdfast_engine::record::{Record, Value};
 use holdfast_engine::reply::Reply;
-
-use super::hash_in;
+use holdfast_engine::value::Object;
 
 /// Most fields of one HDEL. Older releases of Redis limit the number of arguments.
 const DELETED_AT_ONCE: usize = 1_000;
@@ -28,7 +28,7 @@ pub(super) fn tell_fields<'a>(
     fields: impl Iterator<Item = &'a [u8]>,
     told: &mut Told,
 ) {
-    let Some(hash) = view.peek(key).and_then(|record| hash_in(record).ok()) else {
+    let Some(Value::Object(Object::Hash(hash))) = view.peek(key).map(Record::value) else {
         return told.removal(view.db(), key);
     };
     let (mut expiries, mut absent) = (Newer::new(key), Vec::new());
