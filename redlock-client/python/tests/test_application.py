@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 import valkey
-from support import eventually, run, server
+from support import eventually, free_port, run, server
 
 from redlock_client import (
     Client,
@@ -247,7 +247,7 @@ def test_a_pipeline_is_not_asked_for_its_database(urls):
 
 
 def test_sentinels_that_are_a_holdfast_cluster_give_tokens():
-    with server("--raft", "yes", "--sentinel", "yes") as port:
+    with server("--raft", "yes", "--raft-port", str(free_port()), "--sentinel", "yes") as port:
         redis.Redis("127.0.0.1", port).execute_command("RAFT.CLUSTER INIT")
         master = redis.Sentinel([("127.0.0.1", port)]).master_for("mymaster")
         with Client(master, node_timeout=2).lock("k", blocking_timeout=30) as lock:
