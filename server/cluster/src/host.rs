@@ -14,6 +14,7 @@ use holdfast_engine::keyspace::{Candidate, Lookups};
 use holdfast_engine::time::{ClockMillis, Date};
 use holdfast_raft::types::NodeId;
 use holdfast_store::clock::Clock;
+use tokio::sync::watch;
 
 use crate::entry::batch::Sender;
 use crate::entry::batch::decode::Decoder;
@@ -190,6 +191,8 @@ pub struct Environment {
     pub waiters: Arc<Queues>,
     /// CLIENT PAUSE on this node.
     pub pause: Arc<Pause>,
+    /// The number of clients that are connected to this node. It wakes its receivers when the first one comes.
+    pub clients: watch::Receiver<usize>,
     /// The settings of this node.
     pub settings: Settings,
     /// The clock that reads the processor's counter. Without one, as in virtual time, the host's clock times all work.

@@ -38,6 +38,7 @@ pub(crate) fn environment(engine: impl Into<Arc<Engine>>, host: Arc<dyn Host>) -
         engine: engine.into(),
         waiters,
         pause,
+        clients: tokio::sync::watch::channel(0).1,
         settings: (&Config::default()).into(),
         counter: None,
         host,

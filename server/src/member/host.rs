@@ -78,6 +78,7 @@ impl ReplicaHost {
             engine: Arc::clone(&node.replica.engine),
             waiters: Arc::clone(&node.replica.blocked),
             pause: Arc::clone(&node.pause),
+            clients: node.clients.follow_count(),
             settings: (&node.config).into(),
             counter: Some(Arc::clone(&node.clock)),
             host: Arc::new(Self { node: Arc::clone(node), users: BoundUsers::default() }),

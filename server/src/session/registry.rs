@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use dashmap::DashMap;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::counts::{Buffers, Counts};
 use super::ids::serial_of;
@@ -19,6 +20,8 @@ const MEASURED_MAX: usize = 100;
 #[derive(Debug, Default)]
 pub struct Registry {
     clients: DashMap<u64, Arc<Client>>,
+    /// Their number, for [`Self::follow_count`].
+    count: watch::Sender<usize>,
     last_id: AtomicU64,
     counts: Arc<Counts<AtomicUsize>>,
     buffers: Mutex<Buffers>,
@@ -36,13 +39,27 @@ impl Registry {
     pub fn add(&self, client: Arc<Client>) {
         client.join_counts(&self.counts);
         self.clients.insert(client.id, client);
+        self.count.send_if_modified(|count| {
+            *count += 1;
+            *count == 1
+        });
     }
 
     /// Removes a client.
     pub fn remove(&self, id: u64) {
         if let Some((_, client)) = self.clients.remove(&id) {
             client.leave_counts();
+            self.count.send_if_modified(|count| {
+                *count -= 1;
+                false
+            });
         }
+    }
+
+    /// A channel with the number of clients. It wakes its receivers only when the first client comes.
+    #[must_use]
+    pub fn follow_count(&self) -> watch::Receiver<usize> {
+        self.count.subscribe()
     }
 
     /// How many clients are in each state.

@@ -639,6 +639,7 @@ impl<'a> SpeculativeExecution<'a> {
         self.ran.seen =
             tenure.seen_by(if self.has_only_looked() { self.ran.seen } else { ANY_RECORD });
         self.ran.last = tenure.appended();
+        tenure.note_replay(self.ran.replay_ns);
         let has_records = tenure.finish(batch);
         // A waiter's record shares the entry of the batch that has served it.
         if !self.is_waiter && has_records {

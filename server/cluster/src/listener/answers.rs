@@ -7,10 +7,12 @@ use futures_util::StreamExt;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::transport::frame::Connection;
 use holdfast_raft::transport::handshake::Hello;
-use holdfast_raft::transport::{message as msg, relay};
+use holdfast_raft::transport::message::{self as msg, Commits};
+use holdfast_raft::transport::relay;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
 
+use super::interest::Interest;
 use crate::entry::codec::Wire;
 use crate::entry::config::TypeConfig;
 use crate::entry::tickets::Ticket;
@@ -36,9 +38,18 @@ pub(crate) async fn appends(
     let requests = futures_util::stream::poll_fn(move |context| passed.poll_recv(context));
     let mut answers = std::pin::pin!(running.raft.stream_append(requests));
     let mut unanswered = VecDeque::new();
+    let mut commits = Commits::Wanted;
+    let mut is_withheld = false;
+    let mut interest = Interest::new(node);
     loop {
         let answer = tokio::select! {
             biased;
+            () = interest.arises(), if is_withheld => {
+                commits = Commits::Wanted;
+                is_withheld = false;
+                writer.send(msg::COMMITS_WANTED, |_| {}).await?;
+                continue;
+            }
             answer = answers.next(), if !unanswered.is_empty() => {
                 let (Some(answer), Some(vote)) = (answer, unanswered.pop_front()) else {
                     return Ok(());
@@ -47,10 +58,16 @@ pub(crate) async fn appends(
                 if let Ok(last) = answer {
                     running.acknowledged.note(vote, last);
                 }
+                commits = interest.wish();
                 answer
             }
             frame = reader.next(), if unanswered.len() < UNANSWERED_MAX => {
-                let Some(request) = frame?.and_then(read_append) else { return Ok(()) };
+                let frame = frame?;
+                if matches!(frame, Some((msg::WITHHOLDING, _))) {
+                    is_withheld = true;
+                    continue;
+                }
+                let Some(request) = frame.and_then(read_append) else { return Ok(()) };
                 node.election.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
                 if !unanswered.is_empty() || !running.has_acknowledged(&request) {
                     unanswered.push_back(request.vote);
@@ -67,7 +84,7 @@ pub(crate) async fn appends(
         if answer.is_ok() {
             node.contacts().note_leader();
         }
-        writer.send(msg::APPENDED, |out| msg::put_appended(out, &answer)).await?;
+        writer.send(msg::APPENDED, |out| msg::put_appended(out, &answer, commits)).await?;
         if answer.is_err() {
             // After this the other side opens a new connection.
             return Ok(());

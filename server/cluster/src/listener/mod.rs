@@ -1,6 +1,7 @@
 //! Accepts the connections of other members, and answers their requests.
 
 mod answers;
+mod interest;
 mod numbered;
 mod receiving;
 mod requests;

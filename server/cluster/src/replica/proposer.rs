@@ -139,6 +139,8 @@ pub(crate) struct Proposer {
     pub(crate) hold: Arc<Hold>,
     /// Tells the network that another entry will probably follow the next commit.
     pub(crate) has_backlog: Arc<AtomicBool>,
+    /// Tells the network that every follower must learn of the next commit at once.
+    pub(crate) is_commit_urgent: Arc<AtomicBool>,
     /// From the proposal of each entry to its outcome.
     pub(crate) commits: Arc<Durations>,
 }
@@ -191,6 +193,10 @@ impl Proposer {
                 is_streak = in_flight.is_empty() && is_prompt;
                 if count > 0 {
                     note_use();
+                }
+                if in_flight.is_empty() {
+                    // All earlier entries are committed, which this one will announce.
+                    self.is_commit_urgent.store(false, Relaxed);
                 }
                 if let Some((size, told)) =
                     self.propose(std::mem::take(&mut group), under_way).await
@@ -268,6 +274,10 @@ impl Proposer {
         let tenure = tenure.filter(|_| records.is_some_and(|(mark, _)| mark.count > 0));
         for record in records.into_iter().flat_map(|(_, records)| records) {
             (count, len) = (count + 1, len + record.len());
+        }
+        // Proposals change users and settings, and their clients wait until all members have applied them.
+        if !askers.is_empty() || cut.as_ref().is_some_and(|cut| cut.is_urgent) {
+            self.is_commit_urgent.store(true, Relaxed);
         }
         // The seed also identifies the entry, in case openraft loses track of it.
         let open = self.tickets.open_random();

@@ -85,6 +85,7 @@ impl Replica {
             reach: Arc::clone(self.peers.reach()),
             round_trips: RoundTrips::default(),
             has_backlog: Arc::default(),
+            is_commit_urgent: Arc::default(),
             has_bad_snapshot: Arc::default(),
             // Only the leader of group 0 asks for promises.
             promises: Arc::new(match self.group {
@@ -121,6 +122,7 @@ impl Replica {
             log: log.clone(),
             hold: Arc::clone(&hold),
             has_backlog: Arc::clone(&network.has_backlog),
+            is_commit_urgent: Arc::clone(&network.is_commit_urgent),
             commits: Arc::clone(&commits),
         };
         let node = Arc::clone(self);

@@ -142,6 +142,8 @@ pub struct Applied {
     muted_below: AtomicU64,
     /// What invalidates reads that are running.
     pub disturbances: Disturbances,
+    /// The index below which somebody, who may be on another node, has waited for the effects of the entries.
+    wanted_below: watch::Sender<u64>,
 }
 
 impl Default for Applied {
@@ -174,6 +176,7 @@ impl Default for Applied {
             users: UsersInForce::default(),
             muted_below: AtomicU64::default(),
             disturbances: Disturbances::default(),
+            wanted_below: watch::Sender::new(0),
         }
     }
 }
@@ -388,8 +391,16 @@ impl Applied {
         self.delivered.send_replace(self.next_index());
     }
 
+    /// A channel with the greatest index for which [`Self::delivers`] has had to wait.
+    pub(crate) fn follow_wanted(&self) -> watch::Receiver<u64> {
+        self.wanted_below.subscribe()
+    }
+
     /// Waits until the messages of all entries below `next` have been sent to this node's clients.
     pub async fn delivers(&self, next: u64) {
+        if self.next_index() < next {
+            self.wanted_below.send_modify(|wanted| *wanted = next.max(*wanted));
+        }
         // Fails only if `self` is gone.
         let _ = self.delivered.subscribe().wait_for(|delivered| *delivered >= next).await;
     }

@@ -25,6 +25,10 @@ use super::commits::{CommitWait, Commits, Progress, Rest};
 use super::role::{CurrentRole, Role};
 use crate::entry::record::{RecordRange, Tracked};
 
+/// A follower that learns of a commit from the next entry applies the records while it syncs that entry. Slower records
+/// would delay its answer.
+const QUICK_REPLAY_NS_MAX: u64 = 200_000;
+
 /// What a command sends to other clients once its record is committed.
 #[derive(Default)]
 pub(crate) struct DeferredEffects {
@@ -60,6 +64,8 @@ pub(crate) struct Cut {
     pub(crate) protocol: Option<u8>,
     /// No record so far has a later time.
     pub(crate) stamp: ClockMillis,
+    /// Whether even a follower without clients should apply them as soon as they are committed.
+    pub(crate) is_urgent: bool,
 }
 
 /// A batch of commands that is running.
@@ -131,6 +137,8 @@ pub(crate) struct Tenure {
     unmarked: AtomicU64,
     /// The bytes of the records that are not committed.
     waiting_len: AtomicU64,
+    /// How long the changes since the last cut have taken.
+    replay_ns: AtomicU64,
     role: Arc<CurrentRole>,
     /// Whether the data may have a change that no record has.
     has_diverged: AtomicBool,
@@ -154,6 +162,7 @@ impl Tenure {
             appended: AtomicU64::new(records),
             unmarked: AtomicU64::new(0),
             waiting_len: AtomicU64::new(0),
+            replay_ns: AtomicU64::new(0),
             role,
             has_diverged: AtomicBool::new(false),
             outbox: Mutex::new(Outbox { cut: records, ..Outbox::default() }),
@@ -251,6 +260,11 @@ impl Tenure {
         Some(running)
     }
 
+    /// Notes how long the changes of a batch have taken, which each follower repeats.
+    pub(crate) fn note_replay(&self, replay_ns: u64) {
+        self.replay_ns.fetch_add(replay_ns, Relaxed);
+    }
+
     /// Ends a batch. Returns whether records are ready for an entry.
     pub(crate) fn finish(&self, batch: Running) -> bool {
         let mut outbox = self.outbox();
@@ -341,11 +355,15 @@ impl Tenure {
         let later = outbox.slots.iter().map(|slot| slot.began);
         let later = later.chain(outbox.running.iter().map(|batch| batch.began));
         let (floor, count) = (later.fold(stamp, Ord::min), records.len() as u32);
+        // A follower that applied messages only after a failover would repeat them to the subscribers that it inherits.
+        let has_effects = outbox.held.back().is_some_and(|(number, _)| *number > first);
+        let is_slow = count > 0 && self.replay_ns.swap(0, Relaxed) > QUICK_REPLAY_NS_MAX;
         Cut {
             mark: RecordRange { term: self.leader.term, first, floor, count },
             records,
             protocol,
             stamp,
+            is_urgent: has_effects || is_slow,
         }
     }
 
@@ -450,6 +468,22 @@ mod tests {
         for expected in [(Some(5), 2), (Some(6), 1), (Some(5), 1), (None, 0)] {
             let cut = tenure.cut(now, ALL);
             assert_eq!((cut.protocol, cut.records.len()), expected);
+        }
+    }
+
+    #[test]
+    fn records_are_urgent_if_they_have_effects_or_are_slow_to_apply() {
+        let (tenure, now) = (tenure(), ClockMillis(100));
+        let batch = tenure.begin(now, 6, None).unwrap();
+        for (held, replay_ns, is_urgent) in [
+            (None, QUICK_REPLAY_NS_MAX, false),
+            (Some(Box::default()), 0, true),
+            (None, QUICK_REPLAY_NS_MAX + 1, true),
+            (None, 1, false),
+        ] {
+            tenure.fill(tenure.reserve(batch), vec![0], held);
+            tenure.note_replay(replay_ns);
+            assert_eq!(tenure.cut(now, ALL).is_urgent, is_urgent, "{replay_ns} ns");
         }
     }
 

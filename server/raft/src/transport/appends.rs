@@ -4,6 +4,9 @@
 //! connects only when it has a request: openraft reopens streams to dead peers again and again, and
 //! would spin if each failed at once. A missing answer ends the stream once no byte has been acknowledged for
 //! 2 s, or later if large entries are on their way; otherwise a peer that was cut off silently would block it for ever.
+//!
+//! An append that only announces a commit is withheld from a follower that has declined those. The next entry or
+//! heartbeat tells it instead. Invariant: a follower is told before the first one is withheld, so that it can ask for it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,13 +15,13 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
-use openraft::OptionalSend;
 use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
-use tokio::time::{Instant, Sleep};
+use openraft::{EntryPayload, OptionalSend};
+use tokio::time::{Instant, Sleep, timeout};
 
 use super::frame::{COPIED_LEN_MAX, Connection};
-use super::message as msg;
+use super::message::{self as msg, Commits};
 use super::peer::{Peer, broken, unexpected, unreachable};
 use super::trunks::Traffic;
 use super::watch::Watch;
@@ -56,8 +59,12 @@ pub(super) struct Appends<'s, S: Stream> {
     input_ended: bool,
     /// The unanswered appends.
     pending: VecDeque<Pending>,
-    /// A request that only announces a commit, and when it must be sent.
-    held: Option<(S::Item, Instant)>,
+    /// A request that only announces a commit, and when it must be sent. One that is withheld has no such time.
+    held: Option<(S::Item, Option<Instant>)>,
+    /// Whether the member has declined commits, and was told that they are withheld.
+    is_withholding: bool,
+    /// Whether the last entry that was sent is one of Raft's own, which begins a term or changes the members.
+    ends_with_raft_entry: bool,
     /// Follows the oldest unanswered append.
     watch: Watch,
     /// For the earlier of that time and the next look. Moving it costs less than a new one.
@@ -86,6 +93,8 @@ where
             input_ended: false,
             pending: VecDeque::new(),
             held: None,
+            is_withholding: false,
+            ends_with_raft_entry: false,
             watch: Watch::new(Instant::now()),
             timer: Box::pin(tokio::time::sleep(ACK_DEADLINE)),
             acknowledged: None,
@@ -126,6 +135,9 @@ where
         if let Some(commit) = request.leader_commit {
             self.peer.network.announced.fetch_max(commit.index + 1, SeqCst);
         }
+        if let Some(last) = request.entries.last() {
+            self.ends_with_raft_entry = !matches!(last.payload, EntryPayload::Normal(_));
+        }
         let len: usize = request.entries.iter().map(wire::entry_len).sum();
         // The appends before this one take their time, too.
         let under_way = len + self.pending_len();
@@ -156,7 +168,10 @@ where
     async fn send_next(&mut self, request: &AppendEntriesRequest<C>) -> Result<(), RPCError<C>> {
         let Some(mut connection) = self.connection.take() else { return Ok(()) };
         if self.pending.is_empty() {
+            let was_channel = connection.is_channel();
             connection = self.peer.reuse::<C>(Some(connection)).await?;
+            // The member was told only on the connection that has been replaced.
+            self.is_withholding &= connection.is_channel() == was_channel;
         }
         self.send(&mut connection, request).await.map_err(|error| broken(&error))?;
         self.connection = Some(connection);
@@ -179,20 +194,54 @@ where
             && self.peer.network.has_backlog.load(Relaxed)
     }
 
+    /// Whether a request only announces a commit that the member does not need yet.
+    fn is_unwanted(&self, request: &AppendEntriesRequest<C>) -> bool {
+        request.entries.is_empty()
+            && self.is_withholding
+            && !self.ends_with_raft_entry
+            && !self.peer.network.is_commit_urgent.load(Relaxed)
+    }
+
     /// Sends the next request. `None` is the end of the requests.
     async fn take(&mut self, request: Option<AppendEntriesRequest<C>>) -> Result<(), RPCError<C>> {
         self.input_ended = request.is_none();
         // Each request also says all that an earlier one without entries does.
         let (held, due) = self.held.take().unzip();
+        let due = due.flatten();
         match request.or(held) {
+            Some(request) if !self.input_ended && self.is_unwanted(&request) => {
+                self.held = Some((request, due));
+                Ok(())
+            }
             Some(request) if !self.input_ended && self.is_followed(&request) => {
-                self.held =
-                    Some((request, due.unwrap_or_else(|| Instant::now() + COMMIT_DELAY_MAX)));
+                let due = due.unwrap_or_else(|| Instant::now() + COMMIT_DELAY_MAX);
+                self.held = Some((request, Some(due)));
                 Ok(())
             }
             Some(request) => self.send_next(&request).await,
             None => Ok(()),
         }
+    }
+
+    /// Begins or stops to withhold commits, as the member has asked.
+    async fn note_wish(&mut self, commits: Commits) -> Result<(), RPCError<C>> {
+        if commits == Commits::Wanted {
+            self.is_withholding = false;
+            let withheld = self.held.take_if(|(_, due)| due.is_none());
+            let Some((request, _)) = withheld else { return Ok(()) };
+            return self.take(Some(request)).await;
+        }
+        // Behind unanswered appends, even this short frame might wait long for room in the socket.
+        if !self.is_withholding
+            && self.peer.traffic == Traffic::Entries
+            && self.pending.is_empty()
+            && let Some(connection) = &mut self.connection
+        {
+            let sent = timeout(ACK_DEADLINE, connection.writer.send(msg::WITHHOLDING, |_| {}));
+            sent.await.unwrap_or_else(|late| Err(late.into())).map_err(|error| broken(&error))?;
+            self.is_withholding = true;
+        }
+        Ok(())
     }
 
     /// Looks whether the unanswered appends move. Fails if the oldest is overdue.
@@ -249,29 +298,38 @@ where
                 return Ok(None);
             }
             let takes_requests = self.has_room();
+            let expects_frame = !self.pending.is_empty() || self.is_withholding;
             let Some(Connection { reader, .. }) = &mut self.connection else { return Ok(None) };
             let look = self.pending.front().map(|oldest| {
                 self.watch.follow(oldest.written);
                 self.watch.next_look(oldest.limit)
             });
-            let due = self.held.as_ref().map(|(_, due)| *due);
+            let due = self.held.as_ref().and_then(|(_, due)| *due);
             let first = due.into_iter().chain(look).min();
             if let Some(first) = first.filter(|first| *first != self.timer.deadline()) {
                 self.timer.as_mut().reset(first);
             }
             let next = tokio::select! {
                 biased;
-                answer = reader.next(), if !self.pending.is_empty() => Next::Response(answer),
+                answer = reader.next(), if expects_frame => Next::Response(answer),
                 request = self.input.next(), if takes_requests => Next::Request(request),
                 () = &mut self.timer, if first.is_some() => if first == due { Next::Due } else { Next::Look },
             };
             match next {
                 Next::Request(request) => self.take(request).await?,
                 Next::Response(Ok(Some((msg::APPENDED, bytes)))) => {
-                    let answer = msg::appended(&bytes).map_err(|error| broken(&error.into()))?;
-                    if self.note_answer(&answer) {
+                    let (answer, commits) =
+                        msg::appended(&bytes).map_err(|error| broken(&error.into()))?;
+                    let is_news = self.note_answer(&answer);
+                    if answer.is_ok() {
+                        self.note_wish(commits).await?;
+                    }
+                    if is_news {
                         return Ok(Some(answer));
                     }
+                }
+                Next::Response(Ok(Some((msg::COMMITS_WANTED, _)))) => {
+                    self.note_wish(Commits::Wanted).await?;
                 }
                 Next::Response(Ok(Some((kind, _)))) => return Err(broken(&unexpected(kind))),
                 Next::Response(Ok(None)) => {

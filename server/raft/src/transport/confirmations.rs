@@ -159,7 +159,7 @@ impl Confirmations {
                 biased;
                 frame = reader.next() => {
                     let frame = frame?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into());
-                    let answer = msg::appended::<C>(&msg::expect(frame, msg::APPENDED)?)?;
+                    let (answer, _) = msg::appended::<C>(&msg::expect(frame, msg::APPENDED)?)?;
                     // openraft learns of a later leader from its own heartbeats.
                     answer.map_err(|_| io::Error::other("it follows a later leader"))?;
                     let (question, _) = unanswered.pop_front().ok_or(io::ErrorKind::InvalidData)?;

@@ -77,6 +77,20 @@ pub const REVOKED: u8 = 28;
 /// Answers a [`PULSE`] with the term of group 0 and the time that it had. The sender now helps no candidate for a
 /// while.
 pub const PROMISED: u8 = 29;
+/// The leader withholds commits on this connection from now on. It is sent only to a follower that has declined them,
+/// and so knows this kind.
+pub const WITHHOLDING: u8 = 30;
+/// Answers [`WITHHOLDING`], once the follower wants commits again.
+pub const COMMITS_WANTED: u8 = 31;
+
+/// Whether a follower wants the appends that only announce a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Commits {
+    /// Somebody on that node may be waiting for an entry.
+    Wanted,
+    /// The next entry or heartbeat comes soon enough.
+    Declined,
+}
 
 /// The body of an answer of this kind. An error has the text of [`FAILED`].
 pub fn expect(answer: io::Result<(u8, BytesMut)>, kind: u8) -> io::Result<BytesMut> {
@@ -143,12 +157,15 @@ pub fn append<C: Types>(bytes: &[u8]) -> Result<AppendEntriesRequest<C>, Malform
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-/// Encodes an [`APPENDED`].
-pub fn put_appended<C: Types>(out: &mut Vec<u8>, result: &AppendResult<C>) {
+/// Encodes an [`APPENDED`]. A follower declines commits by a last byte, which a leader may ignore.
+pub fn put_appended<C: Types>(out: &mut Vec<u8>, result: &AppendResult<C>, commits: Commits) {
     match result {
         Ok(id) => {
             out.push(0);
             wire::put_option(out, *id, wire::put_log_id);
+            if commits == Commits::Declined {
+                out.push(1);
+            }
         }
         Err(AppendError::Conflict { log_id, hint: _ }) => {
             out.push(1);
@@ -162,14 +179,16 @@ pub fn put_appended<C: Types>(out: &mut Vec<u8>, result: &AppendResult<C>) {
 }
 
 /// Decodes an [`APPENDED`].
-pub fn appended<C: Types>(bytes: &[u8]) -> Result<AppendResult<C>, Malformed> {
+pub fn appended<C: Types>(bytes: &[u8]) -> Result<(AppendResult<C>, Commits), Malformed> {
     let mut from = Reader::new(bytes);
-    Ok(match from.u8("appended")? {
+    let result = match from.u8("appended")? {
         0 => Ok(wire::option(&mut from, wire::log_id)?),
         1 => Err(AppendError::Conflict { log_id: wire::log_id(&mut from)?, hint: None }),
         2 => Err(AppendError::HigherVote(wire::vote(&mut from)?)),
         _ => return Err(Malformed("appended")),
-    })
+    };
+    let commits = if from.rest().first() == Some(&1) { Commits::Declined } else { Commits::Wanted };
+    Ok((result, commits))
 }
 
 /// Encodes a [`VOTE`] or a [`PRE_VOTE`].
@@ -319,6 +338,17 @@ mod tests {
         assert_eq!(append::<TypeConfig>(&bytes).expect("an append").leader_commit, None);
     }
 
+    /// The previous release sends the shorter form, and ignores the last byte of the longer one.
+    #[test]
+    fn a_follower_declines_commits_by_one_more_byte() {
+        for (commits, frozen) in [(Commits::Wanted, &[0, 0][..]), (Commits::Declined, &[0, 0, 1])] {
+            let mut bytes = Vec::new();
+            put_appended::<TypeConfig>(&mut bytes, &Ok(None), commits);
+            assert_eq!(bytes, frozen);
+            assert_eq!(appended::<TypeConfig>(&bytes), Ok((Ok(None), commits)));
+        }
+    }
+
     #[test]
     fn messages_are_read_as_written_and_bad_ones_refused() {
         let vote = Vote { leader_id: LeaderId { term: 4, node_id: 1 }, committed: true };
@@ -349,8 +379,8 @@ mod tests {
             Err(AppendError::HigherVote(vote)),
         ] {
             let mut bytes = Vec::new();
-            put_appended::<TypeConfig>(&mut bytes, &result);
-            assert_eq!(appended::<TypeConfig>(&bytes), Ok(result));
+            put_appended::<TypeConfig>(&mut bytes, &result, Commits::Wanted);
+            assert_eq!(appended::<TypeConfig>(&bytes), Ok((result, Commits::Wanted)));
         }
         let request = VoteRequest::new(vote, Some(id(7)));
         let mut bytes = Vec::new();

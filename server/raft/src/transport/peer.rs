@@ -46,6 +46,8 @@ pub struct Network {
     pub protocol: Arc<AtomicU8>,
     /// Set while writes wait for the next entry.
     pub has_backlog: Arc<AtomicBool>,
+    /// Set while the latest entries concern even a follower without clients, so that their commit is not withheld.
+    pub is_commit_urgent: Arc<AtomicBool>,
     /// Hold back this replica's candidacies, and learn of its transfers.
     pub promises: Arc<Promises>,
     /// The index after the last entry that an append of this replica has called committed.

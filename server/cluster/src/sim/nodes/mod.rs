@@ -36,6 +36,7 @@ mod time;
 mod waiters;
 mod watches;
 mod weather;
+mod withheld;
 
 use std::sync::Mutex;
 

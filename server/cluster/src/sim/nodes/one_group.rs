@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::clients::{insist, numbers, send, send_to};
 use super::cluster::{Counts, Nodes};
 use super::faults::strike;
+use super::server::set_clients;
 use crate::membership::changes::Change;
 
 const SEEDS: u64 = 40;
@@ -139,6 +140,8 @@ async fn disturb(nodes: &Nodes) {
 }
 
 async fn play() -> Counts {
+    // Without clients, followers learn of commits late.
+    set_clients(below(2) as usize);
     let nodes = Nodes::form(5, 1).await;
     insist(&nodes, &format!("function load replace {LIBRARY}")).await;
     let (grants, is_over) = (Mutex::default(), AtomicBool::new(false));

@@ -13,6 +13,7 @@ use holdfast_engine::effects::{Effects, EventClass, Notice};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::slots::SlotRange;
 use holdfast_raft::types::{GroupId, NodeId};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::LocalGroup;
@@ -33,8 +34,15 @@ thread_local! {
     pub(super) static ATTEMPTS: RefCell<Vec<(Vec<u8>, Instant)>> = const { RefCell::new(Vec::new()) };
     /// How often any node has run commands.
     pub(super) static RUNS: Cell<usize> = const { Cell::new(0) };
+    /// How many clients each node believes to be connected. Simulated clients have no connections, and work either way.
+    static CLIENTS: watch::Sender<usize> = watch::Sender::new(1);
     /// The nodes whose data a test has changed behind the log.
     pub(super) static ALTERED: RefCell<Vec<NodeId>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Sets how many clients each node believes to be connected.
+pub(super) fn set_clients(count: usize) {
+    CLIENTS.with(|clients| clients.send_replace(count));
 }
 
 /// One life of a node.
@@ -66,6 +74,7 @@ impl Process {
             engine: Arc::new(Engine::new(table(), 1, 1)),
             waiters: Arc::default(),
             pause: Arc::clone(&self.pause),
+            clients: CLIENTS.with(watch::Sender::subscribe),
             settings: (&*config).into(),
             counter: None,
             host: Arc::clone(&around) as _,
