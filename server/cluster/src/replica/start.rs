@@ -86,6 +86,7 @@ impl Replica {
             round_trips: RoundTrips::default(),
             has_backlog: Arc::default(),
             is_commit_urgent: Arc::default(),
+            own_syncs: Arc::clone(log.own_syncs()),
             has_bad_snapshot: Arc::default(),
             // Only the leader of group 0 asks for promises.
             promises: Arc::new(match self.group {
@@ -230,6 +231,7 @@ impl Replica {
                     known = Some(*seen.membership_config.log_id());
                     self.peers.addresses().learn(seen.membership_config.membership());
                 }
+                running.log.own_syncs().wait_for_answers_to(leader_among_others(&seen));
                 // Raft waits for the disk before it tells of a new leader. Clients need not.
                 let heard = self.pulses.last().map(|(leader, _)| leader);
                 let heard = heard.filter(|leader| leader.term > seen.current_term);
@@ -244,8 +246,8 @@ impl Replica {
             };
             self.note_leadership(&now, &directory);
             while facts(&metrics.borrow_watched()) == before {
-                // The full metrics change with each message, so waiting for them is expensive.
-                // openraft updates the server metrics first, and only if they have changed.
+                // The full metrics change with each turn of openraft's core, and the server metrics only with each append that
+                // a follower gets. openraft updates the server metrics first.
                 let is_same_role = facts_of_role(&roles.borrow_watched()) == before;
                 let changed = tokio::select! {
                     biased;
@@ -284,6 +286,13 @@ impl Replica {
             self.env.waiters.dismiss_writes();
         }
     }
+}
+
+/// This replica, if it leads and cannot commit an entry without another voter.
+fn leader_among_others(seen: &RaftMetrics<TypeConfig>) -> Option<LeaderId> {
+    let has_other_voters = seen.membership_config.membership().voter_ids().any(|id| id != seen.id);
+    let leader = LeaderId { term: seen.current_term, node_id: seen.id };
+    (seen.state == ServerState::Leader && has_other_voters).then_some(leader)
 }
 
 /// Purges a log that ends before the snapshot, as after a crash during its installation. openraft would keep one

@@ -14,6 +14,7 @@ mod extent;
 mod found;
 mod frame;
 mod index;
+mod own_syncs;
 pub mod pace;
 mod queue;
 mod read;
@@ -49,6 +50,7 @@ pub use index::fit_cache_to;
 use index::{Greatest, Index, Segments};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
+pub use own_syncs::OwnSyncs;
 use parking_lot::Mutex;
 use queue::Queue;
 pub use read::{READ_LEN_MAX, ReadAhead};
@@ -82,6 +84,7 @@ pub struct LogStore {
     room: Arc<Room>,
     syncs: Arc<Durations>,
     activity: Arc<Activity>,
+    own_syncs: Arc<OwnSyncs>,
 }
 
 impl Debug for LogStore {
@@ -185,6 +188,7 @@ impl LogStore {
             room,
             syncs,
             activity,
+            own_syncs: Arc::default(),
         })
     }
 
@@ -218,6 +222,12 @@ impl LogStore {
     /// What its writer is doing.
     pub fn activity(&self) -> &Activity {
         &self.activity
+    }
+
+    /// The reports of its syncs that wait for a follower's answer.
+    #[must_use]
+    pub fn own_syncs(&self) -> &Arc<OwnSyncs> {
+        &self.own_syncs
     }
 
     /// Bytes of the entries appended since the start.
@@ -420,15 +430,19 @@ where
         I::IntoIter: OptionalSend,
     {
         let mut records = Vec::new();
+        let mut first = None;
         {
             let mut index = self.index.lock();
             for entry in entries {
                 self.written.fetch_add(wire::entry_len(&entry) as u64, Relaxed);
+                first.get_or_insert(entry.log_id);
                 index.cache.push(entry.clone());
                 records.push(Record::Entry(entry));
             }
         }
-        self.send(records, Some(Box::new(move |written| callback.io_completed(written))))
+        let own_syncs = Arc::clone(&self.own_syncs);
+        let report: writer::Done = Box::new(move |written| callback.io_completed(written));
+        self.send(records, Some(Box::new(move |written| own_syncs.report(first, written, report))))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {

@@ -15,7 +15,14 @@ impl LogStore {
     /// The log with this number in the same segments. It is empty if it is new.
     pub fn beside(&self, number: LogNumber) -> Self {
         let index = Arc::clone(self.segments.lock().logs.entry(number).or_default());
-        Self { number, index, written: Arc::default(), purged: Arc::default(), ..self.clone() }
+        Self {
+            number,
+            index,
+            written: Arc::default(),
+            purged: Arc::default(),
+            own_syncs: Arc::default(),
+            ..self.clone()
+        }
     }
 
     /// The numbers of the logs in the segments, without that of group 0.

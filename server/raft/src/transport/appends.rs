@@ -268,6 +268,9 @@ where
         if len > 0 {
             self.peer.stall_log().end();
         }
+        if let Ok(matching) = *answer {
+            network.own_syncs.note_answer(matching);
+        }
         // A heartbeat names an entry that the member has acknowledged. In other groups than 0 a
         // learner may have discarded its replica since.
         if matches!(answer, Err(AppendError::Conflict { .. }))

@@ -12,6 +12,7 @@ use super::handshake::{Hello, Purpose};
 use super::message as msg;
 use super::trunks::{Traffic, Trunks};
 use super::watch::{self, StallLog};
+use crate::log::OwnSyncs;
 use crate::peers::addresses::{Addresses, RoundTrips};
 use crate::peers::promises::Promises;
 use crate::peers::reach::Reach;
@@ -48,6 +49,8 @@ pub struct Network {
     pub has_backlog: Arc<AtomicBool>,
     /// Set while the latest entries concern even a follower without clients, so that their commit is not withheld.
     pub is_commit_urgent: Arc<AtomicBool>,
+    /// Learns of each answer to an append.
+    pub own_syncs: Arc<OwnSyncs>,
     /// Hold back this replica's candidacies, and learn of its transfers.
     pub promises: Arc<Promises>,
     /// The index after the last entry that an append of this replica has called committed.

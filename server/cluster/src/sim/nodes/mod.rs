@@ -24,6 +24,7 @@ mod moves;
 mod one_group;
 mod outages;
 mod overtaking;
+mod own_syncs;
 mod pipelines;
 mod preference;
 mod progress;
