@@ -4,17 +4,20 @@
 //! follower, so a read would wait for that one and then for its own. These have connections of their own, which
 //! the first read opens.
 //!
+//! A lone round asks only one voter, if that has answered the last round quickly and makes a majority with the leader.
+//!
 //! Invariant: an answer counts for a round only if its question was sent after the round began.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::appends::ACK_DEADLINE;
 use super::frame::Connection;
@@ -30,18 +33,26 @@ use crate::types::{NodeId, Types, Vote};
 const WINDOW: usize = 128;
 /// Delay before a voter is connected to again.
 const RETRY: Duration = Duration::from_millis(50);
+/// After a round that was faster than this, a second question would cost more than it could save. Between zones the first
+/// of two answers comes noticeably sooner.
+const NEAR_MAX: Duration = Duration::from_micros(300);
+/// The others are asked too, once a voter that was asked alone has been silent for this long.
+const PATIENCE: Duration = Duration::from_millis(10);
 
 /// The leader that asks, and the number of its latest round.
 #[derive(Debug, Clone, Copy)]
 struct Question {
     vote: Vote,
     round: u64,
+    /// Whether it was put to only one of several voters.
+    is_sole: bool,
 }
 
 #[derive(Debug)]
 struct Round {
     question: Question,
     voters: Voters,
+    began: Instant,
     confirmed: oneshot::Sender<()>,
 }
 
@@ -58,6 +69,14 @@ struct State {
     last_round: u64,
     rounds: Vec<Round>,
     voters: BTreeMap<NodeId, Voter>,
+    /// The voter whose answer has ended the last round, if that was quick.
+    nearest: Option<NodeId>,
+}
+
+impl State {
+    fn is_connected(&self, id: NodeId) -> bool {
+        self.voters.get(&id).is_some_and(|voter| voter.is_connected)
+    }
 }
 
 /// The rounds of one replica. Clones share them.
@@ -83,9 +102,16 @@ impl Confirmations {
     ) -> oneshot::Receiver<()> {
         let (state, (confirmed, end)) = (&mut *self.state(), oneshot::channel());
         state.last_round += 1;
-        let question = Question { vote, round: state.last_round };
-        state.voters.retain(|id, _| voters.ids().any(|voter| voter == *id));
-        for id in voters.ids().filter(|id| *id != network.id) {
+        state.voters.retain(|id, _| voters.contains(*id));
+        state.rounds.retain(|round| !round.confirmed.is_closed());
+        let sole = state.nearest.filter(|nearest| {
+            state.rounds.is_empty()
+                && state.is_connected(*nearest)
+                && voters.are_majority(|id| id == network.id || id == *nearest)
+        });
+        let question = Question { vote, round: state.last_round, is_sole: sole.is_some() };
+        for id in voters.ids().filter(|id| *id != network.id && sole.is_none_or(|sole| sole == *id))
+        {
             let voter = state.voters.entry(id).or_insert_with(|| {
                 let (asked, questions) = watch::channel(question);
                 let peer = Peer { traffic: Traffic::Urgent, ..network.peer(id, None) };
@@ -94,16 +120,24 @@ impl Confirmations {
             });
             voter.asked.send_replace(question);
         }
-        state.rounds.retain(|round| !round.confirmed.is_closed());
-        let is_connected = |id| state.voters.get(&id).is_some_and(|voter| voter.is_connected);
-        if voters.are_majority(|id| id == network.id || is_connected(id)) {
-            state.rounds.push(Round { question, voters, confirmed });
+        if voters.are_majority(|id| id == network.id || state.is_connected(id)) {
+            state.rounds.push(Round { question, voters, began: Instant::now(), confirmed });
         }
         end
     }
 
+    /// Puts the latest question to the voters that were spared it.
+    fn ask_all(&self) {
+        let mut state = self.state();
+        state.nearest = None;
+        let Some(latest) = state.rounds.last().map(|round| round.question) else { return };
+        for voter in state.voters.values().filter(|of| of.asked.borrow().round < latest.round) {
+            voter.asked.send_replace(Question { is_sole: false, ..latest });
+        }
+    }
+
     fn note_answer(&self, peer: &Peer, answered: Question) {
-        let State { rounds, voters, .. } = &mut *self.state();
+        let State { rounds, voters, nearest, .. } = &mut *self.state();
         let Some(voter) = voters.get_mut(&peer.target) else { return };
         (voter.answered, voter.is_connected) = (Some(answered), true);
         let is_confirmed = |Round { question, voters: needed, .. }: &mut Round| {
@@ -111,7 +145,10 @@ impl Confirmations {
             let has_answered = |id| voters.get(&id).and_then(|of| of.answered).is_some_and(covers);
             covers(answered) && needed.are_majority(|id| id == peer.network.id || has_answered(id))
         };
-        rounds.extract_if(.., is_confirmed).for_each(|round| _ = round.confirmed.send(()));
+        for round in rounds.extract_if(.., is_confirmed) {
+            *nearest = (round.began.elapsed() < NEAR_MAX).then_some(peer.target);
+            let _ = round.confirmed.send(());
+        }
     }
 
     fn note_connected(&self, id: NodeId) {
@@ -151,10 +188,11 @@ impl Confirmations {
         Connection { mut reader, mut writer, .. }: Connection,
         questions: &mut watch::Receiver<Question>,
     ) -> io::Result<()> {
-        // Answers come in the order of the questions. Each has the time at which it is late.
+        // Answers come in the order of the questions. Each has the time at which it was sent.
         let mut unanswered = VecDeque::<(Question, Instant)>::new();
+        // An answer leaves it running, because setting a short timer costs two system calls.
+        let mut timer = pin!(sleep(ACK_DEADLINE));
         loop {
-            let late = unanswered.front().map(|(_, late)| *late);
             tokio::select! {
                 biased;
                 frame = reader.next() => {
@@ -174,14 +212,33 @@ impl Confirmations {
                         entries: Vec::new(),
                         leader_commit: None,
                     };
-                    unanswered.push_back((question, Instant::now() + ACK_DEADLINE));
+                    let now = Instant::now();
+                    unanswered.push_back((question, now));
+                    if question.is_sole && now + PATIENCE < timer.deadline() {
+                        timer.as_mut().reset(now + PATIENCE);
+                    }
                     let sent = writer.send(msg::APPEND, |out| msg::put_append(out, &heartbeat));
                     timeout(ACK_DEADLINE, sent).await??;
                 }
-                () = sleep_until(late.unwrap_or_else(Instant::now)), if late.is_some() => {
-                    return Err(io::ErrorKind::TimedOut.into());
+                () = &mut timer, if !unanswered.is_empty() => {
+                    timer.as_mut().reset(self.look_at(&unanswered)?);
                 }
             }
         }
+    }
+
+    /// Acts on the questions that a voter has not answered in time. Returns when to look again.
+    fn look_at(&self, unanswered: &VecDeque<(Question, Instant)>) -> io::Result<Instant> {
+        let now = Instant::now();
+        let late = unanswered.front().map_or(now, |(_, sent)| *sent) + ACK_DEADLINE;
+        if late <= now {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        match unanswered.iter().find(|(question, _)| question.is_sole) {
+            Some((_, sent)) if now < *sent + PATIENCE => return Ok(*sent + PATIENCE),
+            Some(_) => self.ask_all(),
+            None => {}
+        }
+        Ok(late)
     }
 }

@@ -139,6 +139,33 @@ fn a_read_costs_one_round_trip_at_any_of_three_nodes() {
     });
 }
 
+/// Reads at node 1 until one takes no time, so that the next one asks only one follower.
+async fn read_until_quick(cluster: &Nodes) {
+    while round_trips_of(cluster, 1, "get n").await > 0.0 {
+        pass(10).await;
+    }
+    pass(10).await;
+}
+
+#[test]
+fn a_near_follower_that_hangs_delays_one_read_and_only_briefly() {
+    executor::run(1, async {
+        let cluster = &form(3, "").await;
+        let mut delayed = 0;
+        for hung in [2, 3].repeat(10) {
+            read_until_quick(cluster).await;
+            network::with(|network| network.stalled.insert((hung, 1)));
+            let first = round_trips_of(cluster, 1, "get n").await;
+            let second = round_trips_of(cluster, 1, "get n").await;
+            network::with(|network| network.stalled.clear());
+            assert!(first < 1.0 && second < 0.5, "{first} and {second} times {ROUND_TRIP:?}");
+            delayed += usize::from(first >= 0.5);
+            pass(100).await;
+        }
+        assert!(delayed > 0, "both followers were always asked");
+    });
+}
+
 #[test]
 fn a_follower_under_writes_needs_no_further_round_trip_for_the_commit() {
     executor::run(1, async {
