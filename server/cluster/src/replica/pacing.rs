@@ -26,6 +26,10 @@ pub(super) struct Pacing {
     committed_at: Instant,
     /// Three quarters of those that were waiting then.
     expected: usize,
+    /// How many batches had run by then.
+    batches: u64,
+    /// Whether only one of them had come since the commit before.
+    is_lone: bool,
     /// Whether the first record after that commit came right away; `None` until there is one.
     is_prompt: Option<bool>,
 }
@@ -33,12 +37,25 @@ pub(super) struct Pacing {
 impl Pacing {
     pub(super) fn new() -> Self {
         let now = Instant::now();
-        Self { began_at: now, frame: 0, committed_at: now, expected: 0, is_prompt: Some(false) }
+        Self {
+            began_at: now,
+            frame: 0,
+            committed_at: now,
+            expected: 0,
+            batches: 0,
+            is_lone: false,
+            is_prompt: Some(false),
+        }
+    }
+
+    /// Whether it may pay to look for further requests before the next entry begins.
+    pub(super) fn expects_company(&self, in_flight: usize) -> bool {
+        in_flight > 0 || !self.is_lone
     }
 
     pub(super) fn due(&self, ready: usize, in_flight: usize, next_frame: u64) -> Due {
         let at = match in_flight {
-            0 if ready >= self.expected => return Due::Now,
+            0 if self.is_lone || ready >= self.expected => return Due::Now,
             0 => self.committed_at + RETURN,
             _ if ready >= in_flight => return Due::Now,
             _ if next_frame == self.frame => return Due::Synced(self.frame),
@@ -50,6 +67,11 @@ impl Pacing {
     pub(super) fn note_entry(&mut self, next_frame: u64) {
         self.began_at = Instant::now();
         self.frame = next_frame;
+    }
+
+    /// Notes how many batches have run when an entry is committed.
+    pub(super) fn note_batches(&mut self, batches: u64) {
+        self.is_lone = batches == std::mem::replace(&mut self.batches, batches) + 1;
     }
 
     pub(super) fn note_commit(&mut self, waiting: usize) {
@@ -67,6 +89,17 @@ impl Pacing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lone_pipeline_does_not_wait_for_the_length_of_the_last() {
+        let mut pacing = Pacing::new();
+        pacing.note_batches(1);
+        pacing.note_commit(64);
+        assert_eq!(pacing.due(1, 0, 7), Due::Now);
+        assert_eq!([0, 1].map(|in_flight| pacing.expects_company(in_flight)), [false, true]);
+        pacing.note_batches(3);
+        assert_eq!(pacing.due(1, 0, 7), Due::At(Instant::now() + RETURN));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn only_a_crowd_waits_and_never_for_a_commit() {

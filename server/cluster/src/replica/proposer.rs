@@ -183,7 +183,10 @@ impl Proposer {
             let due = may_begin.then(|| pacing.due(count, under_way.count, writer.next_frame()));
             let is_prompt = has_work && pacing.note_records();
             if may_begin && is_full || due == Some(Due::Now) {
-                if !is_full && !std::mem::replace(&mut has_yielded, true) {
+                if !is_full
+                    && pacing.expects_company(under_way.count)
+                    && !std::mem::replace(&mut has_yielded, true)
+                {
                     // The requests that have arrived meanwhile can share this entry.
                     tokio::task::yield_now().await;
                     continue;
@@ -224,7 +227,8 @@ impl Proposer {
                     under_way.count -= done.count;
                     under_way.len -= done.len;
                     let waiting = done.count + ready().count;
-                    if waiting > 1 {
+                    pacing.note_batches(access.tenure().map_or(0, |tenure| tenure.batches()));
+                    if waiting > 1 && pacing.expects_company(under_way.count) {
                         // Their replies are sent first.
                         tokio::task::yield_now().await;
                     }
@@ -236,8 +240,10 @@ impl Proposer {
                 },
                 () = access.filled.notified() => {
                     pacing.note_records();
-                    // All requests that have arrived run first, without waking this task again.
-                    tokio::task::yield_now().await;
+                    if pacing.expects_company(under_way.count) {
+                        // All requests that have arrived run first, without waking this task again.
+                        tokio::task::yield_now().await;
+                    }
                     has_yielded = true;
                 }
                 () = becomes_due => {}

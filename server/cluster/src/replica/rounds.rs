@@ -38,13 +38,16 @@ struct NextRound<T> {
     reads: usize,
 }
 
+fn reads_of<T>(next: &Mutex<Option<NextRound<T>>>) -> usize {
+    next.lock().as_ref().map_or(0, |next| next.reads)
+}
+
 /// Lets the requests that have arrived meanwhile join the next round, again and again while some do, until that time.
 async fn gather<T>(next: &Mutex<Option<NextRound<T>>>, until: Instant) {
-    let reads = || next.lock().as_ref().map_or(0, |next| next.reads);
     loop {
-        let before = reads();
+        let before = reads_of(next);
         tokio::task::yield_now().await;
-        if reads() == before || Instant::now() >= until {
+        if reads_of(next) == before || Instant::now() >= until {
             return;
         }
     }
@@ -68,12 +71,16 @@ impl<T: Clone + Send + Sync + 'static> SharedRounds<T> {
         (Self { next: Arc::downgrade(&next), joined: Arc::clone(&joined) }, async move {
             let (free, mut spaced_at) = (Arc::new(Semaphore::new(ROUNDS_MAX)), Instant::now());
             let is_near = Arc::new(AtomicBool::new(false));
+            let mut last_reads = 0;
             loop {
                 while next.lock().is_none() {
                     joined.notified().await;
                 }
                 let gathering = if is_near.load(Relaxed) { GATHERING_MAX } else { Duration::ZERO };
-                gather(&next, Instant::now() + gathering).await;
+                // A lone client would look for company that never comes.
+                if last_reads > 1 || reads_of(&next) > 1 || free.available_permits() < ROUNDS_MAX {
+                    gather(&next, Instant::now() + gathering).await;
+                }
                 // Timers are coarser than the spacing, so each arrival looks at the time as well.
                 while Instant::now() < spaced_at {
                     tokio::select! {
@@ -84,7 +91,8 @@ impl<T: Clone + Send + Sync + 'static> SharedRounds<T> {
                     }
                 }
                 let Ok(permit) = Arc::clone(&free).acquire_owned().await else { return };
-                let Some(NextRound { result, .. }) = next.lock().take() else { continue };
+                let Some(NextRound { result, reads, .. }) = next.lock().take() else { continue };
+                last_reads = reads;
                 let began = Instant::now();
                 spaced_at = began + SPACING;
                 let (round, is_near) = (round(), Arc::clone(&is_near));

@@ -260,6 +260,11 @@ impl Tenure {
         Some(running)
     }
 
+    /// How many batches it has admitted.
+    pub(crate) fn batches(&self) -> u64 {
+        self.outbox().batches
+    }
+
     /// Notes how long the changes of a batch have taken, which each follower repeats.
     pub(crate) fn note_replay(&self, replay_ns: u64) {
         self.replay_ns.fetch_add(replay_ns, Relaxed);
