@@ -57,6 +57,11 @@ impl Peers {
         self.reach.longest_round_trip(self.measured_for()).min(round_trip_max)
     }
 
+    /// The round trip to the farthest member that answers, without any wait in a queue. `None` until it is known.
+    pub(crate) fn greatest_distance(&self) -> Option<Duration> {
+        self.reach.greatest_distance(self.measured_for())
+    }
+
     /// Maximum time for a member's answer that needs no disk, including a new connection.
     pub(crate) fn answer_timeout(&self) -> Duration {
         ANSWER_TIMEOUT + CONNECT_ROUND_TRIPS * self.longest_round_trip()

@@ -9,11 +9,18 @@ const ENTRY_SPACING: Duration = Duration::from_millis(1);
 /// Clients that a commit has released need about this long to come back, as with a synced journal.
 const RETURN: Duration = Duration::from_micros(300);
 
+/// Between members that are nearer than this, a commit takes hardly longer than a sync. So a crowd's next entry waits for it.
+const NEAR_MAX: Duration = Duration::from_micros(500);
+/// That wait ends after this time, because such a commit is late for another reason.
+const COMMIT_WAIT_MAX: Duration = Duration::from_millis(10);
+
 /// What the next entry waits for, unless more records come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Due {
     Now,
     At(Instant),
+    /// The commit of the entries in flight, or about this time.
+    Committed(Instant),
     /// The sync of the frame with this number.
     Synced(u64),
 }
@@ -30,6 +37,8 @@ pub(super) struct Pacing {
     batches: u64,
     /// Whether only one of them had come since the commit before.
     is_lone: bool,
+    /// Whether all members are nearer than [`NEAR_MAX`].
+    is_near: bool,
     /// Whether the first record after that commit came right away; `None` until there is one.
     is_prompt: Option<bool>,
 }
@@ -44,6 +53,7 @@ impl Pacing {
             expected: 0,
             batches: 0,
             is_lone: false,
+            is_near: false,
             is_prompt: Some(false),
         }
     }
@@ -57,11 +67,19 @@ impl Pacing {
         let at = match in_flight {
             0 if self.is_lone || ready >= self.expected => return Due::Now,
             0 => self.committed_at + RETURN,
+            2.. if self.is_near && self.began_at.elapsed() < COMMIT_WAIT_MAX => {
+                return Due::Committed(self.began_at + COMMIT_WAIT_MAX);
+            }
             _ if ready >= in_flight => return Due::Now,
             _ if next_frame == self.frame => return Due::Synced(self.frame),
             _ => self.began_at + ENTRY_SPACING,
         };
         if Instant::now() < at { Due::At(at) } else { Due::Now }
+    }
+
+    /// Notes the round trip to the farthest member, if that is known.
+    pub(super) fn note_distance(&mut self, distance: Option<Duration>) {
+        self.is_near = distance.is_some_and(|distance| distance < NEAR_MAX);
     }
 
     pub(super) fn note_entry(&mut self, next_frame: u64) {
@@ -102,7 +120,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_crowd_waits_and_never_for_a_commit() {
+    async fn a_crowd_waits_for_its_commit_only_between_near_members_and_not_for_ever() {
+        let mut pacing = Pacing::new();
+        for far in [None, Some(NEAR_MAX)] {
+            pacing.note_distance(far);
+            assert_eq!(pacing.due(6, 6, 0), Due::Now);
+        }
+        pacing.note_distance(Some(NEAR_MAX / 2));
+        assert_eq!(pacing.due(6, 6, 0), Due::Committed(Instant::now() + COMMIT_WAIT_MAX));
+        assert_eq!(pacing.due(1, 1, 0), Due::Now);
+        tokio::time::advance(COMMIT_WAIT_MAX).await;
+        assert_eq!(pacing.due(6, 6, 0), Due::Now);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_crowd_waits_and_between_zones_never_for_a_commit() {
         let mut pacing = Pacing::new();
         pacing.note_commit(1);
         assert_eq!(pacing.due(1, 0, 7), Due::Now);

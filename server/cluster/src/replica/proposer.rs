@@ -1,6 +1,6 @@
 //! Turns the leader's records, and what every member must run, into log entries.
 //!
-//! An entry waits for no earlier commit, but a moment for company (`pacing`). So a busy cluster
+//! An entry waits a moment for company, and between zones for no earlier commit (`pacing`). So a busy cluster
 //! syncs once for hundreds of writes, and an idle one syncs each write at once.
 
 use std::sync::Arc;
@@ -31,6 +31,7 @@ use crate::entry::tickets::{Open, Tickets, WriteOutcome};
 use crate::host::Environment;
 use crate::machine::StateMachine;
 use crate::machine::held::Hold;
+use crate::peers::Peers;
 use crate::state::access::WriteBarrier;
 use crate::state::applied::Applied;
 use crate::state::role::Role;
@@ -136,6 +137,7 @@ pub(crate) struct Proposer {
     pub(crate) applied: Arc<Applied>,
     pub(crate) tickets: Arc<Tickets>,
     pub(crate) log: LogStore,
+    pub(crate) peers: Arc<Peers>,
     pub(crate) hold: Arc<Hold>,
     /// Tells the network that another entry will probably follow the next commit.
     pub(crate) has_backlog: Arc<AtomicBool>,
@@ -193,6 +195,9 @@ impl Proposer {
                 }
                 has_yielded = false;
                 pacing.note_entry(writer.next_frame());
+                if count > 1 {
+                    pacing.note_distance(self.peers.greatest_distance());
+                }
                 is_streak = in_flight.is_empty() && is_prompt;
                 if count > 0 {
                     note_use();
@@ -217,6 +222,7 @@ impl Proposer {
             let becomes_due = async {
                 match due {
                     Some(Due::At(at)) => timer.sleep_until(at).await,
+                    Some(Due::Committed(at)) => tokio::time::sleep_until(at).await,
                     Some(Due::Synced(frame)) => writer.syncs(frame).await,
                     _ => std::future::pending().await,
                 }

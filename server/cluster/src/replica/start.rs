@@ -121,6 +121,7 @@ impl Replica {
             applied: Arc::clone(&self.applied),
             tickets: Arc::clone(&self.tickets),
             log: log.clone(),
+            peers: Arc::clone(&self.peers),
             hold: Arc::clone(&hold),
             has_backlog: Arc::clone(&network.has_backlog),
             is_commit_urgent: Arc::clone(&network.is_commit_urgent),

@@ -63,6 +63,11 @@ struct Peer {
 }
 
 impl Peer {
+    fn distance(&self) -> Option<Duration> {
+        let has_enough = self.round_trips.len() >= ROUND_TRIPS_MAX / 4;
+        self.round_trips.iter().min().copied().filter(|_| has_enough)
+    }
+
     fn break_connections(&mut self) {
         self.breakers.drain(..).filter_map(|breaker| breaker.upgrade()).for_each(|one| one.trip());
     }
@@ -291,9 +296,14 @@ impl Reach {
 
     /// The shortest of the last round trips to a node, once there are enough of them.
     pub fn distance(&self, id: NodeId) -> Option<Duration> {
+        self.peers().get(&id)?.distance()
+    }
+
+    /// The greatest [`Self::distance`] of the nodes that answer within this time, if each of them has one.
+    pub fn greatest_distance(&self, within: Duration) -> Option<Duration> {
         let peers = self.peers();
-        let all = peers.get(&id).map(|peer| &peer.round_trips);
-        all.filter(|all| all.len() >= ROUND_TRIPS_MAX / 4)?.iter().min().copied()
+        let mut answering = peers.values().filter(|peer| peer.answers(within));
+        answering.try_fold(Duration::ZERO, |most, peer| Some(most.max(peer.distance()?)))
     }
 
     /// The longest round trip to the nodes that answer within this time.
