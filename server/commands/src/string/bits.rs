@@ -9,7 +9,7 @@ use holdfast_engine::keyspace::View;
 use holdfast_engine::record::Value;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::integer_text;
-use holdfast_engine::value::vector::vectorised;
+use holdfast_engine::value::vector::{ones_by_instruction, vectorised};
 
 use super::basic::{BYTES_PER_STEP, string_bytes, string_len};
 use super::range::rewrite;
@@ -143,11 +143,16 @@ fn add_bits(sum: &mut u64, one: u64, other: u64) -> u64 {
 }
 
 fn ones(bytes: &[u8]) -> u64 {
+    let (words, last) = bytes.as_chunks::<8>();
+    let in_words = ones_by_instruction(words).unwrap_or_else(|| ones_by_adding(words));
+    in_words + last.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
+}
+
+fn ones_by_adding(words: &[[u8; 8]]) -> u64 {
     /// Counting costs more than adding, and the bits of seven words add up to three words.
     const PARTS: usize = 7;
-    let words = bytes.as_chunks::<8>().0;
     let len = words.len() / PARTS;
-    let (rest, last) = bytes[8 * PARTS * len..].as_chunks::<8>();
+    let rest = &words[PARTS * len..];
     vectorised(
         #[inline(always)]
         || {
@@ -166,9 +171,6 @@ fn ones(bytes: &[u8]) -> u64 {
             }
             for word in rest {
                 count += u64::from(u64::from_ne_bytes(*word).count_ones());
-            }
-            for byte in last {
-                count += u64::from(byte.count_ones());
             }
             count
         },
@@ -367,6 +369,9 @@ mod tests {
                 let mut expected = 0;
                 for end in start..buffer.len() {
                     proptest::prop_assert_eq!(super::ones(&buffer[start..end]), expected);
+                    if let (words, []) = buffer[start..end].as_chunks() {
+                        proptest::prop_assert_eq!(super::ones_by_adding(words), expected);
+                    }
                     expected += (0..8).map(|bit| u64::from(buffer[end] >> bit & 1)).sum::<u64>();
                 }
             }

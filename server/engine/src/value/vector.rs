@@ -20,3 +20,25 @@ pub fn vectorised<T>(work: impl FnOnce() -> T) -> T {
 fn with_avx2<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
+
+/// The number of set bits, if this processor has an instruction that counts those of a whole vector.
+#[must_use]
+pub fn ones_by_instruction(words: &[[u8; 8]]) -> Option<u64> {
+    #[cfg(target_arch = "x86_64")]
+    if is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512vpopcntdq") {
+        // SAFETY: the processor has both features that the function enables.
+        return Some(unsafe { ones_with_avx512(words) });
+    }
+    let _ = words;
+    None
+}
+
+#[cfg(target_arch = "x86_64")]
+#[target_feature(enable = "avx512f,avx512vpopcntdq")]
+fn ones_with_avx512(words: &[[u8; 8]]) -> u64 {
+    let mut count = 0;
+    for word in words {
+        count += u64::from(u64::from_ne_bytes(*word).count_ones());
+    }
+    count
+}
