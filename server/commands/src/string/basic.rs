@@ -10,7 +10,7 @@ use holdfast_engine::handler::{Command, Merge, Spread};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::{Record, StringValue, Value};
 use holdfast_engine::reply::{Blob, BulkList, CommandResult, Reply};
-use holdfast_engine::value::Object;
+use holdfast_engine::value::{LongString, Object};
 
 use crate::lock::spare_lock;
 use crate::overwrite::OldType;
@@ -23,7 +23,7 @@ const SHARE_FROM: usize = 16 << 10;
 pub(super) const BYTES_PER_STEP: usize = 256;
 
 /// A stored string that a reply also uses.
-struct Shared(Arc<Vec<u8>>);
+struct Shared(Arc<LongString>);
 
 impl AsRef<[u8]> for Shared {
     fn as_ref(&self) -> &[u8] {
@@ -32,7 +32,7 @@ impl AsRef<[u8]> for Shared {
 }
 
 /// The bytes of a long stored string for a reply, without a copy if that is faster.
-fn share(bytes: &Arc<Vec<u8>>) -> Bytes {
+fn share(bytes: &Arc<LongString>) -> Bytes {
     if bytes.len() < SHARE_FROM {
         return Bytes::copy_from_slice(bytes);
     }

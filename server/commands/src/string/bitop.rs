@@ -198,7 +198,7 @@ fn bitop(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     if len <= INLINE_VALUE_LEN_MAX {
         view.set_string(destination, StringValue::Raw(&result), None, effects);
     } else {
-        view.set_object(destination, Object::String(Arc::new(result)), None, effects);
+        view.set_object(destination, Object::String(Arc::new(result.into())), None, effects);
     }
     old.report(view, destination, effects);
     effects.changed(1);

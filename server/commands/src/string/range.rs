@@ -30,9 +30,9 @@ fn long_string(record: &mut Record, len: usize) -> Option<&mut Vec<u8>> {
     if Arc::strong_count(bytes) > 1 {
         let mut copy = Vec::with_capacity(len.max(bytes.len()));
         copy.extend_from_slice(bytes);
-        *bytes = Arc::new(copy);
+        *bytes = Arc::new(copy.into());
     }
-    Some(Arc::make_mut(bytes))
+    Some(Arc::make_mut(bytes).edit())
 }
 
 /// Changes an existing string with `work`. `len` is its new length. The expiry stays.
@@ -65,7 +65,7 @@ pub(crate) fn rewrite(
     if bytes.len() <= INLINE_VALUE_LEN_MAX {
         view.set_string(key, StringValue::Raw(&bytes), expires_at, effects);
     } else {
-        view.set_object(key, Object::String(Arc::new(bytes)), expires_at, effects);
+        view.set_object(key, Object::String(Arc::new(bytes.into())), expires_at, effects);
     }
     Ok(())
 }

@@ -3,9 +3,9 @@
 use crate::limits::Limits;
 use crate::record::{INLINE_VALUE_LEN_MAX, Record, StringValue, Value};
 use crate::time::ClockMillis;
-use crate::value::Object;
 use crate::value::list::ListForm;
 use crate::value::set::Set;
+use crate::value::{LongString, Object};
 
 /// The encoding of a value, where RDB does not preserve it. Persisted: never renumber.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -114,7 +114,7 @@ impl Decoded {
             Self::String(text) | Self::Text(text) | Self::Raw(text)
                 if text.len() > INLINE_VALUE_LEN_MAX =>
             {
-                Record::object(key, Object::String(text.into()), own_expiry)
+                Record::object(key, Object::String(LongString::from(text).into()), own_expiry)
             }
             Self::String(text) => Record::string(key, StringValue::Bytes(&text), own_expiry),
             Self::Text(text) => Record::string(key, StringValue::Text(&text), own_expiry),

@@ -632,12 +632,12 @@ mod tests {
         let mut record = Record::string(&key, StringValue::Bytes(&value), AT);
         assert_eq!(record.key(), key);
         let Value::Object(Object::String(bytes)) = record.value() else { panic!() };
-        assert_eq!(**bytes, value);
+        assert_eq!(bytes[..], value);
         record.set_expiry(None);
         record.set_key(b"short");
         assert_eq!((record.key(), record.expires_at()), (&b"short"[..], None));
         let Value::Object(Object::String(bytes)) = record.value() else { panic!() };
-        assert_eq!(**bytes, value);
+        assert_eq!(bytes[..], value);
         assert!(record.into_object().is_some());
     }
 

@@ -10,6 +10,7 @@ pub mod list;
 pub mod listpack;
 pub mod lock;
 pub mod long_double;
+mod long_string;
 pub(crate) mod members;
 pub mod mortal;
 pub mod number;
@@ -24,6 +25,7 @@ pub mod stream;
 pub mod vector;
 
 pub use crate::short_bytes::{copy, equal};
+pub use long_string::LongString;
 pub use members::seed_members;
 pub use number::integer_text;
 pub use object::Object;

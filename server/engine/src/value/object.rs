@@ -7,6 +7,7 @@ use holdfast_alloc::defrag::{Defrag, Mover};
 use super::hash::Hash;
 use super::list::List;
 use super::lock::{Full, Lock, Short};
+use super::long_string::LongString;
 use super::set::Set;
 use super::sorted_set::SortedSet;
 use super::stream::Stream;
@@ -17,7 +18,7 @@ use crate::command::Group;
 pub enum Object {
     /// A long string. It is shared so that a reply can keep the old bytes while a command replaces
     /// them. It is changed in place if no reply holds it.
-    String(Arc<Vec<u8>>),
+    String(Arc<LongString>),
     /// Fields with values.
     Hash(Hash),
     /// Elements in order.
@@ -132,7 +133,7 @@ impl Defrag for Object {
                 let address = Arc::as_ptr(shared).addr();
                 let Some(bytes) = Arc::get_mut(shared) else { return };
                 bytes.defrag(mover);
-                mover.block(address, size_of::<(usize, usize, Vec<u8>)>(), || {
+                mover.block(address, size_of::<(usize, usize, LongString)>(), || {
                     *shared = Arc::new(std::mem::take(Arc::make_mut(shared)));
                     Arc::as_ptr(shared).addr()
                 });

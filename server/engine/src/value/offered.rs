@@ -7,8 +7,10 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use super::LongString;
+
 thread_local! {
-    static OFFERED: RefCell<Option<Arc<Vec<u8>>>> = const { RefCell::new(None) };
+    static OFFERED: RefCell<Option<Arc<LongString>>> = const { RefCell::new(None) };
 }
 
 /// Withdraws the offer when dropped, so also if the command panics.
@@ -21,18 +23,18 @@ impl Drop for Offer {
 }
 
 /// Runs a command one of whose arguments is exactly `bytes`, and offers their memory.
-pub fn offering<T>(bytes: &Arc<Vec<u8>>, run: impl FnOnce() -> T) -> T {
+pub fn offering<T>(bytes: &Arc<LongString>, run: impl FnOnce() -> T) -> T {
     OFFERED.set(Some(Arc::clone(bytes)));
     let _offer = Offer;
     run()
 }
 
 /// The bytes to store: the offered memory if `bytes` is that, else a copy.
-pub(crate) fn kept(bytes: &[u8]) -> Arc<Vec<u8>> {
+pub(crate) fn kept(bytes: &[u8]) -> Arc<LongString> {
     let offered = OFFERED.with_borrow(|offered| {
-        offered.as_ref().filter(|offered| std::ptr::eq(offered.as_slice(), bytes)).cloned()
+        offered.as_ref().filter(|offered| std::ptr::eq(&offered[..], bytes)).cloned()
     });
-    offered.unwrap_or_else(|| Arc::new(bytes.to_vec()))
+    offered.unwrap_or_else(|| Arc::new(bytes.to_vec().into()))
 }
 
 #[cfg(test)]
@@ -41,8 +43,8 @@ mod tests {
 
     #[test]
     fn only_what_is_offered_is_shared_and_only_while_it_is() {
-        let bytes = Arc::new(vec![7; 1000]);
-        let same = |kept: &Arc<Vec<u8>>| Arc::ptr_eq(kept, &bytes);
+        let bytes = Arc::new(LongString::from(vec![7; 1000]));
+        let same = |kept: &Arc<LongString>| Arc::ptr_eq(kept, &bytes);
         assert!(offering(&bytes, || same(&kept(&bytes))));
         assert!(!offering(&bytes, || same(&kept(&bytes[1..]))));
         assert!(!offering(&bytes, || same(&kept(&[7; 1000]))));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, BytesMut};
+use holdfast_engine::value::LongString;
 use holdfast_engine::value::offered::offering;
 use holdfast_raft::runtime::threads::{SHORT_COPY_MAX, run_copy};
 use holdfast_resp::{Parsed, Status, encode_protocol_error};
@@ -148,7 +149,7 @@ impl Connection {
     /// Runs all complete commands, until the lane must settle or a command waits.
     fn run_commands<L: Lane>(&mut self, lane: &mut L) -> Option<Stop<L::Wait>> {
         if !self.aside.is_empty() {
-            let stop = self.run_aside(lane);
+            let stop = self.run_aside(lane, None);
             if stop.is_some() || !self.aside.is_empty() {
                 return stop;
             }
@@ -167,9 +168,9 @@ impl Connection {
                 self.parser.parse_one(&self.input, &mut self.batch)
             };
             let found = self.batch.len();
-            let stop = match found == 1 && self.set_aside_large(consumed) {
-                true => self.run_aside(lane),
-                false => {
+            let stop = match self.set_aside_large(consumed) {
+                large @ Some(_) => self.run_aside(lane, large),
+                None => {
                     let stop = run_copy(consumed, || self.run_batch(lane));
                     self.input.advance(consumed);
                     stop
@@ -241,33 +242,38 @@ impl Connection {
 
     /// Sets the only command of the batch aside if it has a large argument that takes up nearly the
     /// whole buffer: the buffer becomes the argument, which can then be stored without a copy.
-    fn set_aside_large(&mut self, consumed: usize) -> bool {
+    /// Returns that argument, which the command lacks, and its place.
+    fn set_aside_large(&mut self, consumed: usize) -> Option<(usize, LongString)> {
         /// Limit on the bytes after the command, because these are copied.
         const REST_LEN_MAX: usize = 64 * 1024;
-        if self.input.len() < LARGE_LEN_MIN || self.input.len() - consumed > REST_LEN_MAX {
-            return false;
+        if self.input.len() < LARGE_LEN_MIN
+            || self.batch.len() != 1
+            || self.input.len() - consumed > REST_LEN_MAX
+        {
+            return None;
         }
-        let Some((nth, place)) = self.batch.longest(0) else { return false };
+        let (nth, place) = self.batch.longest(0)?;
         // A stored argument would keep the buffer's unused capacity.
         if place.len() < LARGE_LEN_MIN || self.input.capacity() > place.len() / 8 * 9 {
-            return false;
+            return None;
         }
         let args = self.batch.command(0, &self.input).enumerate();
-        let mut command: OwnedCommand =
+        let command: OwnedCommand =
             args.map(|(at, arg)| if at == nth { Vec::new() } else { arg.to_vec() }).collect();
         let mut rest = BytesMut::with_capacity(READ_LEN);
         rest.extend_from_slice(&self.input[consumed..]);
         let mut large = std::mem::replace(&mut self.input, rest);
         large.truncate(place.end);
-        large.advance(place.start);
-        // Does not copy, because nothing else shares the buffer.
-        command[nth] = Vec::from(large);
         self.aside.push_back(command);
-        true
+        Some((nth, LongString::end_of(large.into(), place.start)))
     }
 
-    /// Runs commands that were set aside.
-    fn run_aside<L: Lane>(&mut self, lane: &mut L) -> Option<Stop<L::Wait>> {
+    /// Runs commands that were set aside. `lacked` is an argument that the first one lacks, with its place.
+    fn run_aside<L: Lane>(
+        &mut self,
+        lane: &mut L,
+        mut lacked: Option<(usize, LongString)>,
+    ) -> Option<Stop<L::Wait>> {
         self.session.refresh_user(&self.node.acl);
         self.scratch.tally.start(&self.node);
         let mut ran = 0;
@@ -286,17 +292,21 @@ impl Connection {
                 };
                 lane.submit(parts, args)
             };
-            let submitted = match command.iter().position(|arg| arg.len() >= LARGE_LEN_MIN) {
+            let large = lacked.take().or_else(|| {
+                let nth = command.iter().position(|arg| arg.len() >= LARGE_LEN_MIN)?;
+                Some((nth, std::mem::take(&mut command[nth]).into()))
+            });
+            let submitted = match large {
                 None => submit(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()),
-                Some(nth) => {
-                    let large = Arc::new(std::mem::take(&mut command[nth]));
+                Some((nth, large)) => {
+                    let large = Arc::new(large);
                     let mut args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                     args[nth] = &large;
                     let submitted = run_copy(large.len(), || offering(&large, || submit(&args)));
                     drop(args);
                     if matches!(submitted, Submitted::Wait(_) | Submitted::Later) {
                         command[nth] =
-                            Arc::try_unwrap(large).unwrap_or_else(|large| large.to_vec());
+                            Arc::try_unwrap(large).map_or_else(|large| large.to_vec(), Vec::from);
                     }
                     submitted
                 }
