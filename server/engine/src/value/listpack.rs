@@ -7,7 +7,7 @@
 //! string has exactly one encoding, so equal entries have equal bytes. Thanks to the gaps, a push
 //! or pop at either end does not move the other entries.
 //!
-//! Only [`Listpack::from_untrusted`] checks bytes from outside; all other code trusts the heads.
+//! The layout is never stored, so all code trusts the heads.
 
 mod entry;
 mod iter;
@@ -20,8 +20,8 @@ use holdfast_alloc::defrag::{Defrag, Mover};
 
 use super::size_class::size_class;
 pub(crate) use entry::signed;
-use entry::{BODY_LEN, LONG, decode, len_at, len_before};
 pub use entry::{Entry, Packed};
+use entry::{decode, len_at, len_before};
 pub use iter::Iter;
 
 /// Maximum size of the compact encoding in bytes, whatever the thresholds are set to: the lengths
@@ -534,56 +534,6 @@ impl Listpack {
         self.remove_range(index, count);
         Self { buf: CowBlock::new(buf), count: count as u16, ..Self::default() }
     }
-
-    /// The heads, in reverse order, and the bodies, for storage. [`Self::from_untrusted`] reads
-    /// them.
-    #[must_use]
-    pub fn as_parts(&self) -> (&[u8], &[u8]) {
-        (self.heads(), self.bodies())
-    }
-
-    /// A sequence from the heads and bodies that [`Self::as_parts`] returned. `None` if they are
-    /// damaged: every body must lie inside, every head be known, and every entry have its one
-    /// encoding.
-    #[must_use]
-    pub fn from_untrusted(heads: &[u8], bodies: &[u8]) -> Option<Self> {
-        if heads.len().checked_add(bodies.len())? > LISTPACK_LEN_MAX {
-            return None;
-        }
-        let mut rest = bodies;
-        for &head in heads.iter().rev() {
-            let mut len = usize::from(BODY_LEN[usize::from(head)]);
-            match head {
-                LONG => {
-                    len += u32::from_le_bytes(*rest.first_chunk::<4>()?) as usize;
-                    let behind = rest.get(..len)?.last_chunk::<4>()?;
-                    if rest[..4] != behind[..] {
-                        return None;
-                    }
-                }
-                255 => return None,
-                _ => {}
-            }
-            let (body, after) = rest.split_at_checked(len)?;
-            let canonical = match decode(head, body) {
-                Entry::Bytes(bytes) => Packed::new(bytes).head,
-                Entry::Integer(number) => Packed::integer(number).head,
-            };
-            if canonical != head {
-                return None;
-            }
-            rest = after;
-        }
-        if !rest.is_empty() {
-            return None;
-        }
-        let buf: Box<[u8]> = [bodies, heads].concat().into();
-        Some(Self {
-            buf: CowBlock::new(buf),
-            count: u16::try_from(heads.len()).ok()?,
-            ..Self::default()
-        })
-    }
 }
 
 impl<'a> IntoIterator for &'a Listpack {
@@ -606,7 +556,7 @@ impl<'a> FromIterator<&'a [u8]> for Listpack {
 
 impl PartialEq for Listpack {
     fn eq(&self, other: &Self) -> bool {
-        self.as_parts() == other.as_parts()
+        self.heads() == other.heads() && self.bodies() == other.bodies()
     }
 }
 

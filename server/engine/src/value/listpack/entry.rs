@@ -5,18 +5,25 @@ use crate::value::{copy, equal, integer_text};
 
 /// Heads up to this are strings of that many bytes.
 const SHORT_MAX: u8 = 191;
-/// Heads from here to [`SMALL_LAST`] are the integers 0 to 55, which have no body.
+/// Heads from here to [`SMALL_LAST`] are the integers 0 to 48, which have no body.
 const SMALL_FIRST: u8 = SHORT_MAX + 1;
-const SMALL_LAST: u8 = 247;
+const SMALL_LAST: u8 = 240;
 /// Integers of 1, 2, 3, 4, 6 and 8 bytes, little-endian.
-const INT_FIRST: u8 = 248;
+const INT_FIRST: u8 = 241;
 const INT_LENS: [u8; 6] = [1, 2, 3, 4, 6, 8];
+/// Heads from here to [`LONG`] are longer strings, such as jobs. The head has the high bits of what their length exceeds
+/// [`SHORT_MAX`] by, and a byte before and after them the low bits. With a wider frame, a full node of a list would be longer
+/// than in Redis, and so need the allocator's next size.
+const MEDIUM_FIRST: u8 = 247;
+const MEDIUM_MIN: usize = SHORT_MAX as usize + 1;
+const MEDIUM_MAX: usize = MEDIUM_MIN + 256 * (LONG - MEDIUM_FIRST) as usize - 1;
+const MEDIUM_FRAME: usize = 2;
 /// A string with its length as `u32 LE` before and after it.
-pub(super) const LONG: u8 = 254;
+const LONG: u8 = 255;
 const LONG_FRAME: usize = 8;
 
-/// Body length by head; for [`LONG`] only the two lengths.
-pub(super) const BODY_LEN: [u8; 256] = {
+/// Body length by head, below [`MEDIUM_FIRST`].
+const BODY_LEN: [u8; 256] = {
     let mut table = [0; 256];
     let mut head = 0;
     while head <= SHORT_MAX as usize {
@@ -28,7 +35,6 @@ pub(super) const BODY_LEN: [u8; 256] = {
         table[INT_FIRST as usize + width] = INT_LENS[width];
         width += 1;
     }
-    table[LONG as usize] = LONG_FRAME as u8;
     table
 };
 
@@ -169,7 +175,11 @@ impl<'a> Packed<'a> {
         match integer_text(bytes) {
             Some(number) => Self::integer(number),
             None => Self {
-                head: if bytes.len() <= usize::from(SHORT_MAX) { bytes.len() as u8 } else { LONG },
+                head: match bytes.len() {
+                    len @ ..MEDIUM_MIN => len as u8,
+                    len @ MEDIUM_MIN..=MEDIUM_MAX => MEDIUM_FIRST + ((len - MEDIUM_MIN) >> 8) as u8,
+                    _ => LONG,
+                },
                 number: [0; 8],
                 text: bytes,
             },
@@ -204,7 +214,7 @@ impl<'a> Packed<'a> {
     #[inline]
     #[must_use]
     pub fn entry(self) -> Entry<'a> {
-        if self.head <= SHORT_MAX || self.head == LONG {
+        if self.head <= SHORT_MAX || self.head >= MEDIUM_FIRST {
             Entry::Bytes(self.text)
         } else {
             Entry::Integer(i64::from_le_bytes(self.number))
@@ -220,22 +230,29 @@ impl<'a> Packed<'a> {
 
     #[inline]
     pub(super) fn body_len(&self) -> usize {
-        let len = usize::from(BODY_LEN[usize::from(self.head)]);
-        if self.head == LONG { len + self.text.len() } else { len }
+        match self.head {
+            ..MEDIUM_FIRST => usize::from(BODY_LEN[usize::from(self.head)]),
+            MEDIUM_FIRST..LONG => MEDIUM_FRAME + self.text.len(),
+            LONG => LONG_FRAME + self.text.len(),
+        }
     }
 
     #[inline(always)]
     pub(super) fn write(&self, body: &mut [u8]) {
         if self.head <= SHORT_MAX {
             copy(body, self.text);
-        } else if self.head == LONG {
+        } else if self.head < MEDIUM_FIRST {
+            copy(body, &self.number[..body.len()]);
+        } else if self.head < LONG {
+            let (low, last) = ((self.text.len() - MEDIUM_MIN) as u8, body.len() - 1);
+            (body[0], body[last]) = (low, low);
+            body[1..last].copy_from_slice(self.text);
+        } else {
             let len = (self.text.len() as u32).to_le_bytes();
             let (text, behind) = body[4..].split_at_mut(self.text.len());
             text.copy_from_slice(self.text);
             behind.copy_from_slice(&len);
             body[..4].copy_from_slice(&len);
-        } else {
-            copy(body, &self.number[..body.len()]);
         }
     }
 
@@ -245,7 +262,7 @@ impl<'a> Packed<'a> {
         let len = usize::from(BODY_LEN[usize::from(self.head)]).min(8) as u32;
         let mask = !u64::MAX.unbounded_shr(8 * len);
         let text = self.text;
-        let word = if self.head == LONG {
+        let word = if self.head >= MEDIUM_FIRST {
             return (0, 0);
         } else if self.head > SHORT_MAX {
             u64::from_le_bytes(self.number).unbounded_shl(64 - 8 * len)
@@ -265,8 +282,8 @@ impl<'a> Packed<'a> {
         if self.head <= SHORT_MAX {
             // Long strings that end alike mostly begin differently.
             body.first_chunk::<8>() == self.text.first_chunk() && equal(body, self.text)
-        } else if self.head == LONG {
-            &body[4..body.len() - 4] == self.text
+        } else if self.head >= MEDIUM_FIRST {
+            unframed(self.head, body) == self.text
         } else {
             equal(body, &self.number[..body.len()])
         }
@@ -288,9 +305,21 @@ pub(super) fn decode(head: u8, body: &[u8]) -> Entry<'_> {
     match head {
         ..=SHORT_MAX => Entry::Bytes(body),
         SMALL_FIRST..=SMALL_LAST => Entry::Integer(i64::from(head - SMALL_FIRST)),
-        LONG => Entry::Bytes(&body[4..body.len() - 4]),
-        _ => Entry::Integer(signed(body)),
+        INT_FIRST..MEDIUM_FIRST => Entry::Integer(signed(body)),
+        MEDIUM_FIRST.. => Entry::Bytes(unframed(head, body)),
     }
+}
+
+/// The string in a body that has its length at both ends.
+#[inline]
+fn unframed(head: u8, body: &[u8]) -> &[u8] {
+    let half = if head == LONG { LONG_FRAME / 2 } else { MEDIUM_FRAME / 2 };
+    &body[half..body.len() - half]
+}
+
+#[inline]
+fn medium_body_len(head: u8, low: u8) -> usize {
+    MEDIUM_FRAME + MEDIUM_MIN + (usize::from(head - MEDIUM_FIRST) << 8 | usize::from(low))
 }
 
 /// The number of 1 to 8 little-endian bytes in two's complement.
@@ -318,13 +347,19 @@ pub(super) fn u32_at(bytes: &[u8], at: usize) -> usize {
 /// Length of the body of `head` that begins at `at` in `bodies`.
 #[inline]
 pub(super) fn len_at(bodies: &[u8], head: u8, at: usize) -> usize {
-    let len = usize::from(BODY_LEN[usize::from(head)]);
-    if head == LONG { len + u32_at(bodies, at) } else { len }
+    match head {
+        ..MEDIUM_FIRST => usize::from(BODY_LEN[usize::from(head)]),
+        MEDIUM_FIRST..LONG => medium_body_len(head, bodies[at]),
+        LONG => LONG_FRAME + u32_at(bodies, at),
+    }
 }
 
 /// Length of the body of `head` that ends at `end` in `bodies`.
 #[inline]
 pub(super) fn len_before(bodies: &[u8], head: u8, end: usize) -> usize {
-    let len = usize::from(BODY_LEN[usize::from(head)]);
-    if head == LONG { len + u32_at(bodies, end - 4) } else { len }
+    match head {
+        ..MEDIUM_FIRST => usize::from(BODY_LEN[usize::from(head)]),
+        MEDIUM_FIRST..LONG => medium_body_len(head, bodies[end - 1]),
+        LONG => LONG_FRAME + u32_at(bodies, end - 4),
+    }
 }

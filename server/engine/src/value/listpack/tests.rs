@@ -19,14 +19,13 @@ fn check(pack: &Listpack, model: &[Vec<u8>]) {
         assert_eq!(pack.find(&Packed::new(text), 0, 1), found);
     }
     assert_eq!(pack.get(model.len()), None);
-    let (heads, bodies) = pack.as_parts();
-    assert_eq!(Listpack::from_untrusted(heads, bodies).as_ref(), Some(pack));
 }
 
 fn text() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         4 => vec(any::<u8>(), 0..12),
         1 => vec(any::<u8>(), 180..400),
+        1 => vec(Just(b'm'), 400..2400),
         1 => vec(Just(b'z'), 20_000..90_000),
         2 => any::<i64>().prop_map(|n| n.to_string().into_bytes()),
         2 => (any::<i64>(), 0u32..64).prop_map(|(n, s)| (n >> s).to_string().into_bytes()),
@@ -115,14 +114,15 @@ proptest! {
             check(&pack, &model);
         }
     }
+}
 
-    #[test]
-    fn damaged_bytes_are_refused_or_whole(heads in vec(any::<u8>(), 0..20), bodies in vec(any::<u8>(), 0..80)) {
-        if let Some(pack) = Listpack::from_untrusted(&heads, &bodies) {
-            let again: Listpack = texts(&pack).iter().map(Vec::as_slice).collect();
-            prop_assert_eq!(&again, &pack);
-            prop_assert_eq!(pack.iter().rev().count(), pack.len());
-        }
+#[test]
+fn strings_of_every_length_are_found_from_both_ends_and_jobs_take_no_more_than_in_redis() {
+    for len in 0..2400 {
+        let model = [vec![b'a'; len], b"49".to_vec(), vec![b'b'; len], vec![b'a'; len + 1]];
+        check(&model.iter().map(Vec::as_slice).collect(), &model);
+        let packed = Packed::new(&model[0]);
+        assert!(len > 2048 || packed.packed_len() <= packed.entry().redis_len(), "{len}");
     }
 }
 
