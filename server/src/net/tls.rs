@@ -8,7 +8,6 @@ use std::os::fd::AsFd;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use holdfast_tls::tokio_rustls::TlsAcceptor;
 use holdfast_tls::tokio_rustls::server::TlsStream;
 use holdfast_tls::{HandshakeQueue, begins_handshake, shake_in_turn};
 use tokio::io::AsyncWriteExt;
@@ -81,7 +80,7 @@ async fn shake(node: &Node, mut stream: TcpStream) -> io::Result<TlsStream<Socke
         if Peer::of(stream.as_fd()) != Peer::Present {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
-        TlsAcceptor::from(Arc::clone(&loaded.server)).accept(Socket::from(stream)).await
+        loaded.server.accept(Socket::from(stream)).await
     };
     shake_in_turn(&QUEUE, Box::pin(handshake), HANDSHAKE_TIMEOUT).await
 }

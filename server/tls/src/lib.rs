@@ -4,6 +4,7 @@
 //! connection keeps the one that it began with, so a reload ends no connection. This package opens
 //! no sockets and knows no configuration directives.
 
+mod acceptor;
 mod authority;
 mod certificate;
 mod handshake;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
+pub use acceptor::ClientAcceptor;
 pub use authority::{Authority, Credentials};
 pub use certificate::{common_name, uncovered_names};
 pub use handshake::{HandshakeQueue, shake_in_turn};

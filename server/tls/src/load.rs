@@ -17,6 +17,7 @@ use tokio_rustls::rustls::{
     SupportedProtocolVersion,
 };
 
+use crate::acceptor::ClientAcceptor;
 use crate::certificate::{
     OWN_RSA_BITS, PEER_RSA_BITS, alternative_names, expires_unix_s, unsupported_key,
 };
@@ -68,7 +69,7 @@ type Seen = (PathBuf, Option<(u64, SystemTime)>);
 #[derive(Debug)]
 pub struct Loaded {
     /// For connections of clients.
-    pub server: Arc<ServerConfig>,
+    pub server: ClientAcceptor,
     /// For connections that need no certificate: those who connect authenticate in another way.
     pub open: Arc<ServerConfig>,
     /// For connections of other members, which must have a certificate. `None` without authorities.
@@ -116,6 +117,9 @@ impl Loaded {
                         tls-cluster, tls-replication or tls-auth-clients are enabled!"
                 .to_owned());
         }
+        let acceptor = ClientAcceptor::new(&provider, |provider| {
+            server(&own, provider, &versions, &roots, options.clients)
+        });
         let server = |clients| server(&own, &provider, &versions, &roots, clients);
         let trust =
             (!roots.is_empty()).then(|| trust(options, &own, &provider, &roots)).transpose()?;
@@ -127,7 +131,7 @@ impl Loaded {
             }
         };
         Ok(Self {
-            server: server(options.clients)?,
+            server: acceptor?,
             open: server(ClientCertificates::No)?,
             members,
             client,

@@ -108,3 +108,29 @@ fn common_names_are_found() {
     assert_eq!(common_name(&read(&files.dir.path().join("alice.pem"))).as_deref(), Some("alice"));
     assert_eq!(common_name(b"not DER"), None);
 }
+
+#[tokio::test]
+async fn a_client_gets_the_curve_that_it_prefers_in_one_round_trip() {
+    use tokio_rustls::rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    use tokio_rustls::rustls::{ClientConfig, HandshakeKind};
+    let files = Files::new();
+    files.issue("a");
+    let options = Options { clients: ClientCertificates::No, ..files.options("a.pem", "a.key") };
+    let loaded = Loaded::read(&options).unwrap();
+    for groups in [&[X25519, SECP384R1][..], &[SECP256R1, SECP384R1, X25519], &[SECP384R1]] {
+        let mut provider = load::provider("").unwrap();
+        provider.kx_groups = groups.to_vec();
+        let config = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(load::authorities(&options).unwrap())
+            .with_no_client_auth();
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+        let connecting = connector.connect("localhost".try_into().unwrap(), near);
+        let (client, _server) = tokio::try_join!(connecting, loaded.server.accept(far)).unwrap();
+        let client = client.get_ref().1;
+        assert_eq!(client.negotiated_key_exchange_group().unwrap().name(), groups[0].name());
+        assert_eq!(client.handshake_kind(), Some(HandshakeKind::Full));
+    }
+}
