@@ -121,16 +121,20 @@ pub fn replace<T>(path: &Path, write: impl FnOnce(&mut File) -> io::Result<T>) -
     written
 }
 
-/// Fills a part of a file with zeros, which small synced writes will replace.
+/// Fills a part of a file with zeros, which synced writes of about `write_len` bytes will replace.
 ///
 /// # Errors
 /// I/O errors of the operating system.
-pub fn write_zeros(file: &File, part: Range<u64>) -> io::Result<()> {
-    // In small pieces: the kernel caches a file in units as large as its writes, and each sync of
-    // a few bytes walks through their whole unit.
-    static ZEROS: [u8; 4 << 10] = [0; 4 << 10];
-    let len_at = |at: u64| (part.end - at).min(ZEROS.len() as u64) as usize;
-    part.clone().step_by(ZEROS.len()).try_for_each(|at| file.write_all_at(&ZEROS[..len_at(at)], at))
+pub fn write_zeros(file: &File, part: Range<u64>, write_len: u64) -> io::Result<()> {
+    const PIECE_LEN_MIN: u64 = 4 << 10;
+    static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
+    // The kernel caches a file in units as large as its writes. Each sync of a few bytes walks through their
+    // whole unit, and each sync of many bytes pays for every unit.
+    let piece_len = 1 << write_len.clamp(PIECE_LEN_MIN, ZEROS.len() as u64).ilog2();
+    let len_at = |at: u64| (part.end - at).min(piece_len) as usize;
+    part.clone()
+        .step_by(piece_len as usize)
+        .try_for_each(|at| file.write_all_at(&ZEROS[..len_at(at)], at))
 }
 
 /// A large file that is synced in steps while it is written, because one sync of all of it would hold up

@@ -253,7 +253,7 @@ impl Writer {
         if frame_len <= SMALL_FRAME_MAX && end > self.zeros_end {
             self.zeros_end = (end + ZEROS_STEP).min(segment::full_len());
             // Without the zeros, syncs only take longer.
-            let _ = files::write_zeros(&self.file, end..self.zeros_end);
+            let _ = files::write_zeros(&self.file, end..self.zeros_end, frame_len);
         }
     }
 

@@ -157,7 +157,7 @@ impl LogFile {
             return;
         }
         let end = (self.len / ROOM_STEP + 2) * ROOM_STEP;
-        match files::write_zeros(&self.file, self.room_end..end) {
+        match files::write_zeros(&self.file, self.room_end..end, self.mean_len) {
             Ok(()) => self.room_end = end,
             Err(error) => {
                 // The disk may still have space for the records themselves.
