@@ -12,6 +12,8 @@ mod jobs;
 mod plan;
 mod sweep;
 
+use std::sync::OnceLock;
+
 pub use apply::Unappliable;
 
 use crate::command::{Args, Flags, Scope};
@@ -29,6 +31,7 @@ use crate::script::{self, Sha, Shebang};
 use crate::scripts::Scripts;
 use crate::time::DbIndex;
 use crate::value::stream::feed::History;
+use crate::witness::{Cause, Witness};
 
 /// The whole state of a node: its keys and its scripts. Runs commands on them.
 #[derive(Debug)]
@@ -36,6 +39,7 @@ pub struct Engine {
     table: &'static CommandTable,
     keyspace: Keyspace,
     scripts: Scripts,
+    witness: OnceLock<Box<dyn Witness>>,
 }
 
 /// The reply of a command, and statistics of its key look-ups.
@@ -80,7 +84,12 @@ impl Engine {
     /// For `seed` see [`Keyspace::new`].
     #[must_use]
     pub fn new(table: &'static CommandTable, databases: u16, seed: u64) -> Self {
-        Self { table, keyspace: Keyspace::new(databases, seed), scripts: Scripts::default() }
+        Self {
+            table,
+            keyspace: Keyspace::new(databases, seed),
+            scripts: Scripts::default(),
+            witness: OnceLock::new(),
+        }
     }
 
     /// The commands that it can run.
@@ -99,7 +108,12 @@ impl Engine {
     /// [`Engine::take_over`].
     #[must_use]
     pub fn stage(&self) -> Self {
-        Self { table: self.table, keyspace: self.keyspace.stage(), scripts: Scripts::default() }
+        Self {
+            table: self.table,
+            keyspace: self.keyspace.stage(),
+            scripts: Scripts::default(),
+            witness: OnceLock::new(),
+        }
     }
 
     /// Replaces all data and scripts by those of `staged`, which [`Engine::stage`] created. A
@@ -381,14 +395,43 @@ impl Engine {
         if view.hooks() & (hooks::TELL | hooks::LOG) != 0 {
             retell::remove_expired(row, args, view, effects);
         }
-        if view.hooks() & hooks::TELL == 0 {
+        if view.hooks() & (hooks::TELL | hooks::WITNESS) == 0 {
             return self.call(row, args, view, effects);
+        }
+        if view.hooks() & hooks::WITNESS != 0 {
+            let call =
+                |view: &mut View<'_>, effects: &mut Effects| self.call(row, args, view, effects);
+            return self.witnessed(Cause::Command(row, args), view, effects, call);
         }
         let repeatable = retell::is_repeatable(row, args, view);
         view.retell_call(
             |view| self.call(row, args, view, effects),
             |view, result, told| retell::retell((row, args), view, result, repeatable, told),
         )
+    }
+
+    /// Sets the witness, which takes the place of replicas. Only the first call has an effect.
+    pub fn set_witness(&self, witness: Box<dyn Witness>) {
+        let _ = self.witness.set(witness);
+        self.keyspace.set_hook(hooks::WITNESS, true);
+    }
+
+    /// Runs `call`, and shows the witness what it has done, if there is one.
+    #[inline(never)]
+    fn witnessed<T>(
+        &self,
+        cause: Cause<'_>,
+        view: &mut View<'_>,
+        effects: &mut Effects,
+        call: impl FnOnce(&mut View<'_>, &mut Effects) -> T,
+    ) -> T {
+        let Some(witness) = self.witness.get() else { return call(view, effects) };
+        // Change feeds may want any class.
+        effects.want(EventClass(!EventClass::KEY_MISS.0));
+        let known = effects.notices.len();
+        let result = call(view, effects);
+        witness.called(cause, view, effects.notices.get(known..).unwrap_or_default());
+        result
     }
 
     /// Runs a command that takes long, without delaying the other clients of this thread.

@@ -34,6 +34,7 @@ pub mod time;
 pub mod transaction;
 pub mod value;
 pub mod watched;
+pub mod witness;
 pub mod words;
 
 pub use error::CommandError;

@@ -12,6 +12,7 @@ use crate::handler::{Command, Handler};
 use crate::host::{Alone, Host};
 use crate::keyspace::{LockMode, Plan, ShardId, View};
 use crate::popped::Popped;
+use crate::witness::Cause;
 
 /// Why a record was not applied. Nothing of it was.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -75,7 +76,7 @@ impl Engine {
                     }
                     self.keyspace.locks().replay_token(None);
                 }
-                None => repeat_act(facts.act, args, &mut view, effects),
+                None => self.repeat_act(facts.act, args, &mut view, effects),
             }
         }
         effects.wait = None;
@@ -106,9 +107,15 @@ impl Engine {
         view.repeat(facts, choice);
         match row {
             Some(row) => _ = self.call_in_view(row, args, &mut view, effects)?,
-            None => repeat_act(facts.act, args, &mut view, effects),
+            None => self.repeat_act(facts.act, args, &mut view, effects),
         }
         Ok(())
+    }
+
+    fn repeat_act(&self, act: Act, args: Args<'_>, view: &mut View<'_>, effects: &mut Effects) {
+        self.witnessed(Cause::Server, view, effects, |view, effects| {
+            repeat_act(act, args, view, effects);
+        });
     }
 
     fn row_of_call(

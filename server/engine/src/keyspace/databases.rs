@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::hash::Hasher;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
 use dashmap::{DashMap, RwLockReadGuard};
@@ -55,7 +55,7 @@ pub struct Keyspace {
     stalls: Stalls,
     pub(super) priority: PriorityFlag,
     /// See [`hooks`]. 0 if there is nothing to do, so that commands need only one check.
-    pub(super) hooks: AtomicU8,
+    pub(super) hooks: AtomicU16,
     /// See [`Keyspace::date_offset`].
     pub(super) date_offset_ms: AtomicI64,
     pub(super) highest_date_offset_ms: AtomicI64,
@@ -229,7 +229,7 @@ impl Keyspace {
             turns: Turns::default(),
             stalls: Stalls::default(),
             priority: PriorityFlag::default(),
-            hooks: AtomicU8::new(0),
+            hooks: AtomicU16::new(0),
             date_offset_ms: AtomicI64::new(0),
             highest_date_offset_ms: AtomicI64::new(0),
             snapshotting: AtomicBool::new(false),

@@ -20,7 +20,7 @@ use crate::value::stream::feed::History;
 impl Keyspace {
     /// The hooks for a command that has just locked its shards; 0 if it only reads.
     #[inline]
-    pub(super) fn hooks_for(&self, mode: LockMode) -> u8 {
+    pub(super) fn hooks_for(&self, mode: LockMode) -> u16 {
         match mode {
             LockMode::Read => 0,
             // The hooks of journal and snapshot are set while all shards are locked, so every
@@ -29,7 +29,7 @@ impl Keyspace {
         }
     }
 
-    fn set_hook(&self, hook: u8, on: bool) {
+    pub(crate) fn set_hook(&self, hook: u16, on: bool) {
         if on {
             self.hooks.fetch_or(hook, Release);
         } else {

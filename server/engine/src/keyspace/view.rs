@@ -149,7 +149,7 @@ pub struct View<'k> {
     /// An argument that the current call has replaced, and its index.
     replaced: Option<Box<(usize, Vec<u8>)>>,
     /// Extra duties of a command that may write; see [`hooks`].
-    hooks: u8,
+    hooks: u16,
     /// The calls of a script or transaction that changed something, for the journal.
     changes: Changes,
     /// What its calls have changed, for replicas.
@@ -496,7 +496,7 @@ impl<'k> View<'k> {
 
     /// See [`hooks`].
     #[inline]
-    pub(crate) fn hooks(&self) -> u8 {
+    pub(crate) fn hooks(&self) -> u16 {
         self.hooks
     }
 

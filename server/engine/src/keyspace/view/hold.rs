@@ -182,7 +182,7 @@ impl<'k> View<'k> {
 
     #[inline(always)]
     pub(super) fn shard_mut(&mut self, hash: u64) -> &mut HeldShard<'k> {
-        const BEFORE_CHANGE: u8 = hooks::CAPTURE | hooks::UNDO | hooks::NUMBERED | hooks::LISTING;
+        const BEFORE_CHANGE: u16 = hooks::CAPTURE | hooks::UNDO | hooks::NUMBERED | hooks::LISTING;
         if self.only_shard(hash).is_some() && self.hooks & BEFORE_CHANGE == 0 {
             return &mut self.held.shards[0];
         }

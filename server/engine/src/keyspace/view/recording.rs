@@ -47,7 +47,7 @@ impl<'k> View<'k> {
     /// find the key on the other members, and not here. A journal needs it if the removal may be in a change
     /// feed, which would get it again after a replay.
     pub(crate) fn note_removal(&mut self, act: Act, key: &[u8]) {
-        const FED_JOURNAL: u8 = hooks::JOURNAL | hooks::FEEDS;
+        const FED_JOURNAL: u16 = hooks::JOURNAL | hooks::FEEDS;
         if self.hooks & hooks::LOG != 0 || self.hooks & FED_JOURNAL == FED_JOURNAL {
             self.changes.push_removal(act, self.context.db, key);
         }
