@@ -319,8 +319,13 @@ impl Monitor {
                 false => silent.map(|silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),
             };
             let voter = voters.contains(id);
-            let is_lost = silent >= Some(self.peers.lost_after())
-                && !self.replica.contacts().has_news_within(*id, self.peers.lost_after());
+            let is_silent = match silent {
+                Some(silent) => silent >= self.peers.lost_after(),
+                // No leader has told of it since this node started, so only this node's own probes can.
+                None => *id != running.id && self.peers.is_down(*id),
+            };
+            let is_lost =
+                is_silent && !self.replica.contacts().has_news_within(*id, self.peers.lost_after());
             let (member, relay) = (member.clone(), self.peers.reach().relay_to(*id));
             MemberStatus { id: *id, member, voter, lag, own, silent_ms, relay, is_lost }
         });
