@@ -13,7 +13,7 @@ const SEMAPHORE = ["PERMITS", 1, "LIMIT", 5];
  */
 async function breakChangingLocks(node) {
   const r = node.client;
-  await r.acl("SETUSER", "operator", "on", ">secret", "%R~*", "%W~app:*", "+@read", "+info", "+del");
+  await r.acl("SETUSER", "operator", "on", ">secret", "%R~*", "%W~app:*", "%W~theirs", "+@read", "+info", "+del");
   const acquire = (key, owner, ...options) => r.call("LOCK.ACQUIRE", key, owner, TTL_MS, ...options);
   const release = (key, owner) => r.call("LOCK.RELEASE", key, owner);
   const holders = async (key) => (await r.call("LOCK.INFO", key))?.find(Array.isArray).map(([, owner]) => owner);
@@ -53,7 +53,9 @@ async function breakChangingLocks(node) {
   await attempt("app:expired", (key) => release(key, "old").then(() => delay(key, TTL_MS)), "is in a new lock-delay");
   assert.deepEqual(await holders("app:expired"), []);
 
-  await attempt("theirs", nothing, "Breaking theirs failed: NOPERM");
+  await attempt("theirs", () => r.acl("SETUSER", "operator", "resetkeys", "%R~*", "%W~app:*"), "Breaking theirs failed: NOPERM");
+  await tab.shows("#lock-rows", "theirsBreak is off");
+  assert.ok(await tab.button("Break theirs").isDisabled() && await tab.button("Break app:taken").isEnabled());
   assert.deepEqual(await holders("theirs"), ["old"]);
   const logged = (key) => node.log().split("\n").findLast((line) => line.includes(`break the lock '${key}'`));
   assert.match(logged("app:renewed"), /the user 'operator' .* it was broken/);
@@ -134,4 +136,28 @@ async function awkwardNamesOnAPhone() {
   await tab.close();
 }
 
-runTests([onOneServer, atALeaderAndAFollower, inAnotherDatabase, awkwardNamesOnAPhone]);
+async function descriptionsEmojiAndASecondEnter() {
+  const node = await Node.start();
+  await node.client.call("LOCK.ACQUIRE", "🔒".repeat(100), "worker", TTL_MS);
+  await node.client.call("LOCK.ACQUIRE", "job", "worker", TTL_MS, "DATA", "billing-7:4711");
+  const waiter = node.client.duplicate();
+  waiter.call("LOCK.ACQUIRE", "job", "next", TTL_MS, "BLOCK", 0).catch(() => {});
+  const tab = await node.signIn();
+  await tab.shows("#lock-rows td", /^(🔒)+…(🔒)+$/);
+  await tab.page.fill("#search", "Billing-7");
+  await tab.shows("#locks-summary", /^1 lock, 1 waiting/);
+  // The lock passes to the waiter, so its row and its button stay.
+  await tab.button("Break job").press("Enter");
+  await tab.page.keyboard.press("Escape");
+  await tab.shows("button:focus", "Break");
+  await tab.page.fill("#search", "job");
+  await tab.button("Break job").press("Enter");
+  await tab.confirm();
+  await tab.page.keyboard.press("Enter");
+  await tab.shows("#notice", "job was broken");
+  assert.ok(await tab.page.isHidden("#confirm"));
+  waiter.disconnect();
+  await tab.close();
+}
+
+runTests([descriptionsEmojiAndASecondEnter, onOneServer, atALeaderAndAFollower, inAnotherDatabase, awkwardNamesOnAPhone]);

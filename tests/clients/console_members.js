@@ -174,4 +174,33 @@ async function jobsAndGroups() {
   await tab.close();
 }
 
-runTests([membersAndTheirClients, membersThatLeadOrAreDownWhenRemoved, anElectionBeforeARestart, jobsAndGroups]);
+async function theLoadOfOtherNodes() {
+  const nodes = await startCluster();
+  const tab = await nodes[1].signIn();
+  const worker = nodes[2].client.duplicate({ connectionName: "<b>busy" });
+  const working = (async () => {
+    for (;;) await worker.pipeline(Array(20).fill(["hincrby", "counts", "field", 1])).exec().then(([[error]]) => assert.ifError(error));
+  })().catch(() => {});
+  await tab.page.click("#load-section summary");
+  await tab.shows("#busy-clients tr:first-child", /<b>busyid \d+, at node 3/);
+  await tab.shows("#busy-commands tr", /^HINCRBY[1-9]/);
+  await tab.assertFits("load");
+  worker.disconnect();
+  await working;
+  await nodes[2].stop();
+  await tab.shows("#load-gaps", "This lacks node 3");
+  await tab.close();
+}
+
+async function aHandOverToAMemberThatHangs() {
+  const nodes = await startCluster();
+  const tab = await nodes[0].signIn();
+  await tab.page.click("#members-section summary");
+  await tab.button(/^Hand leadership over to node 3/).click();
+  nodes[2].child.kill("SIGSTOP");
+  await tab.confirm();
+  await tab.shows("#notice.warn #notice-text", /^node [12] leads now, not node 3 at .*: ERR node 3 /);
+  await tab.close();
+}
+
+runTests([theLoadOfOtherNodes, aHandOverToAMemberThatHangs, membersAndTheirClients, membersThatLeadOrAreDownWhenRemoved, anElectionBeforeARestart, jobsAndGroups]);

@@ -21,7 +21,7 @@ async function aLeaderThatHangs() {
   const election = await other.shows("#elections li", /node [23] leads, after .* without a leader/);
   const [, amount, unit] = /after ([\d.]+) (m?s)/.exec(await election.textContent());
   assert.ok(amount * (unit === "s" ? 1000 : 1) >= ELECTION_TIMEOUT_MS, await election.textContent());
-  await other.shows("#verdict", "Degraded: no answer from node 1; one more failure stops the cluster.");
+  await other.shows("#verdict", /^Degraded: no answer from node 1; one more failure stops the cluster\. Node [23] leads\.$/);
 
   const verdict = await frozen.shows("#verdict.bad", "this node does not answer");
   await frozen.shows("#connection", "no connection");
@@ -76,7 +76,11 @@ async function aClusterWithoutAMajority() {
   // The member applies its log again, seconds after the events. The operator stays signed in.
   await follower.stop();
   await tab.shows("#verdict", "this node does not answer");
-  await Promise.all([leader, follower, third].map((node) => node.spawn()));
+  await follower.spawn();
+  await tab.shows("#nodes .lost .id", "1");
+  await tab.shows("#nodes .lost .id", "3");
+  assert.equal(await tab.page.locator("#members button:enabled", { hasText: "Hand over" }).count(), 0);
+  await Promise.all([leader, third].map((node) => node.spawn()));
   await tab.shows("#verdict", "Healthy");
   await tab.shows("#events", "broken: early");
   assert.deepEqual(await tab.page.locator("#events li").allTextContents(), events);
@@ -114,6 +118,9 @@ async function aSingleServer() {
   await assert.rejects(node.client.set("key", "value"), /NOREPLICAS/);
   await tab.shows("#verdict.bad", "this node refuses writes (NOREPLICAS");
 
+  await node.client.config("SET", "min-replicas-to-write", 0);
+  await node.client.call("LOCK.ACQUIRE", "brief", "worker", 1);
+  await tab.shows("#events", "expired: brief");
   await node.stop("SIGTERM");
   await tab.shows("#verdict", "this node does not answer");
   await node.spawn();

@@ -1,8 +1,11 @@
 // The console's tables are current, or marked as old: after slow readings, and in many tabs.
 // Usage: node console_readings.js SERVER_BINARY BROWSER [TEST…]
+const assert = require("node:assert/strict");
+const { setTimeout: sleep } = require("node:timers/promises");
 const { NO_ANSWER, Node, TOKEN, runTests, startCluster, until } = require("./console_nodes.js");
 
 const TTL_MS = 600_000;
+const SLOW_READING_MS = 1500;
 /** More than the six connections that a browser has for a server. */
 const TABS = 7;
 /** The sections that the page reads by commands. */
@@ -41,6 +44,27 @@ async function readingsThatTakeLong() {
   await tab.close();
 }
 
+async function aTableThatIsSlowToRead() {
+  const node = await Node.start();
+  await node.client.call("LOCK.ACQUIRE", "job", "worker", TTL_MS);
+  const tab = await node.open();
+  // Each reading takes as long as one of many thousand locks.
+  let readings = 0;
+  await tab.page.route("**/command", async (route) => {
+    if (route.request().postData().includes("LOCK.LIST")) await sleep(SLOW_READING_MS).then(() => readings++);
+    await route.continue();
+  });
+  await tab.signIn(TOKEN);
+  await tab.shows("#locks:not(.outdated)", "worker");
+  const first = readings;
+  await until("the next reading ends", async () => {
+    assert.equal(await tab.page.textContent("#locks .age"), "");
+    return readings > first;
+  });
+  await tab.page.unrouteAll({ behavior: "wait" });
+  await tab.close();
+}
+
 async function manyTabs() {
   const [leader, follower, third] = await startCluster(() => ({ "raft-wait-timeout": 600_000 }));
   const tabs = [await follower.signIn()];
@@ -59,4 +83,4 @@ async function manyTabs() {
   for (const tab of tabs) await tab.close(NO_ANSWER);
 }
 
-runTests([readingsThatTakeLong, manyTabs]);
+runTests([readingsThatTakeLong, aTableThatIsSlowToRead, manyTabs]);

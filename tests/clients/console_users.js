@@ -13,9 +13,9 @@ async function withAPasswordAlone() {
   const node = await Node.start(() => ({ requirepass: password, "admin-token": "жетон" }));
   await node.client.acl("SETUSER", "team:анна", "on", ">a:b", "~*", "+@all");
   const tab = await node.signIn("неверный");
-  await tab.shows("#sign-in-error", "The server does not accept this.");
-  await tab.signIn("опять неверный");
-  await tab.shows("#sign-in-error", "Attempt 2: The server does not accept this.");
+  await tab.shows("#sign-in-error", "The token or password is wrong.");
+  await tab.signIn("опять неверный", "team:анна");
+  await tab.shows("#sign-in-error", "Attempt 2: The user or password is wrong");
   await tab.assertFits("sign-in");
   for (const [secret, user] of [[password, ""], ["жетон", ""], ["a:b", "team:анна "]]) {
     await tab.signIn(secret, user);
@@ -42,7 +42,13 @@ async function withFewRights() {
 
   await r.acl("SETUSER", "reader", "+info");
   await tab.shows("#verdict", "Healthy");
-  await tab.shows("#rights", "The user reader may not see the slow log (SLOWLOG GET) or break locks (DEL).");
+  await tab.shows("#rights", "The user reader may not see the busiest clients (CLIENT LIST), see the slow log (SLOWLOG GET), or break locks (DEL).");
+  await tab.page.click("#load-section summary");
+  await tab.shows("#load-gaps", "This user may not see the busiest clients (CLIENT LIST).");
+  assert.equal(await tab.page.locator("#busy-clients tr").count(), 0);
+  await r.acl("SETUSER", "reader", "+del", "resetkeys", "%R~*");
+  await tab.shows("#lock-rows", "Break is off: this user may not run DEL on this key");
+  assert.ok(await tab.button("Break job").isDisabled());
   assert.deepEqual(await r.acl("LOG"), [], "the page has sent what the user may not run");
 
   // The locks of database 0 must not pass for those of another.

@@ -4,7 +4,7 @@
 //! can run it, so it needs no version of the protocol.
 //!
 //! Invariant: the script does nothing that DEL of its key could not do. It therefore runs for every
-//! user who may send that DEL, whether or not the user may run scripts.
+//! user who may send that DEL, whether or not the user may run scripts. `/break-obstacles` tells that beforehand.
 
 use std::io;
 use std::sync::Arc;
@@ -25,6 +25,8 @@ use crate::session::Origin;
 
 /// The path of this page.
 pub(super) const PATH: &str = "/break";
+/// The path of the page that tells which locks a user cannot break.
+pub(super) const OBSTACLES_PATH: &str = "/break-obstacles";
 /// Longest request in bytes. It has room for the tokens of the most holders that a lock can have.
 pub(super) const BODY_LEN_MAX: usize = 2 << 20;
 
@@ -47,7 +49,7 @@ impl Shown {
     fn parse(body: &[u8]) -> Option<Self> {
         let fields: Value = serde_json::from_slice(body).ok()?;
         Some(Self {
-            db: DbIndex(fields["db"].as_u64()?.try_into().ok()?),
+            db: parse_db(&fields)?,
             key: commands::argument(&fields["key"])?,
             tokens: fields["tokens"]
                 .as_array()?
@@ -58,33 +60,50 @@ impl Shown {
         })
     }
 
-    /// The SELECT of its database. Database 0 needs none.
-    fn select(&self) -> Option<Command> {
-        (self.db.0 != 0).then(|| vec![b"SELECT".to_vec(), self.db.0.to_string().into_bytes()])
-    }
-
     fn eval(&self) -> Command {
         let start = [b"EVAL", SCRIPT.as_bytes(), b"1", &self.key].map(<[u8]>::to_vec);
         let numbers = [self.delayed_ms].into_iter().chain(self.tokens.iter().copied());
         start.into_iter().chain(numbers.map(|number| number.to_string().into_bytes())).collect()
     }
+}
 
-    /// Why `user` cannot break it.
-    fn obstacle(&self, user: &User) -> Option<&'static str> {
-        let may_run = |db, command: Command| {
-            let args = args_of(&command);
-            let entry = table().resolve(&args);
-            entry.is_ok_and(|entry| user.check(Some(db), entry.id, entry.row, &args).is_ok())
-        };
-        if !self.select().is_none_or(|select| may_run(DbIndex(0), select)) {
-            Some("NOPERM this user may not run SELECT for this database")
-        } else if !may_run(self.db, vec![b"DEL".to_vec(), self.key.clone()]) {
-            Some("NOPERM this user may not run DEL on this key")
-        } else if table().resolve(&args_of(&self.eval())).is_err() {
-            Some("ERR rename-command has removed EVAL, which this needs: send LOCK.RELEASE instead")
-        } else {
-            None
-        }
+/// The SELECT of a database. Database 0 needs none.
+fn select(db: DbIndex) -> Option<Command> {
+    (db.0 != 0).then(|| vec![b"SELECT".to_vec(), db.0.to_string().into_bytes()])
+}
+
+fn parse_db(fields: &Value) -> Option<DbIndex> {
+    Some(DbIndex(fields["db"].as_u64()?.try_into().ok()?))
+}
+
+/// Why `user` cannot break a lock.
+fn obstacle(user: &User, db: DbIndex, key: &[u8]) -> Option<&'static str> {
+    let may_run = |db, args: &[&[u8]]| {
+        let entry = table().resolve(args);
+        entry.is_ok_and(|entry| user.check(Some(db), entry.id, entry.row, args).is_ok())
+    };
+    if !select(db).is_none_or(|select| may_run(DbIndex(0), &args_of(&select))) {
+        Some("NOPERM this user may not run SELECT for this database")
+    } else if !may_run(db, &[b"DEL", key]) {
+        Some("NOPERM this user may not run DEL on this key")
+    } else if table().resolve(&[b"EVAL", SCRIPT.as_bytes(), b"1", key]).is_err() {
+        Some("ERR rename-command has removed EVAL, which this needs: send LOCK.RELEASE instead")
+    } else {
+        None
+    }
+}
+
+/// Answers `{"db": 0, "keys": […]}` with the error that breaking each key would get, or null. Nothing runs, so ACL LOG
+/// gets no entry.
+pub(super) fn obstacles(user: &User, body: &[u8]) -> Response<Page> {
+    let judge = || -> Option<Value> {
+        let fields: Value = serde_json::from_slice(body).ok()?;
+        let (db, keys) = (parse_db(&fields)?, fields["keys"].as_array()?);
+        keys.iter().map(|key| Some(obstacle(user, db, &commands::argument(key)?))).collect()
+    };
+    match judge() {
+        Some(answer) => page::json(StatusCode::OK, &answer),
+        None => text(StatusCode::BAD_REQUEST, "send {\"db\": 0, \"keys\": [\"NAME\", …]}\n"),
     }
 }
 
@@ -105,7 +124,7 @@ pub(super) async fn run(
     );
     // This comes first, because the request may be cut off while the script runs.
     tracing::warn!("{request}");
-    let reply = match shown.obstacle(&user) {
+    let reply = match obstacle(&user, shown.db, &shown.key) {
         Some(error) => Ok(json!({ "error": error })),
         None => compare_and_break(server, peer, user, &shown).await,
     };
@@ -134,7 +153,7 @@ async fn compare_and_break(
 ) -> io::Result<Value> {
     let mut client = LocalClient::connect(server, peer, user, Origin::CheckedAction)?;
     // The script must wait for this reply. After an error it would run in database 0.
-    if let Some(select) = shown.select() {
+    if let Some(select) = select(shown.db) {
         let reply = client.ask_one(select).await?;
         if reply != "OK" {
             return Ok(reply);

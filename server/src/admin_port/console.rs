@@ -18,6 +18,7 @@ const SCRIPTS: &[(&str, &str)] = files![
     "console-cluster.js",
     "console-elements.js",
     "console-lists.js",
+    "console-load.js",
     "console-lock-rows.js",
     "console-locks.js",
     "console-node.js",

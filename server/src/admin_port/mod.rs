@@ -1,7 +1,7 @@
 //! The admin port: metrics, health checks, status and the console, over HTTP.
 //!
 //! `serve` reads requests and finds the page; `access` decides who may see it. Each page has a file
-//! (`health`, `sign_in`, `status`, `metrics`, `commands`, `break_lock`, `events`). The `console` is a
+//! (`health`, `sign_in`, `status`, `metrics`, `load`, `commands`, `break_lock`, `events`). The `console` is a
 //! static page that uses the others.
 //!
 //! Invariant: a page only reads what the server counts anyway, so that no command is slower because
@@ -13,6 +13,7 @@ mod commands;
 mod console;
 mod events;
 mod health;
+mod load;
 mod local_client;
 mod metrics;
 mod page;

@@ -23,7 +23,7 @@ use super::access::{self, Access, Denied};
 use super::commands::Logins;
 use super::page::{Page, json, text};
 use super::peer::Peer;
-use super::{break_lock, commands, console, events, health, metrics, sign_in, status};
+use super::{break_lock, commands, console, events, health, load, metrics, sign_in, status};
 use crate::acl::User;
 use crate::net::workers::Workers;
 use crate::node::Node;
@@ -72,7 +72,7 @@ async fn respond(
         return text(StatusCode::FORBIDDEN, "use https://: this node has 'admin-tls-only yes'\n");
     }
     let needed = match path.as_str() {
-        commands::PATH | break_lock::PATH => Method::POST,
+        commands::PATH | break_lock::PATH | break_lock::OBSTACLES_PATH => Method::POST,
         _ => Method::GET,
     };
     if let Some(file) = console::find(&path) {
@@ -89,10 +89,12 @@ async fn respond(
         sign_in::PATH => sign_in::page(node, peer, request.headers()),
         metrics::PATH
         | "/status"
+        | load::PATH
         | events::PATH
         | events::LAST_PATH
         | commands::PATH
-        | break_lock::PATH => {
+        | break_lock::PATH
+        | break_lock::OBSTACLES_PATH => {
             return match access::of(node, peer, request.headers()) {
                 Err(denied) => refuse(denied),
                 Ok(Access::Metrics(denied)) if !only_monitors(&path, denied) => refuse(denied),
@@ -143,8 +145,13 @@ async fn respond_to(
             Ok(body) => break_lock::run(server, peer, user, &body).await,
             Err((status, reason)) => text(status, reason),
         },
+        break_lock::OBSTACLES_PATH => match read_json(request, break_lock::BODY_LEN_MAX).await {
+            Ok(body) => break_lock::obstacles(&user, &body),
+            Err((status, reason)) => text(status, reason),
+        },
         _ if !crate::commands::info::is_open_to(&user) => refuse(Denied::Forbidden),
         metrics::PATH => metrics::page(node),
+        load::PATH => load::page(node, &user).await,
         events::PATH => events::open(node, peer, request.headers(), user),
         events::LAST_PATH => events::last(node, &user),
         _ => json(StatusCode::OK, &status::of(node).await),

@@ -15,9 +15,15 @@ use crate::route::table;
 /// The path of this page.
 pub(super) const PATH: &str = "/access";
 
-/// The console's commands, each with sample arguments.
-const COMMANDS: &[(&str, &[&str])] = &[
+/// The name of a command, and sample arguments.
+type Sample = (&'static str, &'static [&'static str]);
+
+/// The console does not send it, but shows clients only to users who may.
+pub(super) const CLIENT_LIST: Sample = ("CLIENT LIST", &[]);
+/// The console's commands.
+const COMMANDS: &[Sample] = &[
     ("INFO", &[]),
+    CLIENT_LIST,
     ("LOCK.LIST", &["0"]),
     ("LEASE.INFO", &["1"]),
     ("FEED.LIST", &[]),
@@ -25,7 +31,7 @@ const COMMANDS: &[(&str, &[&str])] = &[
     ("DEL", &["key"]),
 ];
 /// Those that it sends only to a cluster.
-const CLUSTER_COMMANDS: &[(&str, &[&str])] = &[
+const CLUSTER_COMMANDS: &[Sample] = &[
     ("RAFT.TRANSFER_LEADER", &["1"]),
     ("RAFT.GROUP TRANSFER", &["0", "1"]),
     ("RAFT.NODE REMOVE", &["1"]),
@@ -48,14 +54,16 @@ pub(super) fn page(node: &Node, peer: &Peer, headers: &HeaderMap) -> Response<Pa
     page::json(StatusCode::OK, &answer)
 }
 
-/// The commands that `user` may not run on any key.
 fn denied_commands(node: &Node, user: &User) -> Vec<&'static str> {
-    let is_denied = |(name, sample): &&(&str, &[&str])| {
-        let words = name.split(' ').chain(sample.iter().copied());
-        let args: Vec<&[u8]> = words.map(str::as_bytes).collect();
-        let Ok(entry) = table().resolve(&args) else { return true };
-        user.check(None, entry.id, entry.row, &args) == Err(acl::Denied::Command)
-    };
     let of_cluster = if node.settings.raft() { CLUSTER_COMMANDS } else { &[] };
-    COMMANDS.iter().chain(of_cluster).filter(is_denied).map(|(name, _)| *name).collect()
+    let denied = COMMANDS.iter().chain(of_cluster).filter(|command| is_denied(user, **command));
+    denied.map(|(name, _)| *name).collect()
+}
+
+/// Whether `user` may not run a command on any key.
+pub(super) fn is_denied(user: &User, (name, sample): Sample) -> bool {
+    let words = name.split(' ').chain(sample.iter().copied());
+    let args: Vec<&[u8]> = words.map(str::as_bytes).collect();
+    let Ok(entry) = table().resolve(&args) else { return true };
+    user.check(None, entry.id, entry.row, &args) == Err(acl::Denied::Command)
 }

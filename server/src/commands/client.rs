@@ -384,7 +384,7 @@ const CLIENT: &[ServerCommand] = &[
             "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] [NAME name] [LIB-NAME lib-name] [LIB-VER lib-ver] [IP ip] [IDLE idle] [FLAGS flags] [DB db] [CAPA capa] [NODE node-id]",
             "Lists open connections.",
         )
-        .differs("Has the filters of Valkey 9, also those that begin with NOT-. In standalone mode it lists the clients of all nodes. NODE chooses one: its id, or MYSELF."),
+        .differs("Has the filters of Valkey 9, also those that begin with NOT-. In standalone mode it lists the clients of all nodes. NODE chooses one: its id, or MYSELF. `tot-cmds` does not count what a script calls."),
         At::NamedClient,
         list,
     ),

@@ -7,6 +7,7 @@ pub mod agreement;
 pub mod census;
 pub mod condition;
 pub mod forwarded;
+pub mod load;
 pub mod members;
 pub mod redirect;
 pub mod spread;
@@ -65,6 +66,7 @@ pub(crate) async fn serve(node: &Arc<Node>, args: &[Vec<u8>]) -> Option<Response
         condition::OUT_OF_MEMORY => {
             Some(Response::Reply(Reply::flag(condition::is_out_of_memory(node))))
         }
+        load::SAMPLE => Some(Response::Reply(load::answer(node).await)),
         HOLD_WRITES => {
             hold_writes(node).await;
             Some(Response::Reply(Reply::Ok))

@@ -17,9 +17,15 @@ use super::usage::Usage;
 pub(crate) const ALREADY_ACTIVE: CommandError =
     CommandError::known("ERR hotkey tracking session already in progress");
 
+/// The error of HOTKEYS RESET while a tracking is active.
+pub(crate) const STILL_ACTIVE: CommandError =
+    CommandError::known("ERR hotkey tracking session in progress, stop tracking first");
+
 /// The options of HOTKEYS START.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
+    /// When the client's node got the command, in Unix milliseconds. Members add up only what has the same id.
+    pub(crate) id: u64,
     pub(crate) by_cpu: bool,
     pub(crate) by_net: bool,
     /// Number of keys to report for each metric.
@@ -123,9 +129,7 @@ impl HotKeys {
     pub(crate) fn reset(&self) -> Result<(), CommandError> {
         let mut collected = self.collected.lock();
         if self.is_active() {
-            return Err(CommandError::known(
-                "ERR hotkey tracking session in progress, stop tracking first",
-            ));
+            return Err(STILL_ACTIVE);
         }
         *collected = None;
         Ok(())

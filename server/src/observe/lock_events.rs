@@ -1,7 +1,8 @@
 //! The last events of locks, for the console, and how long locks were held.
 
 use std::collections::VecDeque;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use holdfast_store::durations::Durations;
 use parking_lot::Mutex;
@@ -37,6 +38,7 @@ struct Ring {
 #[derive(Debug, Default)]
 pub struct LockEvents {
     ring: Mutex<Ring>,
+    has_swept: AtomicBool,
     /// How long exclusive locks were held by clients of this node.
     pub held: Durations,
     /// Number of these locks that expired before their client came to renew or release them.
@@ -44,9 +46,23 @@ pub struct LockEvents {
 }
 
 impl LockEvents {
+    /// Notes that whatever had expired before the start is removed by now.
+    pub fn note_swept(&self) {
+        self.has_swept.store(true, Relaxed);
+    }
+
+    /// Whether [`Self::note_swept`] was called. Until then, an expiry may be much older than its event.
+    #[must_use]
+    pub fn has_swept(&self) -> bool {
+        self.has_swept.load(Relaxed)
+    }
+
     /// Appends an event. Drops the oldest one if there are too many.
     pub fn record(&self, unix_ms: u64, db: u16, key: &[u8], name: &'static str) {
-        let key = key.get(..KEY_LEN_MAX).unwrap_or(key).to_vec();
+        // A text that is cut within a character would be shown as bytes.
+        let len =
+            str::from_utf8(key).map_or(KEY_LEN_MAX, |text| text.floor_char_boundary(KEY_LEN_MAX));
+        let key = key.get(..len).unwrap_or(key).to_vec();
         let mut ring = self.ring.lock();
         ring.last += 1;
         let number = ring.last;
@@ -78,5 +94,7 @@ mod tests {
         assert_eq!((kept.len(), kept[0].number, kept[0].key.len()), (KEPT, 51, KEY_LEN_MAX));
         assert_eq!(events.after(149).len(), 1);
         assert!(events.after(150).is_empty());
+        events.record(0, 0, format!("k{}", "🔒".repeat(500)).as_bytes(), "lock.granted");
+        assert!(str::from_utf8(&events.after(150)[0].key).is_ok());
     }
 }

@@ -98,7 +98,8 @@ pub(crate) fn line(client: &Client, now_us: u64) -> String {
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} \
          ssub={} multi={} watch={} qbuf={query} qbuf-free={free} argv-mem=0 \
          multi-mem={multi_mem} rbs=0 rbp=0 obl=0 oll={} omem={output} tot-mem={total} \
-         events={events} cmd={command} user={} redir={} resp={} lib-name={} lib-ver={}",
+         events={events} cmd={command} user={} redir={} resp={} lib-name={} lib-ver={} \
+         tot-net-in={} tot-net-out={} tot-cmds={}",
         client.id,
         client.addr,
         client.local_addr,
@@ -119,5 +120,8 @@ pub(crate) fn line(client: &Client, now_us: u64) -> String {
         shown.resp.load(Relaxed),
         text(&names.lib_name),
         text(&names.lib_ver),
+        shown.traffic.received_len(),
+        shown.traffic.sent_len(),
+        shown.traffic.commands(),
     )
 }

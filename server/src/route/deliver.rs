@@ -17,6 +17,7 @@ use holdfast_engine::effects::{Audience, Change, Effects, EventClass, Flush, Key
 use holdfast_engine::handler::Command;
 use holdfast_engine::keyspace::ANY_RECORD;
 use holdfast_engine::popped::is_pop;
+use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::lock::Mode;
 
@@ -105,6 +106,11 @@ fn note_flush(node: &Node, Flush { at, db }: Flush) {
     if db.is_none() {
         node.persist.flushes.fetch_add(1, Relaxed);
     }
+    // A restore ends at an entry, and the command of a source runs at a much earlier time than that. But a flush across
+    // groups is decided before its entry in this one.
+    let is_across =
+        node.replica.engine.keyspace().slots() != SlotRange::ALL && !node.source.is_set();
+    let at = node.mode().log_time().filter(|_| !is_across).map_or(at, |log| log.entry_time());
     let flush = holdfast_backup::Flush {
         time: holdfast_backup::Time(node.date_offset().date(at).0),
         db: db.map(|db| db.0),
@@ -245,12 +251,11 @@ fn note_lock_event(node: &Node, event: &KeyEvent) {
     let events = &node.observe.lock_events;
     // A member that restarts or catches up applies entries long after they were made.
     let at = node.mode().log_time().map_or_else(|| node.now(), |applied| applied.entry_time());
-    events.record(
-        u64::try_from(node.date_offset().date(at).0).unwrap_or(0),
-        event.db.0,
-        &event.key,
-        event.name,
-    );
+    // A journal has no record of an expiry, so a single server finds old ones again when it starts.
+    let is_undated = event.name == "lock.expired" && node.mode().is_single() && !events.has_swept();
+    if !is_undated {
+        events.record(node.date_offset().date(at).unix_ms(), event.db.0, &event.key, event.name);
+    }
     let Some((owner, token)) = event.holder.as_deref() else { return };
     if event.name == "lock.granted" {
         node.replica.blocked.locks().note_grant(event.db, &event.key, owner);

@@ -373,7 +373,7 @@ pub fn run(
         .unwrap_or_else(|| Reply::error(Refusal::Unknown.into()));
     scratch.tally.changes(&mut scratch.effects);
     deliver::deliver_after(node, &mut scratch.effects, tracked, session.seen.max(scratch.seen));
-    scratch.tally.flush(node);
+    scratch.tally.flush(node, &session.client);
     reply
 }
 

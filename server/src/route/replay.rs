@@ -76,7 +76,7 @@ impl Replay {
 
     /// Ends a batch: adds it to the statistics.
     pub fn end(&mut self, node: &Node) {
-        self.scratch.tally.flush(node);
+        self.scratch.tally.flush(node, &self.session.client);
     }
 
     /// Runs a command, or queues it in a transaction.

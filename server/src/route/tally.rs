@@ -166,8 +166,9 @@ impl Tally {
         self.sent += len as u64;
     }
 
-    /// Adds everything to the node's counters.
-    pub fn flush(&mut self, node: &Node) {
+    /// Adds everything to the node's counters, and the commands also to those of their client.
+    pub fn flush(&mut self, node: &Node, client: &Client) {
+        client.shown.traffic.add_commands(self.commands);
         let stats = &node.observe.stats;
         let add = |counter, n: &mut u64| {
             if *n > 0 {

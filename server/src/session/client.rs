@@ -73,7 +73,53 @@ pub struct Shown {
     pub listens_since_us: AtomicU64,
     /// Id of the last command's row, plus one.
     pub last_command: AtomicU32,
-    pub commands: AtomicU64,
+    pub traffic: Traffic,
+}
+
+/// What a client has caused since it connected. Only its own task writes these, so they need no atomic addition.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    commands: AtomicU64,
+    received_len: AtomicU64,
+    sent_len: AtomicU64,
+}
+
+impl Traffic {
+    /// Counts the commands of a batch.
+    #[inline]
+    pub fn add_commands(&self, count: u64) {
+        self.commands.store(self.commands() + count, Relaxed);
+    }
+
+    /// Counts a read from its socket.
+    #[inline]
+    pub fn add_received(&self, len: usize) {
+        self.received_len.store(self.received_len() + len as u64, Relaxed);
+    }
+
+    /// Notes how many bytes its socket has taken in all.
+    #[inline]
+    pub fn set_sent(&self, len: u64) {
+        self.sent_len.store(len, Relaxed);
+    }
+
+    /// CLIENT LIST's `tot-cmds`.
+    #[must_use]
+    pub fn commands(&self) -> u64 {
+        self.commands.load(Relaxed)
+    }
+
+    /// CLIENT LIST's `tot-net-in`.
+    #[must_use]
+    pub fn received_len(&self) -> u64 {
+        self.received_len.load(Relaxed)
+    }
+
+    /// CLIENT LIST's `tot-net-out`.
+    #[must_use]
+    pub fn sent_len(&self) -> u64 {
+        self.sent_len.load(Relaxed)
+    }
 }
 
 impl Shown {

@@ -81,6 +81,9 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         if node.active_expire.load(Relaxed) && decides {
             let has_backlog = expire(&node, pressure).await;
             pressure = if has_backlog { pressure + 1 } else { pressure - 1 }.clamp(1, PRESSURE_MAX);
+            if !has_backlog {
+                node.observe.lock_events.note_swept();
+            }
         }
         crate::member::failure::end_if_stopped(&node, || forming::dispensable(&node)).await;
         crate::persistence::saves::tick(&node);

@@ -90,7 +90,7 @@ fn only_those_who_know_a_secret_see_data() {
     let mut client = server.client();
     assert!(client.line("ACL SETUSER ann on >pw +info").is_ok());
     assert!(client.line("ACL SETUSER bob on >pw +get ~*").is_ok());
-    for path in ["/metrics", "/status", "/events", "/lock-events"] {
+    for path in ["/metrics", "/status", "/events", "/lock-events", "/load"] {
         assert_eq!(admin.get(path, &[]).0, 401, "{path}");
         assert_eq!(admin.get(path, &["Authorization: Bearer wrong"]).0, 401, "{path}");
         assert_eq!(admin.get(path, &["Authorization: Basic ???"]).0, 401, "{path}");
@@ -127,7 +127,7 @@ fn the_metrics_token_only_reads_metrics() {
     let (_server, admin) = Admin::start(&args);
     let scraper = ["Authorization: Bearer scraper"];
     assert_eq!(admin.get("/metrics", &scraper).0, 200);
-    for path in ["/status", "/events", "/lock-events"] {
+    for path in ["/status", "/events", "/lock-events", "/load"] {
         assert_eq!(admin.get(path, &scraper).0, 403, "{path}");
     }
     assert_eq!(admin.run(&scraper, r#"[["CONFIG", "GET", "requirepass"]]"#).0, 403);

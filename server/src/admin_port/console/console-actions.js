@@ -65,11 +65,20 @@ export function confirmed({ title, text, word }) {
     event.preventDefault();
     yes.click();
   };
+  // The browser would give the focus back to the button, where a second Enter would open the dialog again. So its cell gets it.
+  const opener = document.activeElement;
+  const cell = opener?.closest("td");
+  cell?.setAttribute("tabindex", "-1");
+  cell?.focus({ preventScroll: true });
   dialog.returnValue = "no";
   dialog.showModal();
   input.focus();
   return new Promise((done) => {
-    dialog.onclose = () => done(dialog.returnValue === "yes" && isTyped());
+    dialog.onclose = () => {
+      const isConfirmed = dialog.returnValue === "yes" && isTyped();
+      if (!isConfirmed && opener instanceof HTMLElement) opener.focus();
+      done(isConfirmed);
+    };
   });
 }
 

@@ -1,7 +1,7 @@
 // The console's requests to the admin port. Each has a time limit, so that a node that hangs cannot look alive.
 // None is a stream, because a browser has only six connections to a server for all its tabs.
 
-/** @import { Access, BreakOutcome, Bytes, LockEvent, Status } from "./types" */
+/** @import { Access, BreakOutcome, Bytes, Load, LockEvent, Status } from "./types" */
 /** @typedef {(Bytes | number)[]} Command */
 
 /** A node that has not told its state within this time counts as silent. */
@@ -85,6 +85,13 @@ export const readStatus = () => get("status");
 export const readLockEvents = () => get("lock-events");
 
 /**
+ * Takes a second, in which the server measures.
+ * @param {AbortSignal} signal
+ * @returns {Promise<Load>}
+ */
+export const readLoad = async (signal) => (await request("load", { signal: AbortSignal.any([AbortSignal.timeout(SILENCE_MS), signal]) })).json();
+
+/**
  * Runs a command, and returns its reply or throws its error.
  * @param {Command} command
  * @returns {Promise<any>}
@@ -111,6 +118,15 @@ export async function read(commands, signal) {
  * @returns {Promise<any>}
  */
 export const readIn = async (db, command, signal) => (await read([...(db ? [["SELECT", db]] : []), command], signal)).at(-1);
+
+/**
+ * For each key, the error that breaking its lock would get, or `null`.
+ * @param {number} db
+ * @param {Bytes[]} keys
+ * @param {AbortSignal} signal
+ * @returns {Promise<(string | null)[]>}
+ */
+export const readBreakObstacles = (db, keys, signal) => post("break-obstacles", { db, keys }, signal);
 
 /**
  * Has the server remove what the page has shown of a lock, and nothing else.

@@ -1,12 +1,17 @@
 // The members, groups and elections of a cluster, with the actions on them.
 import { act, confirmed } from "./console-actions.js";
-import { run } from "./console-api.js";
+import { Refusal, explain, pause, readStatus, run } from "./console-api.js";
 import { Rows, byId, fillRow, setText, showList } from "./console-elements.js";
 import { duration, number, plain, time } from "./console-text.js";
 import { may } from "./console-user.js";
 import { severalGroups } from "./console-verdict.js";
 
+/** @import { Notice } from "./console-actions.js" */
 /** @import { Election, Group, Member, Raft } from "./types" */
+
+/** After a hand-over that has failed, the page waits this long for the end of an election. */
+const ELECTION_MAX_MS = 5000;
+const ELECTION_POLL_MS = 200;
 
 const memberRows = new Rows(byId("members"));
 const groupRows = new Rows(byId("groups"));
@@ -14,14 +19,43 @@ const groupRows = new Rows(byId("groups"));
 /** @type {(member: Member) => string} */
 const nameOf = (member) => `node ${member.id} at ${member.addr}`;
 
+/**
+ * The node that leads a group once any election is over; `null` if that is not known in time.
+ * @param {number} groupId
+ * @returns {Promise<?number>}
+ */
+async function leaderOf(groupId) {
+  for (const end = performance.now() + ELECTION_MAX_MS; performance.now() < end; await pause(ELECTION_POLL_MS)) {
+    const raft = (await readStatus().catch(() => null))?.raft ?? null;
+    const group = severalGroups(raft).find(({ id }) => id === groupId) ?? raft;
+    if (group?.quorum) return group.leader;
+  }
+  return null;
+}
+
+/**
+ * Runs a command that hands a group over. Even one that fails may have cost the leader its place, so the notice says who leads.
+ * @param {(string | number)[]} command
+ * @param {{group: number, node: number, name: string, leads: string}} target `leads` is the verb, with the group if there are several.
+ * @returns {Promise<Notice>}
+ */
+async function transferLeadership(command, { group, node, name, leads }) {
+  try {
+    await run(command);
+  } catch (error) {
+    const leader = error instanceof Refusal ? await leaderOf(group) : null;
+    if (leader === null) throw error;
+    if (leader !== node) return { level: "warn", text: `node ${leader} ${leads} now, not ${name}: ${explain(error)}` };
+  }
+  return { level: "good", text: `${name} ${leads} now` };
+}
+
 /** @param {Member} member */
 async function handOver(member) {
   const name = nameOf(member);
   if (!await confirmed({ title: "Hand leadership over", text: `To ${name}. Clients wait for a moment.`, word: String(member.id) })) return;
-  await act(`Handing leadership over to ${name}`, async () => {
-    await run(["RAFT.TRANSFER_LEADER", member.id]);
-    return { level: "good", text: `${name} leads now` };
-  });
+  const target = { group: 0, node: member.id, name, leads: "leads" };
+  await act(`Handing leadership over to ${name}`, () => transferLeadership(["RAFT.TRANSFER_LEADER", member.id], target));
 }
 
 /**
@@ -51,10 +85,8 @@ async function remove(member, raft) {
 async function handGroupOver(group, node) {
   const text = `To node ${node}. Clients of this group wait for a moment.`;
   if (!await confirmed({ title: `Hand group ${group} over`, text, word: String(node) })) return;
-  await act(`Handing group ${group} over to node ${node}`, async () => {
-    await run(["RAFT.GROUP", "TRANSFER", group, node]);
-    return { level: "good", text: `node ${node} leads group ${group} now` };
-  });
+  const target = { group, node, name: `node ${node}`, leads: `leads group ${group}` };
+  await act(`Handing group ${group} over to node ${node}`, () => transferLeadership(["RAFT.GROUP", "TRANSFER", group, node], target));
 }
 
 /**
@@ -66,12 +98,13 @@ function memberRow(member, raft) {
   const groups = severalGroups(raft);
   const held = groups.filter((group) => [...group.voters, ...group.learners].includes(member.id));
   const led = held.filter((group) => group.quorum && group.leader === member.id);
+  const contact = member.lost && member.last_contact_ms === null ? "none since the start" : duration(member.last_contact_ms);
   const cells = [
     { label: "Id", text: String(member.id) },
     { label: "Address", text: member.addr },
     { label: "Zone", text: plain(member.zone) || "none", isHidden: !raft.members.some((other) => other.zone) },
     { label: "Role", text: member.role === "leader" && !raft.quorum ? "last known leader" : member.role },
-    { label: "Last contact", text: `${duration(member.last_contact_ms)}${member.lost ? ": lost" : ""}`, isBad: member.lost },
+    { label: "Last contact", text: [contact, member.lost && "lost"].filter(Boolean).join(": "), isBad: member.lost },
     { label: "Lag", text: member.lag === null ? "?" : `${number(member.lag)} entries` },
     { label: "Groups", text: `holds ${held.length}, leads ${led.length}`, isHidden: !groups.length },
   ];
@@ -79,7 +112,7 @@ function memberRow(member, raft) {
     text: "Hand over",
     label: `Hand leadership over to ${nameOf(member)}`,
     press: () => handOver(member),
-    isDisabled: member.role !== "follower" || member.lost || !may("RAFT.TRANSFER_LEADER"),
+    isDisabled: member.role !== "follower" || member.lost || !raft.quorum || !may("RAFT.TRANSFER_LEADER"),
   };
   const removal = {
     text: "Remove",

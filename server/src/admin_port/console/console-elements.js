@@ -118,16 +118,17 @@ function fillCell(place, { label, text, note = "", isBad, isHidden = false }) {
 }
 
 /**
- * Fills a row with cells, and a last cell with buttons. Returns the buttons.
+ * Fills a row with cells, and a last cell with buttons if the table has those. Returns the buttons.
  * @param {HTMLTableRowElement} row
  * @param {Cell[]} cells
- * @param {Button[]} buttons
+ * @param {Button[]} [buttons]
  * @param {string} [buttonsLabel]
  * @returns {HTMLButtonElement[]}
  */
 export function fillRow(row, cells, buttons, buttonsLabel) {
-  const places = children(row, "td", cells.length + 1);
+  const places = children(row, "td", cells.length + (buttons ? 1 : 0));
   cells.forEach((cell, at) => fillCell(places[at], cell));
+  if (!buttons) return [];
   const actions = places[cells.length];
   actions.className = "actions";
   if (buttonsLabel) actions.dataset.label = buttonsLabel;

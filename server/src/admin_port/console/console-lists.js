@@ -1,7 +1,7 @@
 // The lists at the end of the page: the last events of locks, the slow log and the change feeds.
 import { read } from "./console-api.js";
 import { byId, showList } from "./console-elements.js";
-import { duration, number, plain, shortened, time } from "./console-text.js";
+import { duration, head, number, plain, shortened, time } from "./console-text.js";
 import { denial, may } from "./console-user.js";
 import { Watch } from "./console-watch.js";
 
@@ -28,7 +28,7 @@ async function slowLogLines(signal) {
   /** @type {[id: number, unixS: number, tookUs: number, args: Bytes[], addr: string, name: Bytes][][]} */
   const [entries] = await read([["SLOWLOG", "GET", SLOW_ENTRIES_MAX]], signal);
   const lines = entries.map(([, unixS, tookUs, args, addr, name]) => {
-    const command = args.map(plain).join(" ").slice(0, SLOW_COMMAND_LEN_MAX);
+    const command = head(args.map(plain).join(" "), SLOW_COMMAND_LEN_MAX);
     return `${time(unixS * 1000)} ${duration(tookUs / 1000)}: ${command} (${addr}${name ? ` ${plain(name)}` : ""})`;
   });
   return lines.length ? lines : ["No command was slow."];

@@ -73,7 +73,7 @@ const delayCells = ({ remaining }) => [
 function firstRow(rows, { name, lock, hasQueue, buttons }) {
   const row = rows.get(`lock ${name}`);
   const [queueButton] = fillRow(row, [
-    { label: "Key", text: name, note: describeUse(lock) },
+    { label: "Key", text: name, note: [describeUse(lock), lock.obstacle && `Break is off: ${lock.obstacle}`].filter(Boolean).join(". ") },
     { label: "Waiting", text: number(lock.waiters.length) },
     ...(lock.holders.length ? holderCells(lock, lock.holders[0]) : delayCells(lock)),
   ], buttons);

@@ -1,6 +1,6 @@
 // The table of locks, with their queues and leases, and the breaking of a lock.
 import { act, confirmed } from "./console-actions.js";
-import { breakShown, explain, read, readIn } from "./console-api.js";
+import { breakShown, explain, read, readBreakObstacles, readIn } from "./console-api.js";
 import { Rows, byId, inputById, setText, showList } from "./console-elements.js";
 import { rowsOfLock } from "./console-lock-rows.js";
 import { contains, counted, duration, number, plain, shortened } from "./console-text.js";
@@ -67,7 +67,7 @@ function lockRows(name, lock, isSought) {
   };
   const buttons = [
     { text: "Queue", label: `Queue of ${name}`, press: toggleQueue },
-    { text: "Break", label: `Break ${name}`, press: () => breakLock(name, lock), isDangerous: true, isDisabled: !may("DEL") },
+    { text: "Break", label: `Break ${name}`, press: () => breakLock(name, lock), isDangerous: true, isDisabled: !may("DEL") || Boolean(lock.obstacle) },
   ];
   return rowsOfLock(rows, { name, lock, isSought, hasQueue, hasAllHolders: withAllHolders.has(name), buttons, showAllHolders });
 }
@@ -85,16 +85,23 @@ function summarize(found) {
   return `${counted(found.length, "lock")}, ${number(waiting)} waiting. ${order}`;
 }
 
+/**
+ * All that the table shows to identify a holder or a waiter.
+ * @param {Pick<Holder, "owner" | "data" | "addr" | "name">} one
+ * @returns {Bytes[]}
+ */
+const namesOf = ({ owner, data = "", addr = "", name = "" }) => [owner, data, addr, name];
+
 function showLocks() {
   const wanted = inputById("search").value.trim();
   const hasWanted = contains(wanted);
   /** @type {(one: Holder | Waiter) => boolean} */
-  const ownerHasWanted = ({ owner }) => hasWanted(owner);
+  const clientHasWanted = (one) => namesOf(one).some(hasWanted);
   /** @type {(lock: Lock) => boolean} */
   const isFoundByKey = ({ key }) => !wanted || hasWanted(key);
-  const found = [...locks].filter(([, lock]) => isFoundByKey(lock) || lock.holders.some(ownerHasWanted) || lock.waiters.some(ownerHasWanted));
+  const found = [...locks].filter(([, lock]) => isFoundByKey(lock) || lock.holders.some(clientHasWanted) || lock.waiters.some(clientHasWanted));
   found.sort(([a, x], [b, y]) => y.waiters.length - x.waiters.length || (a < b ? -1 : 1));
-  rows.arrange(found.slice(0, rowsShown).flatMap(([name, lock]) => lockRows(name, lock, isFoundByKey(lock) ? () => false : ownerHasWanted)));
+  rows.arrange(found.slice(0, rowsShown).flatMap(([name, lock]) => lockRows(name, lock, isFoundByKey(lock) ? () => false : clientHasWanted)));
   setText(byId("locks-summary"), summarize(found.map(([, lock]) => lock)));
   byId("more").hidden = found.length <= rowsShown;
 }
@@ -164,17 +171,34 @@ async function leaseLines(db, signal) {
 }
 
 /**
+ * Why the user cannot break each of these locks. If the server does not tell, it will when one is to be broken.
+ * @param {number} db
+ * @param {Lock[]} listed
+ * @param {AbortSignal} signal
+ * @returns {Promise<string[]>}
+ */
+async function obstaclesTo(db, listed, signal) {
+  if (!listed.length || !may("DEL")) return [];
+  const errors = await readBreakObstacles(db, listed.map(({ key }) => key), signal).catch(() => []);
+  signal.throwIfAborted();
+  return errors.map((error) => error?.replace(/^[A-Z]+ /, "") ?? "");
+}
+
+/**
  * @param {number} db
  * @param {AbortSignal} signal
+ * @param {() => void} noteProgress
  */
-async function readLocks(db, signal) {
+async function readLocks(db, signal, noteProgress) {
   const seen = new Map();
   let cursor = "0";
   do {
     const [next, found] = await readIn(db, ["LOCK.LIST", cursor, "COUNT", LIST_COUNT], signal);
     cursor = next;
-    for (const listed of found) {
-      const lock = { ...listed, db, readAt: performance.now(), serverTimeMs: Date.now() + serverAheadMs };
+    const reading = { db, readAt: performance.now(), serverTimeMs: Date.now() + serverAheadMs };
+    const obstacles = await obstaclesTo(db, found, signal);
+    for (const [at, listed] of found.entries()) {
+      const lock = { ...listed, ...reading, obstacle: obstacles[at] ?? "" };
       seen.set(plain(lock.key), lock);
       // Of many locks, each appears as soon as it is found.
       locks.set(plain(lock.key), lock);
@@ -184,6 +208,7 @@ async function readLocks(db, signal) {
       isComplete = true;
     }
     showLocks();
+    noteProgress();
   } while (cursor !== "0");
 }
 
@@ -199,15 +224,16 @@ function clear() {
 /**
  * Reads the locks of the chosen database, and then their leases.
  * @param {AbortSignal} signal
+ * @param {() => void} noteProgress
  */
-async function readAll(signal) {
+async function readAll(signal, noteProgress) {
   if (!may("LOCK.LIST")) {
     clear();
     showList(byId("leases"), [denial("LOCK.LIST")]);
     return;
   }
   const db = chosenDb();
-  await readLocks(db, signal);
+  await readLocks(db, signal, noteProgress);
   const lines = await leaseLines(db, signal).catch((error) => [`The leases cannot be read: ${explain(error)}`]);
   signal.throwIfAborted();
   showList(byId("leases"), lines);

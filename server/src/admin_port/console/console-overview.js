@@ -1,6 +1,7 @@
 // The console's overview: the hints below the verdict, the drawing of the nodes, and the plots.
 // It only shows what it is given, and sends no request.
 import { byId, setText, showList } from "./console-elements.js";
+import { sentence } from "./console-text.js";
 import { severalGroups } from "./console-verdict.js";
 
 /** @import { Raft, Status, Timings } from "./types" */
@@ -22,7 +23,7 @@ const PLOT = { width: 300, height: 40 };
  * @param {?Raft} raft
  */
 function showDifferences(raft) {
-  const texts = raft?.differing_settings.map(({ text }) => `${text[0].toUpperCase()}${text.slice(1)}.`) ?? [];
+  const texts = raft?.differing_settings.map(({ text }) => sentence(text)) ?? [];
   byId("differences").hidden = !texts.length;
   showList(byId("differences"), texts);
 }

@@ -6,6 +6,7 @@
 const SHOWN_LEN_MAX = 80;
 /** How many of those come from its end. */
 const TAIL_LEN = 20;
+const CHARACTERS = new Intl.Segmenter();
 /** @type {Record<string, string>} */
 const ESCAPES = { "\n": "\\n", "\r": "\\r", "\t": "\\t", "\\": "\\\\" };
 
@@ -33,9 +34,28 @@ export function contains(text) {
   return (value) => folded(plain(value)).includes(wanted) || (typeof value === "string" && folded(value).includes(wanted));
 }
 
+/**
+ * The beginning of a text, with at most `len` code units. What a reader sees as one character stays whole.
+ * @type {(text: string, len: number) => string}
+ */
+export const head = (text, len) => text.slice(0, CHARACTERS.segment(text).containing(len)?.index);
+
+/**
+ * The same for its end.
+ * @param {string} text
+ * @param {number} len
+ * @returns {string}
+ */
+function tail(text, len) {
+  const before = CHARACTERS.segment(text).containing(text.length - len - 1);
+  return text.slice(before ? before.index + before.segment.length : 0);
+}
+
 /** @type {(text: string) => string} */
-export const shortened = (text) =>
-  (text.length > SHOWN_LEN_MAX ? `${text.slice(0, SHOWN_LEN_MAX - TAIL_LEN - 1)}…${text.slice(-TAIL_LEN)}` : text);
+export const shortened = (text) => (text.length > SHOWN_LEN_MAX ? `${head(text, SHOWN_LEN_MAX - TAIL_LEN - 1)}…${tail(text, TAIL_LEN)}` : text);
+
+/** @type {(text: string) => string} */
+export const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;
 
 /** @type {(value: ?number) => string} */
 export const number = (value) => value?.toLocaleString("en") ?? "?";

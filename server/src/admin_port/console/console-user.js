@@ -10,6 +10,7 @@ const REASON_KEY = "holdfast-signed-out";
 /** @type {Record<string, string>} */
 const PURPOSES = {
   INFO: "see the health",
+  "CLIENT LIST": "see the busiest clients",
   "LOCK.LIST": "list locks",
   "LEASE.INFO": "see leases",
   "FEED.LIST": "see change feeds",
@@ -67,7 +68,8 @@ function typedAuthorization() {
 async function objectionTo(authorization) {
   try {
     const access = await readAccess(authorization);
-    return access.signed_in ? "" : access.reason ?? "The server does not accept this.";
+    const mistake = inputById("user").value.trim() ? "The user or password is wrong, or the user is disabled." : "The token or password is wrong.";
+    return access.signed_in ? "" : access.reason ?? mistake;
   } catch (failure) {
     return `Signing in failed: ${explain(failure)}`;
   }

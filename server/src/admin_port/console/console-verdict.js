@@ -1,5 +1,5 @@
 // The verdict on the health of the server or its cluster. It only judges a status, and shows nothing.
-import { named } from "./console-text.js";
+import { named, sentence } from "./console-text.js";
 
 /** @import { Group, Raft, Status, Verdict } from "./types" */
 
@@ -76,6 +76,16 @@ function risksOf({ raft, replica_link, memory, disk, locks, jobs, backup, last_p
 }
 
 /**
+ * Who leads, in a cluster that has no outage.
+ * @param {Raft} raft
+ * @returns {string}
+ */
+function describeLeaders(raft) {
+  const groups = severalGroups(raft);
+  return groups.length ? `all ${groups.length} groups have a leader` : `node ${raft.leader} leads`;
+}
+
+/**
  * @param {Status} status
  * @returns {Verdict}
  */
@@ -83,13 +93,11 @@ function judgeHealth(status) {
   const outages = outagesOf(status);
   const risks = risksOf(status);
   if (outages.length) return { level: "bad", text: `Failing: ${[...outages, ...risks].join("; ")}.` };
-  if (risks.length) return { level: "warn", text: `Degraded: ${risks.join("; ")}.` };
   const { raft } = status;
+  if (risks.length) return { level: "warn", text: `Degraded: ${risks.join("; ")}.${raft?.quorum ? ` ${sentence(describeLeaders(raft))}` : ""}` };
   if (!raft) return { level: "good", text: "Healthy: a single server, ready for clients." };
-  const groups = severalGroups(raft);
   const nodes = raft.members.length > 1 ? `all ${raft.members.length} nodes answer` : "a cluster of one node";
-  const leaders = groups.length ? `all ${groups.length} groups have a leader` : `node ${raft.leader} leads`;
-  return { level: "good", text: `Healthy: ${nodes}, and ${leaders}.` };
+  return { level: "good", text: `Healthy: ${nodes}, and ${describeLeaders(raft)}.` };
 }
 
 /**

@@ -5,7 +5,7 @@ import { time } from "./console-text.js";
 
 /** With many locks a reading takes long. The pause is this many times longer, to spare the server. */
 const PAUSE_FACTOR = 4;
-/** A reading may also have been slow because the node stalled, so the pause has a limit. */
+/** However many there are, the page must not fall further behind. */
 const PAUSE_MAX_MS = 10_000;
 /** How often the age is judged. */
 const MARK_EVERY_MS = 1000;
@@ -15,7 +15,8 @@ const MARK_EVERY_MS = 1000;
  * @property {string} name What is read, for example "locks".
  * @property {string[]} sections The ids of the sections that show it. Each has a paragraph of the class `age`.
  * @property {number} pauseMs The shortest pause between two readings.
- * @property {(signal: AbortSignal) => Promise<void>} read Reads and shows it, or throws.
+ * @property {(signal: AbortSignal, noteProgress: () => void) => Promise<void>} read Reads and shows it, or throws.
+ *   If it needs many requests, it notes each answer.
  * @property {() => void} clear Removes it from the page.
  */
 
@@ -23,6 +24,8 @@ export class Watch {
   #subject;
   /** When the reading began that the page shows, in Unix milliseconds; 0 if none is complete. */
   #readAt = 0;
+  /** When the next answer is due, in Unix milliseconds. What is shown counts as old once that is overdue. */
+  #dueAt = 0;
   /** Why the last reading has failed, if it has. */
   #failure = "";
   /** Why no reading is attempted, if none is. */
@@ -43,9 +46,9 @@ export class Watch {
       this.#interruption = new AbortController();
       const { signal } = this.#interruption;
       this.#mark();
-      const tookMs = this.#obstacle ? 0 : await this.#read(signal);
+      const pauseMs = this.#obstacle ? this.#subject.pauseMs : await this.#read(signal);
       this.#mark();
-      await pause(Math.max(this.#subject.pauseMs, Math.min(PAUSE_FACTOR * tookMs, PAUSE_MAX_MS)), signal);
+      await pause(pauseMs, signal);
     }
   }
 
@@ -78,25 +81,43 @@ export class Watch {
   }
 
   /**
-   * Returns how long the server has worked. A reading that fails is slow because it waits, which costs nothing.
+   * Returns the pause that is to follow. A reading that fails or stalls is slow because it waits, which costs nothing.
    * @param {AbortSignal} signal
    * @returns {Promise<number>}
    */
   async #read(signal) {
+    const { pauseMs } = this.#subject;
     const began = Date.now();
+    let answeredAt = began;
+    let hasStalled = false;
+    const noteProgress = () => {
+      hasStalled ||= Date.now() - answeredAt > SILENCE_MS;
+      answeredAt = Date.now();
+      // What is old already becomes current only by a whole reading.
+      if (!this.#isOverdue()) this.#dueAt = answeredAt;
+    };
     try {
-      await this.#subject.read(signal);
+      await this.#subject.read(signal, noteProgress);
       signal.throwIfAborted();
+      noteProgress();
       this.#readAt = began;
       this.#failure = "";
-      return Date.now() - began;
+      if (hasStalled) return pauseMs;
+      const sparingMs = Math.max(pauseMs, Math.min(PAUSE_FACTOR * (answeredAt - began), PAUSE_MAX_MS));
+      this.#dueAt = answeredAt + sparingMs;
+      return sparingMs;
     } catch (error) {
-      if (signal.aborted) return 0;
+      if (signal.aborted) return pauseMs;
       // What the user may no longer read leaves the page.
       if (explain(error).startsWith("NOPERM")) this.#forget();
       this.#failure = explain(error);
-      return 0;
+      return pauseMs;
     }
+  }
+
+  /** @returns {boolean} */
+  #isOverdue() {
+    return Date.now() > this.#dueAt + SILENCE_MS;
   }
 
   /**
@@ -104,12 +125,12 @@ export class Watch {
    * @returns {string}
    */
   #doubt() {
-    const { name, pauseMs } = this.#subject;
+    const { name } = this.#subject;
     const problem = (this.#obstacle || this.#failure).replace(/\.$/, "");
     const state = `This is the last known state, from ${time(this.#readAt)}.`;
     if (problem) return `The ${name} cannot be read: ${problem}.${this.#readAt ? ` ${state}` : ""}`;
     if (!this.#readAt) return `Reading the ${name}…`;
-    return Date.now() - this.#readAt > pauseMs + SILENCE_MS ? state : "";
+    return this.#isOverdue() ? state : "";
   }
 
   #mark() {

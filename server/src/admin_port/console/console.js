@@ -4,6 +4,7 @@ import { explain, pause, readAccess, readLockEvents, readStatus } from "./consol
 import { showCluster } from "./console-cluster.js";
 import { byId, setText } from "./console-elements.js";
 import { feedWatch, showEvents, slowLogWatch } from "./console-lists.js";
+import { loadWatch } from "./console-load.js";
 import { lockWatch, noteServerTime } from "./console-locks.js";
 import { showNode } from "./console-node.js";
 import { showOverview } from "./console-overview.js";
@@ -15,7 +16,7 @@ import { judge, obstacleToReads } from "./console-verdict.js";
 
 /** The pause before the node is asked for its state again. */
 const PAUSE_MS = 1000;
-const WATCHES = [lockWatch, feedWatch, slowLogWatch];
+const WATCHES = [lockWatch, feedWatch, slowLogWatch, loadWatch];
 const LEVELS = ["good", "warn", "bad"];
 
 /** When the node last answered, in Unix milliseconds; 0 until a user has signed in. */
@@ -50,6 +51,7 @@ function showLive(verdict, obstacle = "") {
   lockWatch.setObstacle(obstacle);
   feedWatch.setObstacle(obstacle);
   slowLogWatch.setObstacle("");
+  loadWatch.setObstacle("");
 }
 
 /** @param {unknown} error */

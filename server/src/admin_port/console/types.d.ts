@@ -135,6 +135,32 @@ export interface Status {
   raft: Raft | null;
 }
 
+export interface BusyClient {
+  node: number | null;
+  /** A text, because JavaScript's numbers cannot hold every id. */
+  id: string;
+  addr: string;
+  name: string;
+  library: string;
+  user: string;
+  commands_per_s: number;
+  bytes_in_per_s: number;
+  bytes_out_per_s: number;
+}
+
+export interface BusyCommand {
+  name: string;
+  calls_per_s: number;
+  us_per_s: number;
+}
+
+export interface Load {
+  /** `null` unless the user may run CLIENT LIST. */
+  clients: BusyClient[] | null;
+  commands: BusyCommand[];
+  missing_nodes: number[];
+}
+
 export interface Holder {
   owner: Bytes;
   token: number;
@@ -164,6 +190,8 @@ export interface Lock {
   delayed?: number;
   waiters: Waiter[];
   db: number;
+  /** Why this user cannot break it; empty if nothing is known against that. */
+  obstacle: string;
   /** By `performance.now()`. */
   readAt: number;
   /** The same moment in the server's Unix time. */

@@ -17,7 +17,7 @@ use crate::session::ids::may_belong_to;
 
 /// The other members that a command asks.
 #[derive(Default)]
-pub(super) struct Members {
+pub(crate) struct Members {
     pub(super) ids: Vec<NodeId>,
     /// Whether one that is down is left out. Otherwise it is an error.
     skips_silent: bool,
@@ -25,7 +25,7 @@ pub(super) struct Members {
 
 impl Members {
     /// All of them, if clients take the cluster for one server and the command can wait.
-    pub(super) fn behind_one_address(call: &Call<'_>) -> Self {
+    pub(crate) fn behind_one_address(call: &Call<'_>) -> Self {
         if call.in_transaction { Self::default() } else { Self::in_view(call) }
     }
 
@@ -72,6 +72,24 @@ impl Members {
             ));
         }
         Ok(self)
+    }
+
+    /// Lets them run a command that a member of an older release may refuse, and answers with what `merge` makes of the
+    /// replies. It gets `None` for a member that is silent or refuses.
+    pub(crate) fn ask_each(
+        self,
+        call: &Call<'_>,
+        args: Vec<Vec<u8>>,
+        merge: impl FnOnce(Vec<(NodeId, Option<Reply>)>) -> Reply + Send + 'static,
+    ) -> Answer {
+        let raft = call.node.mode().raft().filter(|_| !self.ids.is_empty()).map(Arc::clone);
+        let Some(raft) = raft else { return merge(Vec::new()).into() };
+        let (request, patience) = (RunCommand(args), peers::patience(call.node));
+        Answer::Wait(Waiting::Later(Later(Box::pin(async move {
+            let answers =
+                join_all(self.ids.iter().map(|id| raft.call(*id, &request, patience))).await;
+            merge(self.ids.iter().copied().zip(answers.into_iter().map(Result::ok)).collect())
+        }))))
     }
 
     /// Lets them run the command too, and merges their replies into this node's.

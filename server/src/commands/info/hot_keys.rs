@@ -1,4 +1,8 @@
-//! HOTKEYS: finds the keys on which this node's clients spend the most time and network bytes.
+//! HOTKEYS: finds the keys on which clients spend the most time and network bytes.
+//!
+//! Each node tracks the commands of its own clients. The node that gets a subcommand passes it on to the others.
+
+mod report;
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -10,14 +14,17 @@ use holdfast_engine::slots::SLOTS;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
+use self::report::Share;
+use crate::commands::client::remote_clients::Members;
 use crate::commands::cluster::keys::slot_argument;
 use crate::node::Node;
-use crate::observe::heaviest::Heaviest;
-use crate::observe::hot_keys::{ALREADY_ACTIVE, Collected, HotKeys, Plan, Reading};
+use crate::observe::hot_keys::{ALREADY_ACTIVE, HotKeys, Plan, Reading, STILL_ACTIVE};
 use crate::route::{Answer, At, Call, ServerCommand};
 
 /// Keys that are reported without COUNT.
 const COUNT_DEFAULT: usize = 10;
+/// The option of START by which one member tells another [`Plan::id`].
+const ID: &str = "ID";
 
 /// Parses a number from 1 to `max`.
 fn positive(text: &[u8], max: u32, error: &'static str) -> Result<u32, CommandError> {
@@ -63,8 +70,8 @@ fn parse_slots(count: &[u8], options: &mut Options<'_>) -> Result<Vec<u16>, Comm
     Ok(slots.into_iter().collect())
 }
 
-fn parse_plan(call: &Call<'_>) -> Result<Plan, CommandError> {
-    let mut plan = Plan { count: COUNT_DEFAULT, sample_ratio: 1, ..Plan::default() };
+fn parse_plan(call: &Call<'_>, now_ms: u64) -> Result<Plan, CommandError> {
+    let mut plan = Plan { id: now_ms, count: COUNT_DEFAULT, sample_ratio: 1, ..Plan::default() };
     let mut options = Options::after(parse_metrics(&call.args[2..], &mut plan)?, 0);
     while let Some(option) = options.next() {
         let value = options.value()?;
@@ -76,6 +83,8 @@ fn parse_plan(call: &Call<'_>) -> Result<Plan, CommandError> {
         } else if is(option, "SAMPLE") {
             let max = i32::MAX.cast_unsigned();
             plan.sample_ratio = positive(value, max, "ERR SAMPLE ratio must be positive")?.into();
+        } else if is(option, ID) && call.session.client.is_stand_in() {
+            plan.id = integer_text(value).ok_or(CommandError::SYNTAX)?.unsigned_abs();
         } else if !is(option, "SLOTS") {
             return Err(CommandError::SYNTAX);
         } else if call.node.mode().raft().is_none() {
@@ -96,83 +105,62 @@ fn tracking(node: &Node) -> &HotKeys {
     &node.observe.hot_keys
 }
 
+fn owned_args(call: &Call<'_>) -> Vec<Vec<u8>> {
+    call.args.iter().map(|arg| arg.to_vec()).collect()
+}
+
 /// `HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS
 /// count slot [slot ...]]`
 fn start(call: &mut Call<'_>) -> Answer {
-    let tracking = tracking(call.node);
-    if tracking.is_active() {
+    let (tracking, now_ms) = (tracking(call.node), call.node.clock.date().unix_ms());
+    if call.session.client.is_stand_in() {
+        // The client's node has no active tracking, so this one has missed a STOP.
+        tracking.stop(now_ms);
+    } else if tracking.is_active() {
         return ALREADY_ACTIVE.into();
     }
-    let started =
-        parse_plan(call).and_then(|plan| tracking.start(plan, call.node.clock.date().unix_ms()));
-    started.map(|()| Reply::Ok).into()
+    if let Err(error) = parse_plan(call, now_ms).and_then(|plan| tracking.start(plan, now_ms)) {
+        return error.into();
+    }
+    let mut args = owned_args(call);
+    args.extend([ID.into(), now_ms.to_string().into()]);
+    // GET names the members that have not begun.
+    Members::behind_one_address(call).ask_each(call, args, |_| Reply::Ok)
 }
 
 /// `HOTKEYS STOP`: nil if no tracking is active.
 fn stop(call: &mut Call<'_>) -> Answer {
     let was_active = tracking(call.node).stop(call.node.clock.date().unix_ms());
-    if was_active { Reply::Ok.into() } else { Reply::Nil.into() }
+    Members::behind_one_address(call).ask_each(call, owned_args(call), move |others| {
+        let has_stopped = others.iter().any(|(_, reply)| matches!(reply, Some(Reply::Ok)));
+        if was_active || has_stopped { Reply::Ok } else { Reply::Nil }
+    })
 }
 
 /// `HOTKEYS RESET`
 fn reset(call: &mut Call<'_>) -> Answer {
-    tracking(call.node).reset().map(|()| Reply::Ok).into()
+    if let Err(error) = tracking(call.node).reset() {
+        return error.into();
+    }
+    Members::behind_one_address(call).ask_each(call, owned_args(call), |others| {
+        let mut replies = others.into_iter().filter_map(|(_, reply)| reply);
+        replies.find(|reply| *reply == Reply::error(STILL_ACTIVE)).unwrap_or(Reply::Ok)
+    })
 }
 
-/// `HOTKEYS GET`: an array with the report of this node; nil if nothing was tracked.
+/// `HOTKEYS GET`: an array with one report for all nodes; nil if nothing was tracked.
 fn get(call: &mut Call<'_>) -> Answer {
     let now = Reading::at(call.node.clock.date().unix_ms());
-    let report = tracking(call.node).read(|collected| report(collected, now));
-    report.map_or(Reply::Nil, |report| Reply::Array(vec![report])).into()
-}
-
-fn number(number: u64) -> Reply {
-    Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
-}
-
-fn report(collected: &Collected, now: Reading) -> Reply {
-    let Collected { plan, began, all, selected, sampled, .. } = collected;
-    let ended = collected.ended.unwrap_or(now);
-    let selects = !plan.slots.is_empty();
-    let samples = selects && plan.sample_ratio > 1;
-    let ms = |seconds: f64| number((seconds * 1000.0).round() as u64);
-    let top = |heaviest: &Heaviest, unit: u64| {
-        let keys = heaviest.top(plan.count).into_iter();
-        Reply::Array(keys.flat_map(|(key, sum)| [Reply::bulk(key), number(sum / unit)]).collect())
-    };
-    let fields = [
-        (true, "tracking-active", Reply::flag(collected.ended.is_none())),
-        (true, "sample-ratio", number(plan.sample_ratio)),
-        (true, "selected-slots", slot_ranges(&plan.slots)),
-        (samples, "sampled-commands-selected-slots-us", number(sampled.cpu_ns / 1000)),
-        (selects, "all-commands-selected-slots-us", number(selected.cpu_ns / 1000)),
-        (true, "all-commands-all-slots-us", number(all.cpu_ns / 1000)),
-        (samples, "net-bytes-sampled-commands-selected-slots", number(sampled.net_bytes())),
-        (selects, "net-bytes-all-commands-selected-slots", number(selected.net_bytes())),
-        (true, "net-bytes-all-commands-all-slots", number(all.net_bytes())),
-        (true, "collection-start-time-unix-ms", number(began.unix_ms)),
-        (true, "collection-duration-ms", number(ended.unix_ms.saturating_sub(began.unix_ms))),
-        (plan.by_cpu, "total-cpu-time-user-ms", ms(ended.cpu.user_s - began.cpu.user_s)),
-        (plan.by_cpu, "total-cpu-time-sys-ms", ms(ended.cpu.kernel_s - began.cpu.kernel_s)),
-        (plan.by_net, "total-net-bytes", number(sampled.net_bytes())),
-        (plan.by_cpu, "by-cpu-time-us", top(&collected.by_cpu_ns, 1000)),
-        (plan.by_net, "by-net-bytes", top(&collected.by_net_bytes, 1)),
-    ];
-    let shown = fields.into_iter().filter(|(is_shown, ..)| *is_shown);
-    Reply::Map(shown.map(|(_, name, value)| (Reply::bulk(name.as_bytes()), value)).collect())
-}
-
-/// Each run of adjacent slots as its first and last slot, or as its only one.
-fn slot_ranges(slots: &[u16]) -> Reply {
-    let range = |ends: &[u16]| Reply::Array(ends.iter().map(|end| number((*end).into())).collect());
-    if slots.is_empty() {
-        return Reply::Array(vec![range(&[0, SLOTS - 1])]);
+    let own = tracking(call.node).read(|collected| Share::of(collected, now));
+    if call.session.client.is_stand_in() {
+        return own.map_or(Reply::Nil, Share::encode).into();
     }
-    let ranges = slots.chunk_by(|slot, next| slot + 1 == *next).map(|run| match run {
-        [first, .., last] => range(&[*first, *last]),
-        only => range(only),
-    });
-    Reply::Array(ranges.collect())
+    let own_id = call.node.mode().member_id().unwrap_or(0);
+    Members::behind_one_address(call).ask_each(call, owned_args(call), move |others| {
+        let others = others.into_iter().map(|(id, reply)| (id, reply.and_then(Share::decode)));
+        let report = report::merge(others.chain([(own_id, own)]).collect());
+        report.map_or(Reply::Nil, |report| Reply::Array(vec![report]))
+    })
 }
 
 /// Writes the section `hotkeys` of INFO, which is empty if nothing was tracked.
@@ -212,8 +200,8 @@ const SUBCOMMANDS: &[ServerCommand] = &[
     ServerCommand::new(
         sub("get", 2, ADMIN)
             .doc("8.6.0", "O(1)", "", "Returns the keys that have used the most.")
-            .differs("Not in Redis 7.2; as Redis 8.6. Keys are cut to 1,024 bytes."),
-        At::Here,
+            .differs("Not in Redis 7.2; as Redis 8.6. Keys are cut to 1,024 bytes. The report adds up all nodes, and `missing-nodes` names any that it lacks."),
+        At::NamedClient,
         get,
     ),
     ServerCommand::new(
@@ -224,7 +212,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
     ),
     ServerCommand::new(
         sub("reset", 2, ADMIN).doc("8.6.0", "O(1)", "", "Drops the results of the last tracking."),
-        At::Here,
+        At::NamedClient,
         reset,
     ),
     ServerCommand::new(
@@ -235,13 +223,13 @@ const SUBCOMMANDS: &[ServerCommand] = &[
                 "METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot [slot ...]]",
                 "Starts to track which keys use the most processor time or network bytes.",
             )
-            .differs("Not in Redis 7.2; as Redis 8.6. Each node tracks the commands of its own clients. A script counts for its declared keys."),
-        At::Here,
+            .differs("Not in Redis 7.2; as Redis 8.6. It covers all nodes, except inside MULTI or with `raft-client-mode cluster`. A script counts for its declared keys."),
+        At::NamedClient,
         start,
     ),
     ServerCommand::new(
         sub("stop", 2, ADMIN).doc("8.6.0", "O(1)", "", "Ends the tracking and keeps its results."),
-        At::Here,
+        At::NamedClient,
         stop,
     ),
 ];

@@ -158,6 +158,7 @@ impl Connection {
             {
                 self.note_broken(&error);
             }
+            self.session.client.shown.traffic.set_sent(self.output.sent_len());
             // What the client has sent before it went still runs.
             if self.departure.has_output_ended() {
                 self.output.clear();
@@ -220,6 +221,7 @@ impl Connection {
             }
             Poll::Ready(Ok(received)) => {
                 self.scratch.tally.received(received);
+                self.session.client.shown.traffic.add_received(received);
                 self.wide_reads.note_read(received, &self.input);
                 if !self.jobs.is_empty() {
                     self.jobs.review(Sign::Command, &self.stream, &self.output);

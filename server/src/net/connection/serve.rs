@@ -76,7 +76,7 @@ impl Connection {
             self.node.tracking.end(self.session.client.id, &choice);
             self.node.refresh_events();
         }
-        self.scratch.tally.flush(&self.node);
+        self.scratch.tally.flush(&self.node, &self.session.client);
         None
     }
 
@@ -100,7 +100,7 @@ impl Connection {
             let stop = if self.is_ending() { None } else { self.run_commands(&mut lane) };
             self.node.persist.journal.end_round(round);
             let mut has_read = lane.settle(self).await?;
-            self.scratch.tally.flush(&self.node);
+            self.scratch.tally.flush(&self.node, &self.session.client);
             if !lane.is_idle() {
                 self.show();
                 if !self.aside.is_empty() || self.input.len() >= SHORT_COPY_MAX {
