@@ -59,8 +59,18 @@ def increment_by_redis_py(port: int) -> list[str]:
     return list(clients)
 
 
+def follow_a_leader_that_hangs(cluster: Cluster) -> None:
+    leader = cluster.leader()
+    followers = [node for node in cluster.nodes if node is not leader]
+    args = [leader.process.pid, leader.port, *(node.port for node in followers)]
+    try:
+        subprocess.run(["node", f"{HERE}/newest/sentinel.js", *map(str, args)], check=True)
+    finally:
+        leader.process.kill()
+
+
 def main(binary: str, directory: str) -> None:
-    cluster = Cluster(binary, "--maxmemory", "1gb",
+    cluster = Cluster(binary, "--maxmemory", "1gb", "--sentinel", "yes",
                       "--evictable-keys", "cache:*", "--evictable-keys-policy", "allkeys-lru")
     balancer = Balancer([node.port for node in cluster.nodes])
     threading.Thread(target=balancer.serve_forever, daemon=True).start()
@@ -81,6 +91,8 @@ def main(binary: str, directory: str) -> None:
     print(f"runs of one INCR whose reply is lost: {counts}")
     if not all(count > 1 if key in REPEATING else count == 1 for key, count in counts.items()):
         sys.exit("that is not what docs/using/connect.md says")
+    if "node-redis" in keys:
+        follow_a_leader_that_hangs(cluster)
 
 
 main(*sys.argv[1:])

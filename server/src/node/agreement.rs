@@ -15,6 +15,8 @@ use parking_lot::Mutex;
 
 /// Stands among the directives for a digest of all users.
 pub const USERS: &str = "users";
+/// Is compared only among the members that tell it, which older releases do not. It keeps no node from joining.
+pub const SENTINEL: &str = "sentinel";
 const POLICY: &str = "maxmemory-policy";
 const KEYS_POLICY: &str = "evictable-keys-policy";
 /// A change takes a moment to reach all members, so a difference is reported only after this time.
@@ -102,7 +104,8 @@ impl State {
         let is_shared = row.is_some_and(|row| row.shared);
         let mut values = Vec::new();
         for (id, (told, at)) in &self.members {
-            if is_shared || at.elapsed() < SILENCE_MAX {
+            let is_told = name != SENTINEL || told.contains_key(name);
+            if is_told && (is_shared || at.elapsed() < SILENCE_MAX) {
                 let value = told.get(name).map(Vec::as_slice);
                 let plain = || value.unwrap_or_default().to_vec();
                 values.push((*id, row.map_or_else(plain, |row| row.comparable(value))));
@@ -141,7 +144,7 @@ impl State {
 
     /// Finds the differences, and puts the safest values in force.
     fn compare(&mut self, config: &Config) {
-        let compared = rows().iter().filter(|row| row.must_agree());
+        let compared = rows().iter().filter(|row| row.must_agree() || row.name == SENTINEL);
         let mut found: Vec<_> =
             compared.filter_map(|row| self.difference(row.name, Some(row))).collect();
         found.extend(self.difference(USERS, None));

@@ -7,6 +7,7 @@
 
 pub mod announce;
 mod entrance;
+mod events;
 
 use std::fmt::Write;
 
@@ -134,7 +135,7 @@ fn service(call: &Call<'_>) -> Result<Service, CommandError> {
     let settings = &call.node.settings;
     if !is_on(settings) {
         return Err(CommandError::known(
-            "ERR this node does not answer for Sentinel: CONFIG SET sentinel yes",
+            "ERR this node does not answer for Sentinel: add 'sentinel yes' to the configuration of every node",
         ));
     }
     if call.args.get(2).is_some_and(|name| **name != *settings.sentinel_master_name()) {

@@ -10,7 +10,8 @@ use holdfast_raft::transport::handshake::Secret;
 
 use super::members::{self, ANNOUNCE_EVERY};
 use crate::node::Node;
-use crate::node::agreement::{Difference, USERS, Values};
+use crate::node::agreement::{Difference, SENTINEL, USERS, Values};
+use crate::node::sentinel;
 
 /// Brings the id of a member, and then names and values. The answer has the receiver's names and values.
 pub(crate) const SETTINGS: &[u8] = b"member.settings";
@@ -19,7 +20,11 @@ fn own_values(node: &Node, cluster: u64) -> Values {
     let salt = Secret::new(&cluster.to_le_bytes());
     let digest = |secret: &[u8]| salt.derive(secret).to_string().into_bytes();
     let users: Vec<_> = node.acl.all().iter().map(|user| user.line()).collect();
-    let mut values = Values::from([(USERS.to_owned(), digest(&users.join(&b'\n')))]);
+    let answers_sentinel = if sentinel::is_on(&node.settings) { "yes" } else { "no" };
+    let mut values = Values::from([
+        (USERS.to_owned(), digest(&users.join(&b'\n'))),
+        (SENTINEL.to_owned(), answers_sentinel.into()),
+    ]);
     for (name, value) in node.config.changed(Directive::must_agree) {
         let value = if is_sensitive(name.as_bytes()) { digest(&value) } else { value };
         values.insert(name.to_owned(), value);

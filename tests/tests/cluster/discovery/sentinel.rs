@@ -138,3 +138,30 @@ fn on_its_own_port_a_node_says_that_it_is_a_sentinel() {
     let named = connect(port).line("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").texts();
     assert_eq!(named.join(":"), alone.addr().to_string());
 }
+
+#[test]
+fn a_leader_that_hangs_causes_the_events_that_node_redis_listens_for() {
+    let mut cluster = Cluster::new(3, &["--sentinel", "yes"]);
+    let leader = cluster.leader();
+    let (old, other) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
+    let (id, port) = (old.number("raft_node_id"), old.addr().port());
+    wait_until("it names the leader", || {
+        let named = other.client().line("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
+        !named.is_nil() && named.texts()[1] == port.to_string()
+    });
+    let mut subscriber = other.client();
+    subscriber.line("PSUBSCRIBE [-+]s[dl]*");
+    let mut expect = |starts: &[String]| {
+        let mut starts = starts.to_vec();
+        while !starts.is_empty() {
+            let event = subscriber.read().texts()[2..].join(" ");
+            starts.retain(|start| !event.starts_with(start));
+        }
+    };
+    old.signal("STOP");
+    let sentinel = format!("sentinel {id:040x} 127.0.0.1 {port} @ mymaster 127.0.0.1 ");
+    let replica = format!("slave 127.0.0.1:{port} 127.0.0.1 {port} @ mymaster 127.0.0.1 ");
+    expect(&[format!("+slave {replica}"), format!("+sdown {sentinel}")]);
+    old.signal("CONT");
+    expect(&[format!("-sdown {sentinel}")]);
+}

@@ -33,6 +33,14 @@ fn flood(client: &mut Client) -> bool {
 }
 
 #[test]
+fn a_member_that_alone_answers_for_sentinel_is_reported() {
+    let cluster = differing(&[], &["--sentinel", "yes"], &[]);
+    wait_for_differences(&cluster, "sentinel");
+    assert!(cluster.nodes[1].client().line("CONFIG SET sentinel yes").is_ok());
+    wait_for_differences(&cluster, "");
+}
+
+#[test]
 fn a_leader_evicts_nothing_that_another_member_would_keep() {
     let cases: [(&[&str], &[&str], bool); 4] = [
         (&[], &["--evictable-keys", "cache:*"], false),
