@@ -4,10 +4,12 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use super::backup::{self, BackupTask, Source};
 use super::config::Config;
 use super::error::{ConfigError, Origin};
 use super::load::Draft;
 use super::migration::{self, Migration};
+use super::options::wrong;
 use super::plan::{self, Plan};
 use super::{secrets, words};
 
@@ -36,28 +38,6 @@ pub enum Request {
     Migrate(Migration),
     /// Write the folders of machines, and exit.
     WriteFolders(Box<Plan>),
-}
-
-/// What to do with a continuous backup.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum BackupTask {
-    /// `--restore`
-    Restore(Target),
-    /// `--verify-backup`
-    Verify(Target),
-    /// `--list-backups`
-    List,
-    /// `--retire-branch`
-    Retire(u32),
-}
-
-/// Which state of a continuous backup is meant.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
-    /// `--until`
-    pub until: Option<String>,
-    /// `--branch`
-    pub branch: Option<u32>,
 }
 
 impl Config {
@@ -135,7 +115,7 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
         }
         _ => options,
     };
-    let (mut backup, mut until, mut branch, mut forces) = (None, None, None, false);
+    let (mut backup, mut forces) = (backup::Options::default(), false);
     let directives = directives(options)?;
     let restores = directives.iter().any(|words| is(words, "restore"));
     for words in directives {
@@ -143,19 +123,7 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
             check = true;
             continue;
         }
-        if ["restore", "verify-backup", "list-backups", "retire-branch"]
-            .iter()
-            .any(|name| is(&words, name))
-        {
-            backup = Some(words);
-            continue;
-        }
-        if is(&words, "until") {
-            until = Some(words);
-            continue;
-        }
-        if is(&words, "branch") {
-            branch = Some(words);
+        if backup.take(&words) {
             continue;
         }
         if is(&words, "force-new-cluster") {
@@ -178,13 +146,10 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
         let text = checked(&config, path);
         return Ok(Request::Check(config.into(), text));
     }
-    match (backup, until.as_deref(), branch.as_deref()) {
-        (Some(words), until, branch) => {
-            return backup_request(config.into(), &words, until, branch);
-        }
-        (None, Some(words), _) => return Err(wrong(words, UNTIL)),
-        (None, _, Some(words)) => return Err(wrong(words, BRANCH)),
-        (None, None, None) => {}
+    match backup.read()? {
+        Some(Source::Url(url, task)) => return Ok(Request::Backup(config.into(), url, task)),
+        Some(Source::File(path)) => return Ok(Request::Restore(config.into(), path)),
+        None => {}
     }
     if forces {
         return Ok(Request::ForceNewCluster(config.into()));
@@ -195,51 +160,6 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
 /// Whether a directive has this name.
 fn is(words: &[Vec<u8>], name: &str) -> bool {
     words.first().is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
-}
-
-fn wrong(words: &[Vec<u8>], reason: &'static str) -> ConfigError {
-    let words = secrets::hide(words);
-    let text = words.iter().map(|word| String::from_utf8_lossy(word)).collect::<Vec<_>>().join(" ");
-    let text = format!("--{text}");
-    ConfigError::Line { place: Origin::CommandLine, text, reason: reason.into() }
-}
-
-const UNTIL: &str =
-    "it goes with --restore or --verify-backup of a URL. An RDB file has only one moment";
-const BRANCH: &str = "it takes a number from --list-backups, and goes with --restore, --verify-backup or --retire-branch of a URL";
-
-/// `--restore`, `--verify-backup`, `--list-backups` or `--retire-branch`.
-fn backup_request(
-    config: Box<Config>,
-    words: &[Vec<u8>],
-    until: Option<&[Vec<u8>]>,
-    branch: Option<&[Vec<u8>]>,
-) -> Result<Request, ConfigError> {
-    let [_, place] = words else {
-        return Err(wrong(
-            words,
-            "it takes the path of one backup, an RDB file, or the URL of a continuous one",
-        ));
-    };
-    let value = |words: &[Vec<u8>]| String::from_utf8_lossy(&words[1..].join(&b' ')).into_owned();
-    let number = branch.map(|words| value(words).parse().map_err(|_| wrong(words, BRANCH)));
-    let (url, target) =
-        (value(words), Target { until: until.map(value), branch: number.transpose()? });
-    let task = match (until, branch) {
-        _ if is(words, "verify-backup") => BackupTask::Verify(target),
-        _ if is(words, "restore") && url.contains("://") => BackupTask::Restore(target),
-        (Some(words), _) => return Err(wrong(words, UNTIL)),
-        _ if is(words, "retire-branch") => BackupTask::Retire(
-            target.branch.ok_or_else(|| wrong(words, "name the branch with --branch"))?,
-        ),
-        (_, Some(words)) => return Err(wrong(words, BRANCH)),
-        _ if is(words, "list-backups") => BackupTask::List,
-        _ => {
-            let path = super::settings::path(place);
-            return Ok(Request::Restore(config, std::path::absolute(&path).unwrap_or(path)));
-        }
-    };
-    Ok(Request::Backup(config, url, task))
 }
 
 /// The answer of `--force-new-cluster yes|no`.
@@ -265,7 +185,7 @@ fn directives(options: &[Vec<u8>]) -> Result<Vec<Vec<Vec<u8>>>, ConfigError> {
             Some(name) if !wants_argument => {
                 let mut pieces = words::split(name).unwrap_or_else(|| vec![name.to_vec()]);
                 let next_is_option = options.get(index + 1).is_none_or(|o| o.starts_with(b"--"));
-                wants_argument = pieces.len() == 1;
+                wants_argument = pieces.len() == 1 && !backup::is_switch(name);
                 // `--save` without an argument means `--save ""`; scripts use it.
                 let bare_save = wants_argument && name.eq_ignore_ascii_case(b"save");
                 if bare_save && next_is_option {

@@ -47,12 +47,18 @@ pub const FLAGS: &[Flag] = &[
         "HOST...",
         "Write a folder for each machine of a production cluster. Each has a configuration, a certificate \
          and secrets. HAProxy gets a file too. It needs --out, and takes --zones, --preferred-zone, --client-names, \
-         --maxmemory (1gb), --redeliver-keys, --backup-url, --backup-endpoint and --backup-region.",
+         --maxmemory (1gb), --redeliver-keys, --backup-url, --backup-endpoint and --backup-region. With \
+         --sentinel [NAME], the machines answer Sentinel clients for that service (mymaster).",
     ),
     Flag::new(
         "add-machine",
         "HOST...",
         "Write the folders of further machines. It adds them to HAProxy's file, needs --out, and takes --zones.",
+    ),
+    Flag::new(
+        "remove-machine",
+        "HOST...",
+        "Take machines out of raft-peers in all folders, and out of HAProxy's file. It needs --out.",
     ),
     Flag::new(
         "renew-certificates",
@@ -62,7 +68,7 @@ pub const FLAGS: &[Flag] = &[
     Flag::new(
         "out",
         "DIR",
-        "Name the directory of the machines' folders. Only a renewal overwrites files in them.",
+        "Name the directory of the machines' folders. Only a renewal or a removal changes files in them.",
     ),
     Flag::new("zones", "ZONE...", "Give each machine its zone, in the same order."),
     Flag::new(
@@ -103,7 +109,11 @@ pub const FLAGS: &[Flag] = &[
         "",
         "Finish a migration. The source is paused, and the target promoted once it has every write.",
     ),
-    Flag::new("replace", "", "Let a migration erase the data of its target."),
+    Flag::new(
+        "replace",
+        "",
+        "Let a migration erase the data of its target, or --restore-keys replace keys that exist.",
+    ),
     Flag::new("one-shard", "", "Let a migration copy just one shard of a Redis Cluster."),
     Flag::new(
         "pause",
@@ -124,8 +134,23 @@ pub const FLAGS: &[Flag] = &[
     Flag::new(
         "until",
         "TIME",
-        "Restore or verify the state of this moment. It is written as 2026-03-01T14:30:00Z.",
+        "Restore or verify the state of this moment, or end a list of changes there. It is written as \
+         2026-03-01T14:30:00Z.",
     ),
+    Flag::new(
+        "list-changes",
+        "URL PATTERN",
+        "Show from a continuous backup what has changed the matching keys, and when. It takes --since and --until.",
+    ),
+    Flag::new("since", "TIME", "Begin a list of changes at this moment, which saves time."),
+    Flag::new(
+        "restore-keys",
+        "URL PATTERN TARGET",
+        "Bring the matching keys of a continuous backup back into a running server. It needs --before or --until, \
+         and logs in at TARGET as --migrate does. Without --apply it only shows what it would do.",
+    ),
+    Flag::new("before", "TIME", "Restore keys as they were just before the change at this time."),
+    Flag::new("apply", "", "Let --restore-keys change the server."),
     Flag::new("branch", "NUMBER", "Choose a branch of a continuous backup that has forked."),
     Flag::new(
         "verify-backup",
@@ -220,7 +245,7 @@ Options that exit instead of serving:
 ",
     );
     for flag in FLAGS {
-        text += &two_columns(&format!("  {:<30} ", flag.synopsis()), flag.about);
+        text += &two_columns(&format!("  {:<33} ", flag.synopsis()), flag.about);
     }
     text += "\nUseful directives and their defaults:\n";
     for row in rows().iter().filter(|row| row.is_common) {

@@ -4,7 +4,7 @@
 //! - [`table`]: every directive, one row each; [`directive`]: the type of a row.
 //! - [`value`] and [`types`]: their values; `form` and [`special`]: reading and printing them.
 //! - [`settings`]: the typed getters the rest of the server reads while serving.
-//! - [`words`] (text and quoting); `load` (files), `args` (the command line), [`plan`] (that of `--new-cluster`), [`migration`], `help`.
+//! - [`words`] (text and quoting); `load` (files), `args` (the command line), `backup` (its options for backups), [`plan`] (that of `--new-cluster`), [`migration`], `help`.
 //! - [`secrets`]: which arguments must not be shown.
 //! - [`commands`]: CONFIG GET and SET as pure functions; [`rewrite`]: CONFIG REWRITE.
 //!
@@ -12,6 +12,7 @@
 
 pub mod agreement;
 mod args;
+mod backup;
 pub mod commands;
 mod config;
 pub mod directive;
@@ -38,7 +39,8 @@ pub mod types;
 pub mod value;
 pub mod words;
 
-pub use args::{BackupTask, Request, Target};
+pub use args::Request;
+pub use backup::{BackupTask, ChangeListing, KeyRestore, Moment, Target};
 pub use config::Config;
 pub use error::{ConfigError, Origin};
 pub use holdfast_engine::script::REDIS_VERSION;

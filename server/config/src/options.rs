@@ -1,9 +1,18 @@
-//! Reads the options of the tools with clap. No error may show a value, which could be a password.
+//! Reads the options of the tools, most with clap. No error may show a value, which could be a password.
 
 use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use super::secrets::{HIDDEN, without_values};
+use super::error::{ConfigError, Origin};
+use super::secrets::{self, HIDDEN, without_values};
+
+/// The error about an option, which is given by its name without dashes and its values.
+pub(super) fn wrong(words: &[Vec<u8>], reason: &'static str) -> ConfigError {
+    let words = secrets::hide(words);
+    let text = words.iter().map(|word| String::from_utf8_lossy(word)).collect::<Vec<_>>().join(" ");
+    let text = format!("--{text}");
+    ConfigError::Line { place: Origin::CommandLine, text, reason: reason.into() }
+}
 
 /// Parses `args`, which lack the program's name.
 pub(super) fn parse<T: Parser>(args: impl Iterator<Item = String>) -> Result<T, String> {

@@ -1,4 +1,4 @@
-//! The options of `--new-cluster`, `--add-machine` and `--renew-certificates`. All are checked before a file is written.
+//! The options of `--new-cluster`, `--add-machine`, `--remove-machine` and `--renew-certificates`. All are checked before a file is written.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -18,9 +18,11 @@ pub const MACHINES_MIN: usize = 3;
 const MAXMEMORY_MIN: u64 = 16 << 20;
 const NEW_CLUSTER: &str = "--new-cluster";
 const ADD_MACHINE: &str = "--add-machine";
+const REMOVE_MACHINE: &str = "--remove-machine";
 const RENEW: &str = "--renew-certificates";
 const USAGE: &str = "holdfast-server --new-cluster HOST... --out DIR [OPTIONS]
        holdfast-server --add-machine HOST... --out DIR [--zones ZONE...]
+       holdfast-server --remove-machine HOST... --out DIR
        holdfast-server --renew-certificates --out DIR [--client-names NAME...]
 See --help for the options. Put other directives into the files that it writes";
 /// It comes before each value, or clap would take `-tmp` for an option. No argument can contain it.
@@ -61,6 +63,17 @@ pub struct ClusterPlan {
     pub backup_endpoint: String,
     /// `--backup-region`
     pub backup_region: String,
+    /// `--sentinel`: the name of the service.
+    pub sentinel_name: String,
+}
+
+/// Machines that the cluster no longer has.
+#[derive(Debug)]
+pub struct Removal {
+    /// `--out`
+    pub out: PathBuf,
+    /// At least one, in the form of [`Machine::host`].
+    pub hosts: Vec<String>,
 }
 
 /// New certificates for all folders.
@@ -79,13 +92,17 @@ pub enum Plan {
     NewCluster(Folders, ClusterPlan),
     /// `--add-machine`
     AddMachines(Folders),
+    /// `--remove-machine`
+    RemoveMachines(Removal),
     /// `--renew-certificates`
     RenewCertificates(Renewal),
 }
 
 /// Whether an option asks for folders.
 pub(super) fn is_asked_by(name: &[u8]) -> bool {
-    [NEW_CLUSTER, ADD_MACHINE, RENEW].iter().any(|option| &option.as_bytes()[2..] == name)
+    [NEW_CLUSTER, ADD_MACHINE, REMOVE_MACHINE, RENEW]
+        .iter()
+        .any(|option| &option.as_bytes()[2..] == name)
 }
 
 #[derive(Parser)]
@@ -96,7 +113,9 @@ struct Options {
     new_cluster: Vec<String>,
     #[arg(long, num_args = 1.., value_parser = word, conflicts_with = "client_names", conflicts_with_all = OF_NEW_CLUSTER)]
     add_machine: Vec<String>,
-    #[arg(long, conflicts_with_all = ["new_cluster", "add_machine", "zones"], conflicts_with_all = OF_NEW_CLUSTER)]
+    #[arg(long, num_args = 1.., value_parser = word, conflicts_with_all = ["new_cluster", "add_machine", "zones", "client_names"], conflicts_with_all = OF_NEW_CLUSTER)]
+    remove_machine: Vec<String>,
+    #[arg(long, conflicts_with_all = ["new_cluster", "add_machine", "remove_machine", "zones"], conflicts_with_all = OF_NEW_CLUSTER)]
     renew_certificates: bool,
     #[arg(long, value_name = "DIR", value_parser = value)]
     out: String,
@@ -109,13 +128,14 @@ struct Options {
 }
 
 /// The fields of [`ClusterOptions`]. A conflict with their group would name them all, and not the one that was given.
-const OF_NEW_CLUSTER: [&str; 6] = [
+const OF_NEW_CLUSTER: [&str; 7] = [
     "preferred_zone",
     "maxmemory",
     "redeliver_keys",
     "backup_url",
     "backup_endpoint",
     "backup_region",
+    "sentinel",
 ];
 
 /// The options that only `--new-cluster` takes.
@@ -133,6 +153,8 @@ struct ClusterOptions {
     backup_endpoint: Option<String>,
     #[arg(long, value_parser = value)]
     backup_region: Option<String>,
+    #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "yes", value_parser = value)]
+    sentinel: Option<String>,
 }
 
 /// Reads the whole command line.
@@ -148,6 +170,10 @@ pub(super) fn read(args: &[Vec<u8>]) -> Result<Plan, String> {
     if !options.add_machine.is_empty() {
         return options.folders(hosts(ADD_MACHINE, &options.add_machine)?).map(Plan::AddMachines);
     }
+    if !options.remove_machine.is_empty() {
+        let hosts = hosts(REMOVE_MACHINE, &options.remove_machine)?;
+        return Ok(Plan::RemoveMachines(Removal { out: options.out.into(), hosts }));
+    }
     let folders = options.folders(hosts(NEW_CLUSTER, &options.new_cluster)?)?;
     if folders.machines.len() < MACHINES_MIN {
         return Err(format!("name at least {MACHINES_MIN} machines: fewer survive no failure"));
@@ -160,6 +186,7 @@ pub(super) fn read(args: &[Vec<u8>]) -> Result<Plan, String> {
         backup_url: options.cluster.backup_url.unwrap_or_default(),
         backup_endpoint: options.cluster.backup_endpoint.unwrap_or_default(),
         backup_region: options.cluster.backup_region.unwrap_or_default(),
+        sentinel_name: sentinel_name(options.cluster.sentinel.as_deref().unwrap_or("no"))?,
     };
     if !maxmemory_bytes(&plan.maxmemory).is_ok_and(|bytes| bytes >= MAXMEMORY_MIN) {
         return Err(format!(
@@ -181,6 +208,20 @@ pub(super) fn read(args: &[Vec<u8>]) -> Result<Plan, String> {
         );
     }
     Ok(Plan::NewCluster(folders, plan))
+}
+
+/// The option takes a name, or the values of the directive `sentinel`.
+fn sentinel_name(given: &str) -> Result<String, String> {
+    match given.to_ascii_lowercase().as_str() {
+        "no" => Ok(String::new()),
+        "yes" => Ok("mymaster".to_owned()),
+        // Spaces would break the events of Sentinel.
+        _ if given.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(given.to_owned()),
+        _ => Err(format!(
+            "--sentinel takes the name of the service, such as mymaster, not '{}'",
+            given.escape_default()
+        )),
+    }
 }
 
 fn maxmemory_bytes(size: &str) -> Result<u64, ConfigError> {

@@ -7,4 +7,5 @@ pub(crate) mod journal;
 pub(crate) mod migration;
 pub(crate) mod new_cluster;
 pub mod recovery;
+mod remote;
 pub mod restore;

@@ -4,6 +4,7 @@
 
 pub(crate) mod continuous;
 mod forks;
+mod keys;
 mod members;
 mod mock_s3;
 mod recent;

@@ -9,4 +9,5 @@ mod refusals;
 mod repeats;
 mod replica_clients;
 mod replicaof;
+mod users;
 mod withheld;

@@ -1,4 +1,4 @@
-//! What `--new-cluster` and `--add-machine` write and refuse. `tree::documents` runs their cluster.
+//! What `--new-cluster`, `--add-machine` and `--remove-machine` write and refuse. `tree::documents` runs their cluster.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -93,6 +93,11 @@ fn a_mistake_is_named_and_changes_nothing() {
         ("--renew-certificates --out new", "that --new-cluster has written"),
         ("--renew-certificates --out old --client-names lb:6379", "without a port"),
         ("--add-machine d --out new", "that --new-cluster has written"),
+        ("--remove-machine c --out old", "first add the replacement"),
+        ("--remove-machine d --out old", "has no machine d, but a, b, c"),
+        ("--remove-machine c --add-machine d --out old", "cannot be used with"),
+        ("--add-machine d --out old --zones x --sentinel", "cannot be used with '--sentinel"),
+        ("--new-cluster a b c --out new --sentinel näme", "such as mymaster"),
         ("--add-machine d --out old", "give --zones"),
         ("--add-machine d c --out old --zones x y", "old/c exists"),
     ] {
@@ -188,6 +193,49 @@ fn the_file_for_haproxy_has_every_machine_and_keeps_edits() {
     run(&desk, "--new-cluster a b c fd00::1 db.example --out whole").unwrap();
     assert_eq!(text("grown"), edit(text("whole")));
     assert_eq!(text("whole").matches(" [fd00::1]:6379 ").count(), 4);
+}
+
+#[test]
+fn a_removed_machine_leaves_the_files_as_if_it_had_never_been_there() {
+    let desk = Process::new("a desk");
+    let text = |path: &str| fs::read_to_string(desk.dir().join(path)).unwrap();
+    let foreign = "backend web\n    server c c:80\n";
+    run(&desk, "--new-cluster a b c --out .").unwrap();
+    fs::write(desk.dir().join("haproxy.cfg"), text("haproxy.cfg") + foreign).unwrap();
+    run(&desk, "--add-machine d --out .").unwrap();
+    let own = text("c/holdfast.conf");
+    assert!(run(&desk, "--remove-machine C --out .").unwrap().contains("RAFT.NODE REMOVE"));
+    assert_eq!(text(".removed-c/holdfast.conf"), own);
+    run(&desk, "--add-machine e --out .").unwrap();
+    run(&desk, "--new-cluster a b d e --out whole").unwrap();
+    assert_eq!(text("haproxy.cfg"), text("whole/haproxy.cfg") + foreign);
+    for (host, last) in [("a", ""), ("b", ""), ("d", ""), ("e", " e:6379")] {
+        let line = format!("\nraft-peers a:6379 b:6379 d:6379{last}\n");
+        assert!(text(&format!("{host}/holdfast.conf")).contains(&line), "{host}");
+    }
+    assert!(run(&desk, "--renew-certificates --out .").unwrap().contains("in a b d e;"));
+    assert_eq!(
+        desk.dir().join("a/holdfast.conf").metadata().unwrap().permissions().mode() & 0o077,
+        0
+    );
+}
+
+#[test]
+fn one_option_makes_all_machines_answer_for_sentinel() {
+    let desk = Process::new("a desk");
+    for (nth, (option, lines)) in [
+        ("--sentinel", "sentinel yes\nsentinel-master-name mymaster"),
+        ("--sentinel yes", "sentinel yes\nsentinel-master-name mymaster"),
+        ("--sentinel Orders", "sentinel yes\nsentinel-master-name Orders"),
+        ("--sentinel no", "#sentinel yes"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        run(&desk, &format!("--new-cluster a b c {option} --out {nth}")).unwrap();
+        let text = fs::read_to_string(desk.dir().join(format!("{nth}/c/holdfast.conf"))).unwrap();
+        assert!(text.replace('"', "").contains(&format!("\n{lines}\n")), "{text}");
+    }
 }
 
 #[test]

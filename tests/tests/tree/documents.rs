@@ -18,6 +18,7 @@ mod proxies;
 mod recovery;
 mod second_year;
 mod staging;
+mod undo;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -48,7 +49,7 @@ const PAGES: [&str; 13] = [
     "docs/operating/monitoring.md",
     MEMBERS_PAGE,
     "docs/operating/upgrade.md",
-    "docs/operating/backup.md",
+    BACKUP_PAGE,
     RECOVERY_PAGE,
     "docs/operating/tls-and-users.md",
 ];
@@ -63,6 +64,9 @@ const PRODUCTION_SECTION: &str = "With the autopilot";
 /// One section of this page needs a fault, and a cluster of its own.
 const RECOVERY_PAGE: &str = "docs/operating/recovery.md";
 const DELETION_SECTION: &str = "Deleted files";
+/// One section of this page needs a backup of its own, on [`machines`].
+const BACKUP_PAGE: &str = "docs/operating/backup.md";
+const UNDO_SECTION: &str = "Undo one mistake";
 /// One section of this page begins with a single server, on [`machines`].
 const CLUSTER_PAGE: &str = "docs/concepts/cluster.md";
 const CONVERSION_SECTION: &str = "From one server to a cluster";
@@ -123,10 +127,7 @@ fn members_section(title: &str) -> String {
 
 /// The block of the backup page that makes a separate cluster from copies of the disks.
 fn staging_block() -> String {
-    blocks(&page("docs/operating/backup.md"))
-        .into_iter()
-        .find(|block| block.contains("staging"))
-        .unwrap()
+    blocks(&page(BACKUP_PAGE)).into_iter().find(|block| block.contains("staging")).unwrap()
 }
 
 /// A page without the sections that run on another cluster.
@@ -135,6 +136,7 @@ fn common_part(name: &str) -> String {
         .replace(&members_section(PRODUCTION_SECTION), "")
         .replace(&section(RECOVERY_PAGE, DELETION_SECTION), "")
         .replace(&section(CLUSTER_PAGE, CONVERSION_SECTION), "")
+        .replace(&section(BACKUP_PAGE, UNDO_SECTION), "")
         .replace(&staging_block(), "true")
 }
 
@@ -315,6 +317,17 @@ fn going_to_production_and_operating_it_works_word_for_word() {
     second_year::renew_certificates(&blocks(renewal)[0], machines);
     second_year::replace_a_machine(machines);
     production::lose_all_machines(machines);
+}
+
+#[test]
+fn a_deleted_hash_comes_back_and_a_machine_leaves_the_files() {
+    let Some(_turn) = turn() else { return };
+    let Some(mut machines) = Machines::new() else { return };
+    for block in &blocks(&page(PRODUCTION_PAGE))[..2] {
+        machines.run(block);
+    }
+    undo::bring_a_hash_back(&blocks(&section(BACKUP_PAGE, UNDO_SECTION)), &mut machines);
+    second_year::remove_a_machine(&blocks(&members_section(PRODUCTION_SECTION)), &mut machines);
 }
 
 #[test]

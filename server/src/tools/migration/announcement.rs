@@ -1,10 +1,9 @@
 //! Makes Redis announce itself as a copy until the cut-over, so that the lock libraries go on locking at the source.
 //! The migration works without that, so a failure is only reported.
 
-use super::progress::report;
-use super::remote::Remote;
 use super::undo::Undo;
 use crate::node::backlog::Named;
+use crate::tools::remote::{Remote, report};
 
 const SETTING: &str = "replica-announce-ip";
 

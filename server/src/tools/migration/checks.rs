@@ -2,14 +2,13 @@
 
 use holdfast_config::migration::{Direction, Migration};
 
-use super::error::MigrationError::{self, Stopped};
-use super::info::Info;
 use super::left_behind::{self, Target};
-use super::progress::report;
-use super::remote::Remote;
 use super::settings::Values;
 use super::{history, memory};
 use crate::outbound::Reply;
+use crate::tools::remote::error::RemoteError::{self, Stopped};
+use crate::tools::remote::info::Info;
+use crate::tools::remote::{Remote, report};
 
 /// Older releases of Redis cannot load Holdfast's snapshot.
 const TARGET_MAJOR_MIN: u32 = 7;
@@ -18,7 +17,7 @@ pub(super) fn before_copy(
     migration: &Migration,
     source: &mut Remote,
     target: &mut Remote,
-) -> Result<(), MigrationError> {
+) -> Result<(), RemoteError> {
     let (at_source, at_target) = (source.info()?, target.info()?);
     if at_source.is_same_service(&at_target) {
         return Err(Stopped(format!("{source} and {target} are the same server or cluster")));
@@ -63,14 +62,13 @@ pub(super) fn before_copy(
         }
     }
     report_left_behind(source, &at_target)?;
-    report_missing_settings(source, target)?;
-    report_missing_users(source, target)
+    report_missing_settings(source, target)
 }
 
 pub(super) fn before_cut_over(
     migration: &Migration,
     source: &mut Remote,
-) -> Result<(), MigrationError> {
+) -> Result<(), RemoteError> {
     let info = source.info()?;
     require_master(source, &info)?;
     require_all_slots(migration, source, &info)?;
@@ -82,7 +80,7 @@ fn require_all_slots(
     migration: &Migration,
     source: &mut Remote,
     info: &Info,
-) -> Result<(), MigrationError> {
+) -> Result<(), RemoteError> {
     if migration.takes_one_shard
         || info.is_holdfast()
         || !info.is_set("cluster_enabled")
@@ -110,7 +108,7 @@ fn is_only_shard(nodes: &str) -> bool {
     })
 }
 
-fn require_pause(source: &mut Remote) -> Result<(), MigrationError> {
+fn require_pause(source: &mut Remote) -> Result<(), RemoteError> {
     source.pause_refusal()?.map_or(Ok(()), |refusal| {
         Err(Stopped(format!(
             "{source} refuses CLIENT PAUSE, which the cut-over needs: {refusal}. Nothing has changed. Allow that \
@@ -120,7 +118,7 @@ fn require_pause(source: &mut Remote) -> Result<(), MigrationError> {
 }
 
 /// A pause at a replica would stop no writes.
-pub(super) fn require_master(source: &Remote, info: &Info) -> Result<(), MigrationError> {
+pub(super) fn require_master(source: &Remote, info: &Info) -> Result<(), RemoteError> {
     info.master().map_or(Ok(()), |master| {
         Err(Stopped(format!(
             "{source} is a replica of {master}, which takes the writes. The source must be the master"
@@ -128,7 +126,7 @@ pub(super) fn require_master(source: &Remote, info: &Info) -> Result<(), Migrati
     })
 }
 
-fn require_recent(target: &Remote, info: &Info) -> Result<(), MigrationError> {
+fn require_recent(target: &Remote, info: &Info) -> Result<(), RemoteError> {
     let major = info.get("redis_version").and_then(|text| text.split('.').next()?.parse().ok());
     if major.is_some_and(|major: u32| major < TARGET_MAJOR_MIN) {
         return Err(Stopped(format!(
@@ -139,7 +137,7 @@ fn require_recent(target: &Remote, info: &Info) -> Result<(), MigrationError> {
 }
 
 /// Sentinel takes a paused master for dead, and makes a promoted replica a replica again.
-fn require_no_sentinel(server: &mut Remote) -> Result<(), MigrationError> {
+fn require_no_sentinel(server: &mut Remote) -> Result<(), RemoteError> {
     let reply = server.ask(&["PUBSUB", "NUMSUB", "__sentinel__:hello"])?;
     match reply.items().get(1).map(Reply::text) {
         Some("0") => {}
@@ -157,7 +155,7 @@ fn require_no_sentinel(server: &mut Remote) -> Result<(), MigrationError> {
     Ok(())
 }
 
-fn require_matching_tls(source: &Remote, target: &mut Remote) -> Result<(), MigrationError> {
+fn require_matching_tls(source: &Remote, target: &mut Remote) -> Result<(), RemoteError> {
     // Where CONFIG is disabled, the copy shows whether the link works.
     let Some(value) = target.setting("tls-replication")? else { return Ok(()) };
     match (source.endpoint().tls.is_some(), value == "yes") {
@@ -172,11 +170,11 @@ fn require_matching_tls(source: &Remote, target: &mut Remote) -> Result<(), Migr
     }
 }
 
-fn has_data(server: &mut Remote) -> Result<bool, MigrationError> {
+fn has_data(server: &mut Remote) -> Result<bool, RemoteError> {
     Ok(server.has_keys()? || !server.query(&["FUNCTION", "LIST"])?.items().is_empty())
 }
 
-fn report_left_behind(source: &mut Remote, at_target: &Info) -> Result<(), MigrationError> {
+fn report_left_behind(source: &mut Remote, at_target: &Info) -> Result<(), RemoteError> {
     let target = if at_target.is_holdfast() { Target::Holdfast } else { Target::Redis };
     let lines = left_behind::lines(source, target)?;
     if !lines.is_empty() {
@@ -185,26 +183,13 @@ fn report_left_behind(source: &mut Remote, at_target: &Info) -> Result<(), Migra
     Ok(())
 }
 
-fn report_missing_settings(source: &mut Remote, target: &mut Remote) -> Result<(), MigrationError> {
+fn report_missing_settings(source: &mut Remote, target: &mut Remote) -> Result<(), RemoteError> {
     let lines = Values::read(source)?.lines_for(&Values::read(target)?);
     if !lines.is_empty() {
         report(&format!(
             "Applications can notice these settings of {source}, which are not carried over. Set them at {target}, \
              and any other nodes of its cluster:\n  {}",
             lines.join("\n  ")
-        ));
-    }
-    Ok(())
-}
-
-fn report_missing_users(source: &mut Remote, target: &mut Remote) -> Result<(), MigrationError> {
-    let (wanted, present) = (source.ask(&["ACL", "USERS"])?, target.ask(&["ACL", "USERS"])?);
-    let missing = wanted.items().iter().filter(|user| !present.items().contains(user));
-    let missing: Vec<_> = missing.map(Reply::text).filter(|name| *name != "default").collect();
-    if !missing.is_empty() {
-        let names = missing.join(" ");
-        report(&format!(
-            "These ACL users of {source} are not carried over; create them at {target}: {names}"
         ));
     }
     Ok(())

@@ -4,14 +4,13 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::migration::{Direction, Migration};
 
-use super::endpoint::Endpoint;
-use super::error::MigrationError::{self, Stopped};
-use super::info::Info;
-use super::progress::report;
-use super::remote::Remote;
 use super::signals::Signals;
 use super::undo::Undo;
 use super::{announcement, history, login};
+use crate::tools::remote::endpoint::Endpoint;
+use crate::tools::remote::error::RemoteError::{self, Stopped};
+use crate::tools::remote::info::Info;
+use crate::tools::remote::{Remote, report};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,7 +45,7 @@ pub(super) fn run(
     source: &mut Remote,
     target: &mut Remote,
     signals: &mut Signals,
-) -> Result<(), MigrationError> {
+) -> Result<(), RemoteError> {
     let began = Instant::now();
     let info = target.info()?;
     let is_linked = info.has_link() && info.master().as_ref() == Some(&source.endpoint().address);
@@ -78,7 +77,7 @@ fn configure(
     login: Option<Endpoint>,
     target: &mut Remote,
     undo: &mut Undo,
-) -> Result<(), MigrationError> {
+) -> Result<(), RemoteError> {
     if migration.direction == Direction::In {
         // Neither the source's Sentinel nor its FAILOVER may promote the target before the cut-over.
         undo.set(target, "replica-priority", "0")?;
@@ -94,7 +93,7 @@ fn configure(
 }
 
 /// The target must be a replica by now, so that it refuses the writes that have waited.
-fn end_earlier_pause(target: &mut Remote) -> Result<(), MigrationError> {
+fn end_earlier_pause(target: &mut Remote) -> Result<(), RemoteError> {
     let unpause = |node: &mut Remote| node.order(&["CLIENT", "UNPAUSE"]);
     unpause(target)?;
     target.open_other_members()?.iter_mut().try_for_each(unpause)
@@ -106,7 +105,7 @@ fn wait(
     source: &mut Remote,
     target: &mut Remote,
     signals: &mut Signals,
-) -> Result<(), MigrationError> {
+) -> Result<(), RemoteError> {
     let mut reported = Instant::now();
     let mut failing_for = Duration::ZERO;
     loop {
@@ -148,7 +147,7 @@ fn wait(
     }
 }
 
-fn look(source: &mut Remote, target: &mut Remote) -> Result<Progress, MigrationError> {
+fn look(source: &mut Remote, target: &mut Remote) -> Result<Progress, RemoteError> {
     let replica = target.fresh_info()?;
     Ok(judge(&source.fresh_info()?, &replica))
 }

@@ -9,11 +9,10 @@ use holdfast_config::migration::PAUSE_MIN;
 use tokio::signal::unix::SignalKind;
 
 use super::checks::require_master;
-use super::error::MigrationError::{self, Refused, Stopped, Unanswered};
 use super::memory::MemoryCheck;
-use super::progress::report;
-use super::remote::Remote;
 use super::signals::Signals;
+use crate::tools::remote::error::RemoteError::{self, Refused, Stopped, Unanswered};
+use crate::tools::remote::{Remote, report};
 
 /// This leaves half of the first pause as a margin.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(PAUSE_MIN.as_secs() / 2);
@@ -26,7 +25,7 @@ pub(super) fn run(
     pause: Duration,
     memory: &mut MemoryCheck,
     signals: &mut Signals,
-) -> Result<String, MigrationError> {
+) -> Result<String, RemoteError> {
     let mut nodes = SourceNodes::open(source)?;
     signals.catch(SignalKind::hangup())?;
     let names = nodes.names();
@@ -64,7 +63,7 @@ fn drain(
     target: &mut Remote,
     signals: &mut Signals,
     pause: Duration,
-) -> Result<(), MigrationError> {
+) -> Result<(), RemoteError> {
     let began = Instant::now();
     // The first pause is short, so that the source recovers even if this process is killed.
     nodes.pause(PAUSE_MIN)?;
@@ -100,7 +99,7 @@ struct SourceNodes {
 }
 
 impl SourceNodes {
-    fn open(source: &Remote) -> Result<Self, MigrationError> {
+    fn open(source: &Remote) -> Result<Self, RemoteError> {
         let mut feeding =
             source.reopen().map_err(|error| Stopped(format!("{error}. Nothing was promoted")))?;
         let mut nodes = feeding.open_other_members().map_err(|error| {
@@ -116,7 +115,7 @@ impl SourceNodes {
         self.nodes.iter().map(Remote::to_string).collect::<Vec<_>>().join(", ")
     }
 
-    fn pause(&mut self, duration: Duration) -> Result<(), MigrationError> {
+    fn pause(&mut self, duration: Duration) -> Result<(), RemoteError> {
         for (nth, node) in self.nodes.iter_mut().enumerate() {
             let outcome =
                 node.order(&["CLIENT", "PAUSE", &duration.as_millis().to_string(), "WRITE"]);
@@ -128,7 +127,7 @@ impl SourceNodes {
         Ok(())
     }
 
-    fn have_sent_all_to(&mut self, target: &mut Remote) -> Result<bool, MigrationError> {
+    fn have_sent_all_to(&mut self, target: &mut Remote) -> Result<bool, RemoteError> {
         // The source is asked last, so that equal offsets also show that it has stood still.
         let replica = target.info()?;
         let (feeding, others) =
@@ -149,7 +148,7 @@ impl SourceNodes {
     }
 
     /// Ends the pause, and adds the state of both sides to `cause`.
-    fn abort(self, cause: &MigrationError) -> MigrationError {
+    fn abort(self, cause: &RemoteError) -> RemoteError {
         // The old connections may be broken, or still owe a reply.
         let unpause = |node: &Remote| node.reopen()?.order(&["CLIENT", "UNPAUSE"]);
         let failures = self.nodes[..self.paused].iter().filter_map(|node| unpause(node).err());

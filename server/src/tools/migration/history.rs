@@ -5,21 +5,17 @@
 
 use std::net::ToSocketAddrs;
 
-use super::error::MigrationError::{self, Stopped, Unanswered};
-use super::info::Info;
-use super::progress::report;
-use super::remote::Remote;
 use crate::node::source::Address;
 use crate::settings::last_cut_over::SETTING;
+use crate::tools::remote::error::RemoteError::{self, Stopped, Unanswered};
+use crate::tools::remote::info::Info;
+use crate::tools::remote::{Remote, report};
 
 const FROM: &str = "from";
 const TO: &str = "to";
 
 /// Call this only if the target does not replicate the source. Making it a replica is how an operator starts over.
-pub(super) fn refuse_repeat(
-    source: &mut Remote,
-    target: &mut Remote,
-) -> Result<(), MigrationError> {
+pub(super) fn refuse_repeat(source: &mut Remote, target: &mut Remote) -> Result<(), RemoteError> {
     let (at_source, at_target) = (source.info()?, target.info()?);
     let source_knows = match read(source)? {
         Some(record) => mentions(&record, TO, target, &at_target),
@@ -43,7 +39,7 @@ pub(super) fn refuse_repeat(
 }
 
 /// Whether its last cut-over had this server as the source, and so paused it.
-pub(super) fn has_handed_over(server: &mut Remote) -> Result<bool, MigrationError> {
+pub(super) fn has_handed_over(server: &mut Remote) -> Result<bool, RemoteError> {
     Ok(read(server)?.is_some_and(|record| record.starts_with(TO)))
 }
 
@@ -51,8 +47,8 @@ pub(super) fn has_handed_over(server: &mut Remote) -> Result<bool, MigrationErro
 pub(super) fn record_around(
     source: &mut Remote,
     target: &mut Remote,
-    cut_over: impl FnOnce(&Remote, &mut Remote) -> Result<String, MigrationError>,
-) -> Result<String, MigrationError> {
+    cut_over: impl FnOnce(&Remote, &mut Remote) -> Result<String, RemoteError>,
+) -> Result<String, RemoteError> {
     let earlier = [read(source)?, read(target)?];
     let records = [describe(TO, target)?, describe(FROM, source)?];
     write(source, &records[0]);
@@ -77,7 +73,7 @@ pub(super) fn record_around(
 }
 
 /// Returns `None` for Redis, and if the login may not read it.
-fn read(server: &mut Remote) -> Result<Option<String>, MigrationError> {
+fn read(server: &mut Remote) -> Result<Option<String>, RemoteError> {
     server.setting(SETTING)
 }
 
@@ -92,7 +88,7 @@ fn write(server: &mut Remote, record: &str) {
     }
 }
 
-fn describe(direction: &str, server: &mut Remote) -> Result<String, MigrationError> {
+fn describe(direction: &str, server: &mut Remote) -> Result<String, RemoteError> {
     let info = server.info()?;
     // After a failover, one of its replicas has its place.
     let names = [names(server, &info), info.replicas()].concat();

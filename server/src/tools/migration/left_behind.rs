@@ -1,8 +1,8 @@
 //! Finds what replication leaves at a source that is Holdfast: its native locks, and the rules of its change feeds.
 
-use super::error::MigrationError;
-use super::remote::Remote;
 use crate::outbound::Reply;
+use crate::tools::remote::Remote;
+use crate::tools::remote::error::RemoteError;
 
 /// The way that keeps both.
 const CONVERSION: &str = "To turn a single server into a cluster, do not migrate: restart it as a member, which keeps \
@@ -22,7 +22,7 @@ struct LastLock {
 }
 
 /// Returns a line for each consequence. There is none if the source has neither locks nor feeds.
-pub(super) fn lines(source: &mut Remote, target: Target) -> Result<Vec<String>, MigrationError> {
+pub(super) fn lines(source: &mut Remote, target: Target) -> Result<Vec<String>, RemoteError> {
     let info = source.info()?;
     if !info.is_holdfast() {
         return Ok(Vec::new());
@@ -72,7 +72,7 @@ fn quarantine(last: Option<LastLock>) -> String {
 }
 
 /// `None` if no lock is held, or the user may not list them.
-fn last_lock(source: &Remote, databases: &[u64]) -> Result<Option<LastLock>, MigrationError> {
+fn last_lock(source: &Remote, databases: &[u64]) -> Result<Option<LastLock>, RemoteError> {
     // SELECT must not affect the other steps.
     let mut source = source.reopen()?;
     let mut last: Option<LastLock> = None;

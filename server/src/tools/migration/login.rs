@@ -3,10 +3,9 @@
 
 use holdfast_config::migration::Direction;
 
-use super::endpoint::Endpoint;
-use super::error::MigrationError::{self, Stopped};
-use super::progress::report;
-use super::remote::Remote;
+use crate::tools::remote::endpoint::Endpoint;
+use crate::tools::remote::error::RemoteError::{self, Stopped};
+use crate::tools::remote::{Remote, report};
 
 /// What to do about a source that refuses PSYNC.
 pub(super) const ADVICE: &str = "Allow your user +psync and +replconf, or give the target another in masteruser and \
@@ -16,7 +15,7 @@ pub(super) const ADVICE: &str = "Allow your user +psync and +replconf, or give t
 pub(super) fn choose(
     source: &Remote,
     target: &mut Remote,
-) -> Result<Option<Endpoint>, MigrationError> {
+) -> Result<Option<Endpoint>, RemoteError> {
     let operator = source.endpoint();
     let password = target.setting("masterauth")?;
     let is_own_unknown = password.is_none();

@@ -1,10 +1,9 @@
 //! Compares the data with the target's `maxmemory`. A replica ignores that limit, so only the promotion would show
 //! that the data does not fit: the target would then refuse writes, or evict keys. Only a cache may do the latter.
 
-use super::error::MigrationError::{self, Stopped};
-use super::info::Info;
-use super::progress::report;
-use super::remote::Remote;
+use crate::tools::remote::error::RemoteError::{self, Stopped};
+use crate::tools::remote::info::Info;
+use crate::tools::remote::{Remote, report};
 
 /// The same data can take a third less memory in another server. Beyond this factor, a copy is not worth the risk
 /// that it exhausts the target's machine.
@@ -13,7 +12,7 @@ const ADVICE: &str = "Raise maxmemory on each node of the target, or delete keys
     again. A cache can get its lower limit back after the cut-over";
 
 /// A Redis replica that obeys its limit evicts keys and drops writes, and its offset shows neither.
-pub(super) fn require_limit_ignored(target: &mut Remote) -> Result<(), MigrationError> {
+pub(super) fn require_limit_ignored(target: &mut Remote) -> Result<(), RemoteError> {
     let info = target.info()?;
     if info.is_holdfast()
         || info.memory_limit().is_none()
@@ -34,7 +33,7 @@ pub(super) fn require_limit_ignored(target: &mut Remote) -> Result<(), Migration
 }
 
 /// Judges by the size at the source, which is only an estimate.
-pub(super) fn forecast(source: &mut Remote, target: &mut Remote) -> Result<(), MigrationError> {
+pub(super) fn forecast(source: &mut Remote, target: &mut Remote) -> Result<(), RemoteError> {
     let (at_source, at_target) = (source.info()?, target.info()?);
     let size = at_source.number("used_memory_dataset").unwrap_or(0).min(at_source.counted_memory());
     let limit = at_target.memory_limit().unwrap_or(u64::MAX);
@@ -63,7 +62,7 @@ pub(super) struct MemoryCheck {
 }
 
 impl MemoryCheck {
-    pub(super) fn open(source: &mut Remote, target: &mut Remote) -> Result<Self, MigrationError> {
+    pub(super) fn open(source: &mut Remote, target: &mut Remote) -> Result<Self, RemoteError> {
         let info = target.info()?;
         let members = match info.has_several_groups() {
             true => target.open_other_members().unwrap_or_default(),
@@ -76,7 +75,7 @@ impl MemoryCheck {
         Ok(Self { members, at_source, has_warned: false })
     }
 
-    pub(super) fn run(&mut self, target: &mut Remote) -> Result<(), MigrationError> {
+    pub(super) fn run(&mut self, target: &mut Remote) -> Result<(), RemoteError> {
         let mut warning = None;
         for node in std::iter::once(target).chain(&mut self.members) {
             let info = node.info()?;
@@ -105,7 +104,7 @@ impl MemoryCheck {
 }
 
 /// Whether `evictable-keys` limits what the server evicts.
-fn protects_keys(server: &mut Remote) -> Result<bool, MigrationError> {
+fn protects_keys(server: &mut Remote) -> Result<bool, RemoteError> {
     Ok(server.info()?.is_holdfast()
         && server.setting("evictable-keys")?.is_some_and(|patterns| !patterns.is_empty()))
 }

@@ -8,36 +8,33 @@ mod announcement;
 mod checks;
 mod copy;
 mod cut_over;
-mod endpoint;
-mod error;
 mod history;
-mod info;
 mod left_behind;
 mod login;
 mod memory;
-mod progress;
-mod remote;
 mod settings;
 mod signals;
-mod stream;
 pub(crate) mod survey;
 mod undo;
+mod users;
 
 use holdfast_config::migration::Migration;
 
-use endpoint::{Endpoint, Side};
-use error::MigrationError;
 use memory::MemoryCheck;
-use remote::Remote;
 use signals::Signals;
 
+use super::remote::Remote;
+use super::remote::endpoint::{Endpoint, Side};
+use super::remote::error::RemoteError;
+
 /// Returns what the operator must do next.
-pub(crate) fn migrate(migration: &Migration) -> Result<String, MigrationError> {
+pub(crate) fn migrate(migration: &Migration) -> Result<String, RemoteError> {
     let mut source = Remote::open(Endpoint::read(Side::Source, &migration.source)?)?;
     let mut target = Remote::open(Endpoint::read(Side::Target, &migration.target)?)?;
     checks::before_copy(migration, &mut source, &mut target)?;
     let mut signals = Signals::new()?;
     copy::run(migration, &mut source, &mut target, &mut signals)?;
+    users::copy(&mut source, &mut target)?;
     let mut memory = MemoryCheck::open(&mut source, &mut target)?;
     memory.run(&mut target)?;
     if !migration.cuts_over {

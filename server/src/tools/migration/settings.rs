@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use holdfast_config::table::{find, rows};
 
-use super::error::MigrationError;
-use super::remote::Remote;
+use crate::tools::remote::Remote;
+use crate::tools::remote::error::RemoteError;
 
 /// Keys in a later database show that a server has more than these.
 const DATABASES_DEFAULT: u64 = 16;
@@ -68,7 +68,7 @@ impl Values {
         Self(rows().iter().map(|row| (row.name, row.default.to_owned())).collect())
     }
 
-    pub(super) fn read(server: &mut Remote) -> Result<Self, MigrationError> {
+    pub(super) fn read(server: &mut Remote) -> Result<Self, RemoteError> {
         let mut values = BTreeMap::new();
         // Hosted servers refuse CONFIG, but their INFO has the most important settings.
         let info = server.info()?;

@@ -7,7 +7,7 @@ use futures_util::future::select_all;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::error::MigrationError::{self, Stopped};
+use crate::tools::remote::error::RemoteError::{self, Stopped};
 
 pub(super) struct Signals {
     caught: Vec<Signal>,
@@ -16,7 +16,7 @@ pub(super) struct Signals {
 
 impl Signals {
     /// SIGHUP is left alone, so that a long copy can run under `nohup`.
-    pub(super) fn new() -> Result<Self, MigrationError> {
+    pub(super) fn new() -> Result<Self, RemoteError> {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| uncaught(&error))?;
         let mut signals = Self { caught: Vec::new(), runtime };
@@ -25,14 +25,14 @@ impl Signals {
         Ok(signals)
     }
 
-    pub(super) fn catch(&mut self, kind: SignalKind) -> Result<(), MigrationError> {
+    pub(super) fn catch(&mut self, kind: SignalKind) -> Result<(), RemoteError> {
         let _entered = self.runtime.enter();
         self.caught.push(signal(kind).map_err(|error| uncaught(&error))?);
         Ok(())
     }
 
     /// Fails if a signal has arrived since the last call, or arrives meanwhile.
-    pub(super) fn sleep(&mut self, duration: Duration) -> Result<(), MigrationError> {
+    pub(super) fn sleep(&mut self, duration: Duration) -> Result<(), RemoteError> {
         let any = select_all(self.caught.iter_mut().map(|signal| Box::pin(signal.recv())));
         match self.runtime.block_on(async { tokio::time::timeout(duration, any).await.is_ok() }) {
             true => Err(Stopped("The command was interrupted".into())),
@@ -41,6 +41,6 @@ impl Signals {
     }
 }
 
-fn uncaught(error: &io::Error) -> MigrationError {
+fn uncaught(error: &io::Error) -> RemoteError {
     Stopped(format!("signals cannot be caught: {error}"))
 }

@@ -1,7 +1,7 @@
 //! `--check-migration`: looks at a running Redis or Valkey server and says what would not work
 //! here.
 //!
-//! It only reads: INFO, CONFIG GET, MODULE LIST, FUNCTION LIST, ACL USERS, PUBSUB NUMSUB, the lists of Holdfast's locks
+//! It only reads: INFO, CONFIG GET, MODULE LIST, FUNCTION LIST, ACL LIST, PUBSUB NUMSUB, the lists of Holdfast's locks
 //! and feeds, and for a moment MONITOR if scripts are in use. It tries PSYNC and CLIENT PAUSE with arguments that no
 //! server accepts.
 
@@ -18,14 +18,14 @@ use holdfast_engine::keyspace::Libraries;
 use holdfast_engine::limits::Limits;
 use holdfast_engine::script::{Collision, add_library};
 
-use super::endpoint::{Endpoint, Side, variable};
-use super::error::MigrationError;
 use super::left_behind::{self, Target};
-use super::login;
-use super::remote::Remote;
 use super::settings::Values;
+use super::{login, users};
 use crate::outbound::Reply;
 use crate::route::table;
+use crate::tools::remote::Remote;
+use crate::tools::remote::endpoint::{Endpoint, Side, variable};
+use crate::tools::remote::error::RemoteError;
 
 /// How long scripts are watched. MONITOR slows the server down meanwhile.
 const WATCHED_FOR: Duration = Duration::from_secs(2);
@@ -71,6 +71,8 @@ pub(crate) struct Survey {
     differences: Vec<String>,
     /// The lines of configuration without which applications would notice the move.
     settings: Vec<String>,
+    /// The ACL users that `--migrate` copies.
+    users: Vec<String>,
     uses_scripts: bool,
 }
 
@@ -81,6 +83,7 @@ impl std::fmt::Display for Survey {
             ("Not everything can move:", &self.left_behind),
             ("Would work differently:", &self.differences),
             ("Applications can notice these settings. Set them on every node:", &self.settings),
+            ("--migrate copies these ACL users:", &self.users),
         ] {
             if !lines.is_empty() {
                 writeln!(f, "{title}")?;
@@ -95,7 +98,7 @@ impl std::fmt::Display for Survey {
 }
 
 /// Looks at the server at `address`.
-pub(crate) fn survey(address: &str) -> Result<Survey, MigrationError> {
+pub(crate) fn survey(address: &str) -> Result<Survey, RemoteError> {
     let mut endpoint = Endpoint::read(Side::Source, address)?;
     endpoint.password = endpoint.password.or_else(|| variable("REDISCLI_AUTH"));
     let mut server = Remote::open(endpoint)?;
@@ -119,9 +122,7 @@ pub(crate) fn survey(address: &str) -> Result<Survey, MigrationError> {
         answer => judge_config(answer.items(), &mut found),
     }
     judge_libraries(server.ask(&["FUNCTION", "LIST", "WITHCODE"])?.items(), &mut found);
-    let users = server.ask(&["ACL", "USERS"])?;
-    let users = users.items().iter().map(Reply::text).filter(|name| *name != "default");
-    found.differences.extend(users.map(|name| format!("the ACL user {name} is not carried over")));
+    judge_users(&mut server, &mut found)?;
     let sentinels = server.ask(&["PUBSUB", "NUMSUB", "__sentinel__:hello"])?;
     if sentinels.items().get(1).is_some_and(|count| count.text() != "0") {
         found.differences.push(
@@ -137,7 +138,7 @@ pub(crate) fn survey(address: &str) -> Result<Survey, MigrationError> {
 }
 
 /// Tries the commands that `--migrate` needs at its source.
-fn judge_replication(server: &mut Remote, found: &mut Survey) -> Result<(), MigrationError> {
+fn judge_replication(server: &mut Remote, found: &mut Survey) -> Result<(), RemoteError> {
     if let Some(refusal) = Remote::psync_refusal(server.endpoint().clone())? {
         if Remote::psync_refusal(server.endpoint().without_login())?.is_some() {
             let advice = login::ADVICE;
@@ -150,6 +151,26 @@ fn judge_replication(server: &mut Remote, found: &mut Survey) -> Result<(), Migr
     }
     if let Some(refusal) = server.pause_refusal()? {
         found.problems.push(format!("--cut-over, because CLIENT PAUSE is refused: {refusal}"));
+    }
+    Ok(())
+}
+
+fn judge_users(server: &mut Remote, found: &mut Survey) -> Result<(), RemoteError> {
+    match users::read(server)? {
+        Ok(users) => {
+            for user in users {
+                let name = user.shown_name();
+                match user.obstacle() {
+                    Some(why) => {
+                        found.left_behind.push(format!("the ACL user {name}, because {why}"))
+                    }
+                    None => found.users.push(name),
+                }
+            }
+        }
+        Err(why) => {
+            found.differences.push(format!("unknown: no ACL user can be copied, because {why}"))
+        }
     }
     Ok(())
 }
@@ -168,7 +189,7 @@ fn judge_libraries(listed: &[Reply], found: &mut Survey) {
 }
 
 /// Looks for a script that uses a key which it has not declared.
-fn watch_scripts(mut server: Remote, found: &mut Survey) -> Result<(), MigrationError> {
+fn watch_scripts(mut server: Remote, found: &mut Survey) -> Result<(), RemoteError> {
     if let Reply::Error(error) = server.ask(&["MONITOR"])? {
         found.differences.push(format!("unknown: its scripts cannot be watched ({error})"));
         return Ok(());

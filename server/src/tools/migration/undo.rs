@@ -3,10 +3,10 @@
 //! Invariant: a target whose data may have been replaced stays a replica. Otherwise both sides would take writes.
 //! Invariant: a target whose role somebody else has changed is left alone, because it may have taken writes since.
 
-use super::error::MigrationError::{self, Stopped};
-use super::info::Info;
-use super::remote::Remote;
 use crate::node::source::Address;
+use crate::tools::remote::Remote;
+use crate::tools::remote::error::RemoteError::{self, Stopped};
+use crate::tools::remote::info::Info;
 
 pub(super) struct Undo {
     before: Info,
@@ -18,13 +18,13 @@ pub(super) struct Undo {
 }
 
 impl Undo {
-    pub(super) fn new(source: &Remote, target: &mut Remote) -> Result<Self, MigrationError> {
+    pub(super) fn new(source: &Remote, target: &mut Remote) -> Result<Self, RemoteError> {
         let source = source.endpoint().address.clone();
         Ok(Self { before: target.info()?, source, has_followed: false, settings: Vec::new() })
     }
 
     /// Makes the target a replica of the source.
-    pub(super) fn replicate(&mut self, target: &mut Remote) -> Result<(), MigrationError> {
+    pub(super) fn replicate(&mut self, target: &mut Remote) -> Result<(), RemoteError> {
         target.order(&["REPLICAOF", &self.source.host, &self.source.port.to_string()])?;
         self.has_followed = true;
         Ok(())
@@ -41,7 +41,7 @@ impl Undo {
         target: &mut Remote,
         name: &'static str,
         value: &str,
-    ) -> Result<(), MigrationError> {
+    ) -> Result<(), RemoteError> {
         let earlier = target.setting(name)?;
         target.order(&["CONFIG", "SET", name, value])?;
         self.settings.extend(earlier.map(|value| (name, value)));
@@ -49,7 +49,7 @@ impl Undo {
     }
 
     /// Restores the target, and adds its state to `cause`.
-    pub(super) fn run(self, target: &mut Remote, cause: &MigrationError) -> MigrationError {
+    pub(super) fn run(self, target: &mut Remote, cause: &RemoteError) -> RemoteError {
         let state = self.restore(target).unwrap_or_else(|error| {
             format!(
                 "{error}, so it may still be a read-only replica. Run the command again, or end that with REPLICAOF NO ONE"
@@ -59,7 +59,7 @@ impl Undo {
     }
 
     /// Returns the state of the target, as a text for the operator.
-    fn restore(&self, target: &mut Remote) -> Result<String, MigrationError> {
+    fn restore(&self, target: &mut Remote) -> Result<String, RemoteError> {
         *target = target.reopen()?;
         // The read comes first, so that INFO shows a load that ends in between.
         let is_partial = target.ask(&["DBSIZE"])?.text().starts_with("LOADING");

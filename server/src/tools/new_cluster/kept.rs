@@ -1,12 +1,14 @@
-//! Reads the directory that `--new-cluster` has written, and that the operator has kept and perhaps edited.
+//! Reads and edits the directory that `--new-cluster` has written, and that the operator has kept and perhaps edited.
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 use std::path::Path;
 
 use holdfast_config::plan::parse_hosts;
 use holdfast_config::special::reason_of;
 use holdfast_config::words;
+use holdfast_os::files;
 
 use super::template::Template;
 
@@ -41,6 +43,16 @@ pub(super) fn read(path: &Path) -> Result<String, String> {
     let bytes = fs::read(path).map_err(|error| failed(&reason_of(&error)))?;
     let text = words::text_of(&bytes).map_err(|why| failed(&why))?;
     String::from_utf8(text.to_vec()).map_err(|_| failed("it is not UTF-8"))
+}
+
+/// Replaces the text of a file, which keeps its mode.
+pub(super) fn rewrite(path: &Path, text: &str) -> Result<(), String> {
+    let write = || {
+        let mode = path.metadata()?.permissions();
+        files::replace(path, |file| file.write_all(text.as_bytes()))?;
+        fs::set_permissions(path, mode)
+    };
+    write().map_err(|error| format!("{} cannot be written: {}", path.display(), reason_of(&error)))
 }
 
 pub(super) fn shell_word(path: &Path) -> String {

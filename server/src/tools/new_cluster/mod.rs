@@ -5,6 +5,7 @@ mod certificates;
 mod kept;
 mod output;
 mod proxy;
+mod removal;
 mod template;
 
 use std::path::{Path, PathBuf};
@@ -55,6 +56,7 @@ pub(crate) fn write_folders(plan: &Plan) -> Result<String, String> {
     match plan {
         Plan::NewCluster(folders, cluster) => create(folders, cluster),
         Plan::AddMachines(folders) => add(folders),
+        Plan::RemoveMachines(removal) => removal::remove(removal),
         Plan::RenewCertificates(renewal) => certificates::renew(renewal),
     }
 }
@@ -148,12 +150,8 @@ fn add(folders: &Folders) -> Result<String, String> {
     kit.issuer.warn_if_expiring(out)?;
     kit.write(folders, Output::default())?;
     let added: Vec<_> = machines.iter().map(address).collect();
-    let proxy_step = match proxy::update(out, &added) {
-        Ok(()) => format!(
-            "Copy {}/{PROXY}, which now has them, to your proxies, and reload HAProxy.\n   \
-             Stop that machine's queue workers first: its clients reconnect once, and a job on its way can be lost",
-            shell_word(out)
-        ),
+    let proxy_step = match proxy::add(out, &added) {
+        Ok(()) => proxy::reload_step(out),
         Err(why) => format!("Add them to your proxies yourself, because {why}"),
     };
     Ok(format!(

@@ -1,13 +1,9 @@
 //! HAProxy's file for a cluster. A machine's lines are copies of another machine's, so the operator's edits stay.
 
-use std::io::Write;
 use std::path::Path;
 
-use holdfast_config::HostPort;
-use holdfast_config::special::reason_of;
-use holdfast_os::files;
-
-use super::kept::read;
+use super::kept::{read, rewrite, shell_word};
+use super::template::host_of;
 
 pub(super) const PROXY: &str = "haproxy.cfg";
 const PACKAGED: &str = include_str!("../../../packaging/haproxy/haproxy.cfg");
@@ -25,16 +21,40 @@ pub(super) fn for_peers(peers: &[String]) -> String {
 }
 
 /// Puts these entries of `raft-peers` into the file in `out`.
-pub(super) fn update(out: &Path, added: &[String]) -> Result<(), String> {
+pub(super) fn add(out: &Path, added: &[String]) -> Result<(), String> {
     let path = out.join(PROXY);
     let text = extended(&read(&path)?, added)
         .ok_or_else(|| format!("{} has no server lines to copy", path.display()))?;
-    let write = || {
-        let mode = path.metadata()?.permissions();
-        files::replace(&path, |file| file.write_all(text.as_bytes()))?;
-        std::fs::set_permissions(&path, mode)
-    };
-    write().map_err(|error| format!("{} cannot be written: {}", path.display(), reason_of(&error)))
+    rewrite(&path, &text)
+}
+
+/// Takes these machines out of the file in `out`.
+pub(super) fn remove(out: &Path, hosts: &[String]) -> Result<(), String> {
+    let path = out.join(PROXY);
+    rewrite(&path, &reduced(&read(&path)?, hosts))
+}
+
+/// The step that brings the changed file to the proxies.
+pub(super) fn reload_step(out: &Path) -> String {
+    format!(
+        "Copy {}/{PROXY}, which is now up to date, to your proxies, and reload HAProxy.\n   \
+         Stop that machine's queue workers first: its clients reconnect once, and a job on its way can be lost",
+        shell_word(out)
+    )
+}
+
+/// Only sections that have a machine's second entry are changed. Others belong to other services.
+fn reduced(text: &str, hosts: &[String]) -> String {
+    let lines: Vec<&str> = text.lines().collect();
+    let begins_section = |line: &str| line.starts_with(|first: char| first.is_ascii_alphabetic());
+    let sections = lines.chunk_by(|_, next| !begins_section(next) || entry_of(next).is_some());
+    let kept = sections.flat_map(|section| {
+        let is_ours = section.iter().any(|line| model(line).is_some());
+        let is_removed =
+            |machine: &str| hosts.iter().any(|host| host.eq_ignore_ascii_case(machine));
+        section.iter().filter(move |line| !(is_ours && machine_of(line).is_some_and(is_removed)))
+    });
+    kept.flat_map(|line| [*line, "\n"]).collect()
 }
 
 fn extended(text: &str, added: &[String]) -> Option<String> {
@@ -56,10 +76,6 @@ fn entry_of(line: &str) -> Option<&str> {
 
 fn machine_of(line: &str) -> Option<&str> {
     entry_of(line).map(|entry| entry.strip_suffix(AT_START).unwrap_or(entry))
-}
-
-fn host_of(peer: &str) -> &str {
-    HostPort::split_or_host(peer).bare_host()
 }
 
 /// One line for each peer, if `line` is one of the model's.

@@ -1,7 +1,7 @@
 //! The text of a machine's `holdfast.conf`.
 
 use holdfast_config::plan::{ClusterPlan, Machine};
-use holdfast_config::words;
+use holdfast_config::{HostPort, words};
 
 pub(super) const CLIENT_PORT: u16 = 6379;
 
@@ -29,6 +29,10 @@ impl Template {
             "" => "#redeliver-keys PATTERN".to_owned(),
             patterns => format!("redeliver-keys {patterns}"),
         };
+        let sentinel = match plan.sentinel_name.as_str() {
+            "" => "#sentinel yes".to_owned(),
+            name => format!("sentinel yes\nsentinel-master-name {}", quoted(name)),
+        };
         Self(format!(
             "\
 # Written by holdfast-server --new-cluster. It holds secrets, and belongs in /etc/holdfast.
@@ -44,6 +48,8 @@ dir /var/lib/holdfast
 {preference}
 # Lists from which your own workers pop jobs. Those of Sidekiq, Celery and other libraries are known.
 {redelivery}
+# Clients of Redis Sentinel can take the machines for their Sentinels.
+{sentinel}
 
 # The process needs a third more than this. A full cluster refuses writes, and evicts nothing.
 maxmemory {maxmemory}
@@ -96,12 +102,17 @@ metrics-token {metrics_token}
 
     /// The configuration of one machine.
     pub(super) fn fill(&self, machine: &Machine, peers: &[String]) -> String {
-        let mut lines: Vec<String> = self.0.lines().map(str::to_owned).collect();
-        for (name, value) in [
+        self.with(&[
             ("raft-announce", bracketed(&machine.host)),
             ("availability-zone", quoted(&machine.zone)),
             ("raft-peers", peers.join(" ")),
-        ] {
+        ])
+    }
+
+    /// The text in which one line takes the place of all lines of each of these directives.
+    pub(super) fn with(&self, values: &[(&str, String)]) -> String {
+        let mut lines: Vec<String> = self.0.lines().map(str::to_owned).collect();
+        for (name, value) in values {
             let at = lines.iter().position(|line| sets(line, name)).unwrap_or(lines.len());
             lines.retain(|line| !sets(line, name));
             lines.insert(at, format!("{name} {value}"));
@@ -113,6 +124,11 @@ metrics-token {metrics_token}
 /// A machine's entry in `raft-peers`.
 pub(super) fn address(machine: &Machine) -> String {
     format!("{}:{CLIENT_PORT}", bracketed(&machine.host))
+}
+
+/// The host of an entry in `raft-peers`.
+pub(super) fn host_of(peer: &str) -> &str {
+    HostPort::split_or_host(peer).bare_host()
 }
 
 /// A host in the form that a port can follow.

@@ -274,7 +274,8 @@ fn a_migration_erases_nothing_unless_it_is_told_to() {
     let (mut theirs, mut ours) = (source.client(), target.client());
     lines(&mut theirs, &["SET k old", "ACL SETUSER worker on nopass"]);
     let (is_done, text) = migrate(&source, &target, &[]);
-    assert!(is_done && text.contains("create them at") && text.contains("worker"), "{text}");
+    assert!(is_done && text.contains("now has these ACL users"), "{text}");
+    assert_eq!(ours.line("ACL USERS").texts(), ["default", "worker"]);
     assert_eq!(ours.info("replication", "slave_priority"), "0");
 
     let mut sentinel = source.client();

@@ -58,3 +58,17 @@ pub(super) fn replace_a_machine(machines: &mut Machines) {
         until {CLI} -h c GET greeting | grep -x hello; do sleep 0.1; done"
     ));
 }
+
+/// `blocks` add the machine `d` to the folders, and remove `c`.
+pub(super) fn remove_a_machine(blocks: &[String], machines: &mut Machines) {
+    machines.run(&blocks[0]);
+    let steps = machines.run(&blocks[1]);
+    let (_, lines) = steps.rsplit_once("\n\n").unwrap();
+    machines.run(&format!(
+        "echo '{lines}' | ssh a 'cat >>/etc/holdfast/holdfast.conf; systemctl restart holdfast'"
+    ));
+    let peers = format!("{CLI} -h a CONFIG GET raft-peers || true");
+    wait_until("it has the new list", || {
+        machines.run(&peers).ends_with("\na:6379 b:6379 d:6379\n")
+    });
+}

@@ -27,7 +27,9 @@ const RECOGNISE: &[&str] = &[
     // Releases of locks, in input that has not been admitted yet.
     "src/net/connection/releases.rs",
     // The command whose arguments no error may show.
-    "src/tools/migration/remote.rs",
+    "src/tools/remote/mod.rs",
+    // The commands that change whole databases, and have no event for each key.
+    "src/tools/restore/changes.rs",
     // Commands whose reply depends only on the session.
     "src/member/classify.rs",
     // PING, whose reply to a subscriber has another form.
@@ -71,6 +73,8 @@ const BUILD: &[&str] = &[
     "src/tools/migration/settings.rs",
     "src/tools/migration/survey.rs",
     "src/tools/migration/undo.rs",
+    "src/tools/migration/users.rs",
+    "src/tools/restore/keys.rs",
 ];
 
 /// Options, rules, spans, files and variables that are spelled like a command.
@@ -81,6 +85,7 @@ const HOMONYMS: &[(&str, &str)] = &[
     ("engine/src/script/bridge/lua.rs", "KEYS"),
     ("engine/src/script/bridge/value.rs", "function"),
     ("src/acl/user.rs", "reset"),
+    ("src/node/agreement.rs", "sentinel"),
     ("src/observe/slowlog.rs", "RESET"),
     ("src/route/client_line.rs", "pubsub"),
 ];

@@ -13,14 +13,14 @@ use crate::outbound;
 
 /// How this machine reaches a server if not by its address, as through a tunnel: redis-cli's `-h`, `-p` and `-s`.
 #[derive(Clone, Default)]
-pub(super) struct Route {
-    pub(super) host: Option<String>,
-    pub(super) port: Option<u16>,
-    pub(super) socket: Option<PathBuf>,
+pub(crate) struct Route {
+    pub(crate) host: Option<String>,
+    pub(crate) port: Option<u16>,
+    pub(crate) socket: Option<PathBuf>,
 }
 
 impl Route {
-    pub(super) fn connect(
+    pub(crate) fn connect(
         &self,
         address: &Address,
         tls: Option<&ToolOptions>,
@@ -43,13 +43,13 @@ impl Route {
     }
 }
 
-pub(super) enum Stream {
+pub(crate) enum Stream {
     Tcp(Outgoing),
     Unix(UnixStream),
 }
 
 impl Stream {
-    pub(super) fn socket(&self) -> SockRef<'_> {
+    pub(crate) fn socket(&self) -> SockRef<'_> {
         match self {
             Self::Tcp(stream) => stream.socket().into(),
             Self::Unix(stream) => stream.into(),

@@ -1,16 +1,23 @@
-//! A connection to one side. It reconnects only when asked to, because a server that has restarted has lost its pause.
+//! A tool's connection to a running server: one side of a migration, or the server that gets restored keys.
+//!
+//! It reconnects only when asked to, because a server that has restarted has lost its pause.
+
+pub(crate) mod endpoint;
+pub(crate) mod error;
+pub(crate) mod info;
+pub(crate) mod stream;
 
 use std::fmt;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::net::Shutdown;
 use std::time::Duration;
 
 use bytes::BytesMut;
 
-use super::endpoint::{Endpoint, parse_address};
-use super::error::MigrationError::{self, Refused, Stopped, Unanswered};
-use super::info::Info;
-use super::stream::{Route, Stream};
+use self::endpoint::{Endpoint, parse_address};
+use self::error::RemoteError::{self, Refused, Stopped, Unanswered};
+use self::info::Info;
+use self::stream::{Route, Stream};
 use crate::outbound::{Client, Reply, put_command, without_arguments};
 
 /// Time for connecting, and for each reply. A cluster without a majority answers sooner.
@@ -20,7 +27,7 @@ const PAUSED_AFTER: Duration = Duration::from_secs(2);
 /// Maximum length of a reply, in bytes.
 const REPLY_LEN_MAX: usize = 64 << 20;
 
-pub(super) struct Remote {
+pub(crate) struct Remote {
     endpoint: Endpoint,
     client: Client<Stream>,
 }
@@ -33,7 +40,7 @@ impl fmt::Display for Remote {
 
 impl Remote {
     /// Connects, and logs in.
-    pub(super) fn open(endpoint: Endpoint) -> Result<Self, MigrationError> {
+    pub(crate) fn open(endpoint: Endpoint) -> Result<Self, RemoteError> {
         let prefix = endpoint.side.prefix();
         let advice = advice(&endpoint);
         let mut remote = Self::connect(endpoint)?;
@@ -46,7 +53,7 @@ impl Remote {
         }
     }
 
-    fn connect(endpoint: Endpoint) -> Result<Self, MigrationError> {
+    fn connect(endpoint: Endpoint) -> Result<Self, RemoteError> {
         match endpoint.route.connect(&endpoint.address, endpoint.tls.as_ref(), TIMEOUT) {
             Ok(stream) => Ok(Self { endpoint, client: Client::new(stream) }),
             Err(error) => Err(Unanswered(format!(
@@ -59,7 +66,7 @@ impl Remote {
     }
 
     /// Why the server refuses PSYNC to the login of this endpoint, if it does. No copy begins.
-    pub(super) fn psync_refusal(endpoint: Endpoint) -> Result<Option<String>, MigrationError> {
+    pub(crate) fn psync_refusal(endpoint: Endpoint) -> Result<Option<String>, RemoteError> {
         let logs_in = endpoint.password.is_some();
         let mut commands = BytesMut::new();
         match (endpoint.user.as_deref(), endpoint.password.as_deref()) {
@@ -83,18 +90,18 @@ impl Remote {
     }
 
     /// Why it refuses CLIENT PAUSE, if it does. The timeout is invalid, so no pause begins.
-    pub(super) fn pause_refusal(&mut self) -> Result<Option<String>, MigrationError> {
+    pub(crate) fn pause_refusal(&mut self) -> Result<Option<String>, RemoteError> {
         self.ask(&["CLIENT", "PAUSE", "none"]).map(|reply| refusal(&reply))
     }
 
     /// Whether it holds writes back. INFO does not tell, but a pause also delays this command, which changes nothing.
-    pub(super) fn is_paused(&self) -> Result<bool, MigrationError> {
+    pub(crate) fn is_paused(&self) -> Result<bool, RemoteError> {
         let mut probe = self.reopen()?;
         let sent = probe.client.send(&["PFCOUNT", "holdfast-migration-probe"]);
         Ok(sent.is_err() || probe.next_line(PAUSED_AFTER).is_none())
     }
 
-    fn log_in(&mut self) -> Result<(), MigrationError> {
+    fn log_in(&mut self) -> Result<(), RemoteError> {
         let Endpoint { user, password, .. } = self.endpoint.clone();
         let Some(password) = password else { return Ok(()) };
         if let Some(user) = user {
@@ -110,12 +117,12 @@ impl Remote {
         }
     }
 
-    pub(super) fn reopen(&self) -> Result<Self, MigrationError> {
+    pub(crate) fn reopen(&self) -> Result<Self, RemoteError> {
         Self::open(self.endpoint.clone())
     }
 
     /// Connects to the other members of its Raft cluster, with the same login. A single server has none.
-    pub(super) fn open_other_members(&mut self) -> Result<Vec<Self>, MigrationError> {
+    pub(crate) fn open_other_members(&mut self) -> Result<Vec<Self>, RemoteError> {
         let info = self.info()?;
         let own = info.number("raft_node_id");
         let others = info.members().into_iter().filter(|(id, _)| Some(*id) != own);
@@ -123,14 +130,14 @@ impl Remote {
     }
 
     /// Connects to the leader, if `info` shows this server as a follower, and the leader can be reached.
-    pub(super) fn open_leader(&self, info: &Info) -> Option<Self> {
+    pub(crate) fn open_leader(&self, info: &Info) -> Option<Self> {
         let own = info.number("raft_node_id");
         let leader = info.number("raft_leader_id").filter(|id| Some(*id) != own)?;
         let (id, addr) = info.members().into_iter().find(|(id, _)| *id == leader)?;
         self.open_member(info, id, addr).ok()
     }
 
-    fn open_member(&self, info: &Info, id: u64, addr: &str) -> Result<Self, MigrationError> {
+    fn open_member(&self, info: &Info, id: u64, addr: &str) -> Result<Self, RemoteError> {
         let elsewhere = || Stopped(format!("From this machine, {addr} is not node {id}"));
         let address = parse_address(addr).ok_or_else(elsewhere)?;
         let mut node =
@@ -140,12 +147,12 @@ impl Remote {
         is_member.then_some(node).ok_or_else(elsewhere)
     }
 
-    pub(super) fn endpoint(&self) -> &Endpoint {
+    pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
     /// Returns the reply, even if it is an error.
-    pub(super) fn ask(&mut self, args: &[&str]) -> Result<Reply, MigrationError> {
+    pub(crate) fn ask(&mut self, args: &[&str]) -> Result<Reply, RemoteError> {
         self.client.send(args).and_then(|()| self.client.reply(REPLY_LEN_MAX)).map_err(|error| {
             // A late reply must not be taken for that of the next command.
             let _ = self.client.stream().socket().shutdown(Shutdown::Both);
@@ -153,8 +160,30 @@ impl Remote {
         })
     }
 
+    /// Sends commands at once, and yields a result for each. After a failure, all further ones are unanswered too.
+    pub(crate) fn ask_all(
+        &mut self,
+        commands: &[Vec<&[u8]>],
+    ) -> impl Iterator<Item = Result<Reply, RemoteError>> {
+        let mut bytes = BytesMut::new();
+        commands.iter().for_each(|args| put_command(&mut bytes, args));
+        let mut failure = self.client.send_bytes(&bytes).err().map(|error| reason(&error));
+        (0..commands.len()).map(move |_| {
+            if failure.is_none() {
+                match self.client.reply(REPLY_LEN_MAX) {
+                    Ok(reply) => return Ok(reply),
+                    Err(error) => failure = Some(reason(&error)),
+                }
+            }
+            Err(Unanswered(format!(
+                "{self} does not answer: {}",
+                failure.as_deref().unwrap_or_default()
+            )))
+        })
+    }
+
     /// Returns a reply that is no error.
-    pub(super) fn query(&mut self, args: &[&str]) -> Result<Reply, MigrationError> {
+    pub(crate) fn query(&mut self, args: &[&str]) -> Result<Reply, RemoteError> {
         match self.ask(args)? {
             Reply::Error(error) => {
                 let error = without_arguments(&error);
@@ -167,19 +196,19 @@ impl Remote {
     }
 
     /// Runs a command that must answer OK.
-    pub(super) fn order(&mut self, args: &[&str]) -> Result<(), MigrationError> {
+    pub(crate) fn order(&mut self, args: &[&str]) -> Result<(), RemoteError> {
         match self.query(args)? {
             reply if reply.text().starts_with("OK") => Ok(()),
             _ => Err(Unanswered(format!("{self} does not answer {} with OK", shown(args)))),
         }
     }
 
-    pub(super) fn info(&mut self) -> Result<Info, MigrationError> {
+    pub(crate) fn info(&mut self) -> Result<Info, RemoteError> {
         self.query(&["INFO"]).map(|reply| Info::parse(reply.text()))
     }
 
     /// As `info`, but on a new connection if this one is broken. Never use it for a server that must stay paused.
-    pub(super) fn fresh_info(&mut self) -> Result<Info, MigrationError> {
+    pub(crate) fn fresh_info(&mut self) -> Result<Info, RemoteError> {
         self.info().or_else(|_| {
             *self = self.reopen()?;
             self.info()
@@ -187,21 +216,31 @@ impl Remote {
     }
 
     /// Returns `None` if the server lacks the directive, or does not tell.
-    pub(super) fn setting(&mut self, name: &str) -> Result<Option<String>, MigrationError> {
+    pub(crate) fn setting(&mut self, name: &str) -> Result<Option<String>, RemoteError> {
         let reply = self.ask(&["CONFIG", "GET", name])?;
         Ok(reply.items().get(1).map(|value| value.text().to_owned()))
     }
 
-    pub(super) fn has_keys(&mut self) -> Result<bool, MigrationError> {
+    pub(crate) fn has_keys(&mut self) -> Result<bool, RemoteError> {
         // INFO comes after a read, so that a follower has caught up with its leader.
         Ok(self.query(&["DBSIZE"])?.text() != "0" || self.info()?.keys() > 0)
     }
 
     /// Returns the next reply or line of MONITOR, if it comes in time.
-    pub(super) fn next_line(&mut self, timeout: Duration) -> Option<String> {
+    pub(crate) fn next_line(&mut self, timeout: Duration) -> Option<String> {
         self.client.stream().socket().set_read_timeout(Some(timeout)).ok()?;
         Some(self.client.reply(REPLY_LEN_MAX).ok()?.text().to_owned())
     }
+}
+
+/// Shows the operator a line. Ignores errors, because a closed terminal must not end the work in the middle.
+pub(crate) fn report(line: &str) {
+    let _ = writeln!(io::stdout(), "{line}");
+}
+
+/// An error of a server as text for a terminal. It may repeat a key or a rule.
+pub(crate) fn printable(error: &str) -> String {
+    without_arguments(error).replace(char::is_control, "?")
 }
 
 /// The error, if the reply to a command with an invalid number shows that a valid one would be refused too.

@@ -3,7 +3,7 @@
 use holdfast_config::{HostPort, secrets, words};
 use holdfast_tls::ToolOptions;
 
-use super::error::MigrationError;
+use super::error::RemoteError;
 use super::stream::Route;
 use crate::node::source::Address;
 
@@ -11,14 +11,14 @@ use crate::node::source::Address;
 const PORT_DEFAULT: u16 = 6379;
 
 #[derive(Clone, Copy)]
-pub(super) enum Side {
+pub(crate) enum Side {
     Source,
     Target,
 }
 
 impl Side {
     /// How the names of its variables begin.
-    pub(super) fn prefix(self) -> &'static str {
+    pub(crate) fn prefix(self) -> &'static str {
         match self {
             Self::Source => "SOURCE",
             Self::Target => "TARGET",
@@ -27,22 +27,22 @@ impl Side {
 }
 
 #[derive(Clone)]
-pub(super) struct Endpoint {
-    pub(super) side: Side,
+pub(crate) struct Endpoint {
+    pub(crate) side: Side,
     /// The address by which the other side knows it.
-    pub(super) address: Address,
-    pub(super) route: Route,
-    pub(super) user: Option<String>,
-    pub(super) password: Option<String>,
-    pub(super) tls: Option<ToolOptions>,
+    pub(crate) address: Address,
+    pub(crate) route: Route,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
+    pub(crate) tls: Option<ToolOptions>,
 }
 
 impl Endpoint {
-    pub(super) fn read(side: Side, address: &str) -> Result<Self, MigrationError> {
+    pub(crate) fn read(side: Side, address: &str) -> Result<Self, RemoteError> {
         let prefix = side.prefix();
         // The text is not repeated, because a URL can hold a password.
         let address = parse_address(address).ok_or_else(|| {
-            MigrationError::Stopped(format!(
+            RemoteError::Stopped(format!(
                 "{prefix} must be HOST or HOST:PORT. A password goes into {prefix}_AUTH, and --tls into {prefix}_OPTIONS"
             ))
         })?;
@@ -51,11 +51,11 @@ impl Endpoint {
             Self { side, address, route: Route::default(), user: None, password, tls: None };
         endpoint
             .apply(&variable(&format!("{prefix}_OPTIONS")).unwrap_or_default())
-            .map_err(|why| MigrationError::Stopped(format!("{prefix}_OPTIONS: {why}")))?;
+            .map_err(|why| RemoteError::Stopped(format!("{prefix}_OPTIONS: {why}")))?;
         Ok(endpoint)
     }
 
-    pub(super) fn without_login(&self) -> Self {
+    pub(crate) fn without_login(&self) -> Self {
         Self { user: None, password: None, ..self.clone() }
     }
 
@@ -98,12 +98,12 @@ impl Endpoint {
 }
 
 /// A variable of the environment, unless it is empty.
-pub(super) fn variable(name: &str) -> Option<String> {
+pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|text| !text.is_empty())
 }
 
 /// Reads `host`, `host:port` or `[address]:port`.
-pub(super) fn parse_address(text: &str) -> Option<Address> {
+pub(crate) fn parse_address(text: &str) -> Option<Address> {
     let (host, port) = match HostPort::split(text) {
         Some(HostPort { host, port }) if !host.contains(':') || host.ends_with(']') => {
             (host, port.parse().ok()?)
