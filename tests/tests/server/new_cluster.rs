@@ -201,8 +201,8 @@ fn a_removed_machine_leaves_the_files_as_if_it_had_never_been_there() {
     let text = |path: &str| fs::read_to_string(desk.dir().join(path)).unwrap();
     let foreign = "backend web\n    server c c:80\n";
     run(&desk, "--new-cluster a b c --out .").unwrap();
-    fs::write(desk.dir().join("haproxy.cfg"), text("haproxy.cfg") + foreign).unwrap();
     run(&desk, "--add-machine d --out .").unwrap();
+    fs::write(desk.dir().join("haproxy.cfg"), text("haproxy.cfg") + foreign).unwrap();
     let own = text("c/holdfast.conf");
     assert!(run(&desk, "--remove-machine C --out .").unwrap().contains("RAFT.NODE REMOVE"));
     assert_eq!(text(".removed-c/holdfast.conf"), own);

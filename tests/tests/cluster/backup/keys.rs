@@ -57,7 +57,10 @@ fn assert_undoes_mistakes(backup: &Backup, server: SocketAddr) {
         client,
         "HSET u:hash a 1 b 2;RPUSH u:list x y;SET u:string old;XADD u:stream 1-1 f v",
     );
-    feeds::run(client, "SET u:ttl v EX 9000;SET brief v EX 3;SET u:taken v;SET other old");
+    feeds::run(
+        client,
+        "SET u:ttl v EX 9000;SET brief v EX 3;SET {brief}set 1;SET u:taken v;SET other old",
+    );
     feeds::run(client, "LOCK.ACQUIRE u:lock me 600000;SELECT 2;ZADD u:zset 1 m;SELECT 0");
     assert!(client.cmd(&[&b"SET"[..], b"u:\x1b[2J\xff", b"v"]).is_ok());
     let deadline = client.line("PEXPIRETIME u:ttl").int();
@@ -94,8 +97,11 @@ fn assert_undoes_mistakes(backup: &Backup, server: SocketAddr) {
     let time = find(r#"DEL db 0 "u:hash" gone"#);
     assert_eq!(backup.changes("u:hash", &["--since", time]).len(), 2, "the DEL and the flush");
 
-    let (created, _) =
-        backup.changes("brief", &[]).into_iter().find(|(_, line)| line.starts_with("SET")).unwrap();
+    let (created, _) = backup
+        .changes("{brief}set", &[])
+        .into_iter()
+        .find(|(_, line)| line.starts_with("SET"))
+        .unwrap();
     let expired = |options: &[&str]| {
         backup
             .restore("brief", server, &[&["--until", &created], options].concat())
