@@ -1,6 +1,7 @@
 //! The options that work on a backup. They stand among directives, which give the store's endpoint and key.
 
 use std::path::PathBuf;
+use std::str::FromStr;
 
 use super::error::ConfigError;
 use super::options::wrong;
@@ -54,6 +55,8 @@ pub struct KeyRestore {
     pub moment: Moment,
     /// `--branch`
     pub branch: Option<u32>,
+    /// `--db`. Without it, the keys of all databases match.
+    pub db: Option<u16>,
     /// `--apply`. Without it nothing is changed.
     pub applies: bool,
     /// `--replace`
@@ -80,8 +83,9 @@ const TASKS: [&str; 6] =
     ["restore", "verify-backup", "list-backups", "retire-branch", "list-changes", "restore-keys"];
 const BRANCH: &str = "it takes a number from --list-backups, and goes with --restore, --verify-backup, \
     --retire-branch, --list-changes or --restore-keys of a URL";
+const DB: &str = "it takes the number of a database, and goes with --restore-keys";
 /// The options that modify a task, each with the error if it does not belong.
-const MODIFIERS: [(&str, &str); 6] = [
+const MODIFIERS: [(&str, &str); 7] = [
     (
         "until",
         "it goes with --restore, --verify-backup, --list-changes or --restore-keys of a URL. An RDB file has only one moment",
@@ -89,6 +93,7 @@ const MODIFIERS: [(&str, &str); 6] = [
     ("branch", BRANCH),
     ("since", "it goes with --list-changes"),
     ("before", "it goes with --restore-keys, in place of --until"),
+    ("db", DB),
     ("apply", "it takes no value, and goes with --restore-keys"),
     ("replace", "it takes no value, and goes with --restore-keys, or after --migrate"),
 ];
@@ -159,6 +164,7 @@ impl Options {
                     )
                 })?,
                 branch: self.branch()?,
+                db: self.number("db", DB)?,
                 applies: self.switch("apply"),
                 replaces: self.switch("replace"),
             }),
@@ -203,8 +209,16 @@ impl Options {
     }
 
     fn branch(&mut self) -> Result<Option<u32>, ConfigError> {
-        let parse = |words: Words| value_of(&words).parse().map_err(|_| wrong(&words, BRANCH));
-        self.modifier("branch").take().map(parse).transpose()
+        self.number("branch", BRANCH)
+    }
+
+    fn number<T: FromStr>(
+        &mut self,
+        name: &str,
+        reason: &'static str,
+    ) -> Result<Option<T>, ConfigError> {
+        let parse = |words: Words| value_of(&words).parse().map_err(|_| wrong(&words, reason));
+        self.modifier(name).take().map(parse).transpose()
     }
 
     fn target(&mut self) -> Result<Target, ConfigError> {

@@ -150,6 +150,7 @@ pub const FLAGS: &[Flag] = &[
          and logs in at TARGET as --migrate does. Without --apply it only shows what it would do.",
     ),
     Flag::new("before", "TIME", "Restore keys as they were just before the change at this time."),
+    Flag::new("db", "NUMBER", "Restore only the keys of this database."),
     Flag::new("apply", "", "Let --restore-keys change the server."),
     Flag::new("branch", "NUMBER", "Choose a branch of a continuous backup that has forked."),
     Flag::new(

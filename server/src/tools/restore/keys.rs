@@ -112,6 +112,9 @@ impl Sender<'_> {
     fn send_all(&mut self, loader: &Loader<'_>, keyspace: &Keyspace) -> Done<()> {
         let (glob, now) = (Glob::new(&self.task.pattern), loader.time_in(keyspace));
         for (db, _) in keyspace.sizes(now) {
+            if self.task.db.is_some_and(|only| only != db.0) {
+                continue;
+            }
             let context = Context::in_db(db, now);
             let view = View::lock(keyspace, &Plan::Nothing, LockMode::Read, context, &Alone)?;
             let mut is_selected = false;

@@ -111,6 +111,8 @@ fn assert_undoes_mistakes(backup: &Backup, server: SocketAddr) {
     assert!(expired(&["--replace", "--apply"]));
     let planned = backup.restore("u:*", server, &["--before", time]);
     assert!(planned.contains("5 to restore, 2 kept, 2 skipped. Nothing"), "{planned}");
+    let of_one = backup.restore("u:*", server, &["--before", time, "--db", "2"]);
+    assert!(of_one.contains("u:zset") && of_one.contains(": 1 to restore. Nothing"), "{of_one}");
     assert_eq!(client.line("EXISTS u:hash").int(), 0);
     let done = backup.restore("u:*", server, &["--apply", "--before", time]);
     assert!(done.ends_with("5 restored, 2 kept, 2 skipped"), "{done}");
