@@ -15,6 +15,8 @@ use super::template::host_of;
 /// Returns the next steps.
 pub(super) fn remove(Removal { out, hosts }: &Removal) -> Result<String, String> {
     let mut folders = configurations(out)?;
+    let leaving: Vec<_> =
+        folders.extract_if(.., |host, _| hosts.contains(host)).map(|(host, _)| host).collect();
     // The folders of older machines may not know the newer ones.
     let mut peers: Vec<String> = Vec::new();
     for peer in folders.values().flat_map(|template| template.values("raft-peers")) {
@@ -23,8 +25,9 @@ pub(super) fn remove(Removal { out, hosts }: &Removal) -> Result<String, String>
         }
     }
     let names = |peer: &str, host: &str| host_of(peer).eq_ignore_ascii_case(host);
-    let is_known =
-        |host: &str| folders.contains_key(host) || peers.iter().any(|peer| names(peer, host));
+    let is_known = |host: &str| {
+        leaving.iter().any(|other| other == host) || peers.iter().any(|peer| names(peer, host))
+    };
     if let Some(unknown) = hosts.iter().find(|host| !is_known(host)) {
         let known: Vec<_> = peers.iter().map(|peer| host_of(peer)).collect();
         return Err(format!(
@@ -40,7 +43,6 @@ pub(super) fn remove(Removal { out, hosts }: &Removal) -> Result<String, String>
         ));
     }
     let peers = peers.join(" ");
-    folders.retain(|host, _| !hosts.contains(host));
     let again = |why| format!("{why}. Correct that, and run the command again");
     for (host, template) in &folders {
         let text = template.with(&[("raft-peers", peers.clone())]);
