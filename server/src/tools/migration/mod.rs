@@ -23,9 +23,9 @@ use holdfast_config::migration::Migration;
 use memory::MemoryCheck;
 use signals::Signals;
 
-use super::remote::Remote;
 use super::remote::endpoint::{Endpoint, Side};
 use super::remote::error::RemoteError;
+use super::remote::{Remote, report};
 
 /// Returns what the operator must do next.
 pub(crate) fn migrate(migration: &Migration) -> Result<String, RemoteError> {
@@ -34,7 +34,7 @@ pub(crate) fn migrate(migration: &Migration) -> Result<String, RemoteError> {
     checks::before_copy(migration, &mut source, &mut target)?;
     let mut signals = Signals::new()?;
     copy::run(migration, &mut source, &mut target, &mut signals)?;
-    users::copy(&mut source, &mut target)?;
+    let has_unsaved_users = users::copy(&mut source, &mut target)?;
     let mut memory = MemoryCheck::open(&mut source, &mut target)?;
     memory.run(&mut target)?;
     if !migration.cuts_over {
@@ -46,5 +46,11 @@ pub(crate) fn migrate(migration: &Migration) -> Result<String, RemoteError> {
     })?;
     login::remove(migration.direction, &mut target);
     announcement::remove(&mut target);
+    if has_unsaved_users {
+        // Before the cut-over, CONFIG REWRITE would also write `replicaof`, and a restart would then replace the data.
+        report(
+            "To keep the copied ACL users at a restart, now send the target CONFIG REWRITE, or ACL SAVE if it has an aclfile",
+        );
+    }
     Ok(next_steps)
 }

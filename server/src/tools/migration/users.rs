@@ -2,13 +2,15 @@
 //!
 //! Invariant: a user that the target has is never changed. That includes `default`.
 
+use std::collections::BTreeSet;
+
 use crate::acl::{Catalogue, Reading, User, merge_selectors};
 use crate::outbound::Reply;
 use crate::route::table;
 use crate::tools::remote::error::RemoteError;
 use crate::tools::remote::{Remote, printable, report};
 
-/// Why a user without a password is not always copied.
+/// Why a user without a password is not copied.
 const TAKES_ANY_PASSWORD: &str =
     "it takes any password, which would open a target that asks for one";
 
@@ -34,6 +36,10 @@ impl SourceUser {
     /// Its name as text for a terminal.
     pub(super) fn shown_name(&self) -> String {
         self.name.escape_debug().to_string()
+    }
+
+    fn password_hashes(&self) -> BTreeSet<&String> {
+        self.rules.iter().flatten().filter(|rule| rule.starts_with('#')).collect()
     }
 
     fn is_open(&self) -> bool {
@@ -62,7 +68,7 @@ impl SourceUser {
     /// Creates it at the target. The inner error is why it was not.
     fn create(&self, target: &mut Remote) -> Result<Result<(), String>, RemoteError> {
         let rules = match &self.rules {
-            Ok(_) if self.is_open() && target.endpoint().password.is_some() => {
+            Ok(_) if self.is_open() => {
                 return Ok(Err(TAKES_ANY_PASSWORD.to_owned()));
             }
             Ok(rules) => rules.iter().map(String::as_str),
@@ -76,7 +82,7 @@ impl SourceUser {
     }
 }
 
-/// The users of a source besides `default`. An error is its refusal to name any.
+/// The users of a server besides `default`. An error is its refusal to name any.
 pub(super) fn read(source: &mut Remote) -> Result<Result<Vec<SourceUser>, String>, RemoteError> {
     let mut users: Vec<_> = match source.ask(&["ACL", "LIST"])? {
         Reply::Error(refusal) => {
@@ -93,23 +99,30 @@ pub(super) fn read(source: &mut Remote) -> Result<Result<Vec<SourceUser>, String
 }
 
 /// Gives the target the users that it lacks. One that cannot be copied is only reported, because it may not be needed.
-pub(super) fn copy(source: &mut Remote, target: &mut Remote) -> Result<(), RemoteError> {
+/// Returns whether the target now has users of the source that it could forget at a restart.
+pub(super) fn copy(source: &mut Remote, target: &mut Remote) -> Result<bool, RemoteError> {
     let users = match read(source)? {
-        Ok(users) if users.is_empty() => return Ok(()),
+        Ok(users) if users.is_empty() => return Ok(false),
         Ok(users) => users,
         Err(why) => {
             report(&format!("Warning: no ACL user is copied, because {why}"));
-            return Ok(());
+            return Ok(false);
         }
     };
-    let Reply::List(present) = target.ask(&["ACL", "USERS"])? else {
+    let Ok(present) = read(target)? else {
         report(&format!("Warning: no ACL user is copied, because {target} refuses ACL USERS"));
-        return Ok(());
+        return Ok(false);
     };
     let (mut copied, mut kept) = (Vec::new(), Vec::new());
     for user in &users {
         let name = user.shown_name();
-        if present.iter().any(|other| other.text() == user.name) {
+        if let Some(other) = present.iter().find(|other| other.name == user.name) {
+            let are_known = user.rules.is_ok() && other.rules.is_ok();
+            if are_known && other.password_hashes() != user.password_hashes() {
+                report(&format!(
+                    "Warning: the ACL user {name} has other passwords at {target} than at {source}"
+                ));
+            }
             kept.push(name);
         } else if let Err(why) = user.create(target)? {
             report(&format!(
@@ -127,13 +140,16 @@ pub(super) fn copy(source: &mut Remote, target: &mut Remote) -> Result<(), Remot
     }
     if !copied.is_empty() {
         report(&format!("{target} now has these ACL users of {source}: {}", copied.join(" ")));
-        if target.info()?.members().is_empty() {
-            report(
-                "To keep them at a restart, send it CONFIG REWRITE, or ACL SAVE if it has an aclfile",
-            );
-        }
     }
-    Ok(())
+    let own = present.iter().filter(|other| users.iter().all(|user| user.name != other.name));
+    let own: Vec<_> = own.map(SourceUser::shown_name).collect();
+    if !own.is_empty() {
+        report(&format!(
+            "{target} also has these ACL users, which {source} lacks: {}",
+            own.join(" ")
+        ));
+    }
+    Ok(copied.len() + kept.len() > 0 && target.info()?.members().is_empty())
 }
 
 #[cfg(test)]

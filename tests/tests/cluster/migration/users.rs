@@ -2,6 +2,7 @@
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::feeds;
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::TIME_LIMIT;
 
 use super::cut_over::{redis, spawn};
@@ -28,10 +29,27 @@ fn users_arrive_on_every_node_but_none_replaces_another_or_opens_the_cluster() {
     let moved = told(&format!("--migrate {} {} --cut-over", old.addr(), cluster.nodes[1].addr()));
     assert!(moved.contains("create the ACL user open yourself"), "{moved}");
     assert!(moved.contains("stay as they are: both\n"), "{moved}");
+    assert!(moved.contains("the ACL user both has other passwords"), "{moved}");
     for node in &cluster.nodes {
         let client = &mut node.client();
         assert!(client.line("AUTH open any").is_error("WRONGPASS"));
         feeds::run(client, "AUTH both ours;AUTH app app-sesame;SET app:1 v;GET shared:1");
         assert!(client.line("SET shared:1 v").is_error("NOPERM"));
+    }
+}
+
+#[test]
+fn a_single_server_is_told_to_save_its_users_only_once_it_is_no_replica() {
+    let Some(old) = redis() else { return };
+    let new = Server::start(Kind::Ours, &[]);
+    feeds::run(
+        &mut old.client(),
+        "ACL SETUSER app on >sesame +get;ACL SETUSER open on nopass +get",
+    );
+    for (options, is_told) in [("", false), (" --cut-over", true)] {
+        let mut process = spawn(&format!("--migrate {} {}{options}", old.addr(), new.addr()), &[]);
+        assert_eq!(process.wait_exit(TIME_LIMIT), Some(0));
+        assert_eq!(process.log().contains("CONFIG REWRITE"), is_told, "{}", process.log());
+        assert!(new.client().line("AUTH open any").is_error("WRONGPASS"));
     }
 }
