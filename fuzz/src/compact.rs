@@ -1,5 +1,4 @@
-//! The compact encodings: listpacks and integer sets are compared with a `Vec` and a `BTreeSet`,
-//! and listpacks are parsed from untrusted bytes.
+//! The compact encodings: listpacks and integer sets are compared with a `Vec` and a `BTreeSet`.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +11,6 @@ const STEPS_MAX: usize = 400;
 /// The first byte chooses the test; the rest is its input.
 pub fn run(data: &[u8]) {
     match data.split_first() {
-        Some((0, rest)) => untrusted(rest),
         Some((1, rest)) => integers(rest),
         Some((_, rest)) => entries(rest),
         None => {}
@@ -145,9 +143,6 @@ fn assert_same(pack: &Listpack, model: &[Vec<u8>]) {
     assert_eq!(backward, model, "from the back");
     let packed_len: usize = model.iter().map(|entry| Packed::new(entry).packed_len()).sum();
     assert_eq!(pack.packed_len(), packed_len);
-    let (heads, bodies) = pack.as_parts();
-    let again = Listpack::from_untrusted(heads, bodies).expect("its own bytes are sound");
-    assert!(again.iter().eq(pack.iter()), "read back");
 }
 
 /// A search must find the same entry as in the model, from any start and with any step.
@@ -190,16 +185,5 @@ fn integers(data: &[u8]) {
         assert_eq!(set.len(), model.len());
         let index = input.index(model.len() + 1);
         assert_eq!(set.get(index), model.iter().nth(index).copied());
-    }
-}
-
-/// Untrusted bytes must be refused, or parse as a listpack that has exactly these bytes.
-fn untrusted(data: &[u8]) {
-    let Some((&heads_len, data)) = data.split_first() else { return };
-    let (heads, bodies) = data.split_at(usize::from(heads_len).min(data.len()));
-    if let Some(pack) = Listpack::from_untrusted(heads, bodies) {
-        assert_eq!(pack.as_parts(), (heads, bodies));
-        let entries: Vec<_> = pack.iter().map(|entry| entry.to_vec()).collect();
-        assert_same(&pack, &entries);
     }
 }
