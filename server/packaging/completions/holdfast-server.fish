@@ -24,6 +24,7 @@ complete --command holdfast-server --long-option list-changes --require-paramete
 complete --command holdfast-server --long-option since --require-parameter --description 'Begin a list of changes at this moment, which saves time'
 complete --command holdfast-server --long-option restore-keys --require-parameter --description 'Bring the matching keys of a continuous backup back into a running server'
 complete --command holdfast-server --long-option before --require-parameter --description 'Restore keys as they were just before the change at this time'
+complete --command holdfast-server --long-option db --require-parameter --description 'Restore only the keys of this database'
 complete --command holdfast-server --long-option apply --description 'Let --restore-keys change the server'
 complete --command holdfast-server --long-option branch --require-parameter --description 'Choose a branch of a continuous backup that has forked'
 complete --command holdfast-server --long-option verify-backup --require-parameter --description 'Restore a continuous backup in memory, and compare it with its digests'

@@ -6,7 +6,7 @@ _holdfast_server_options() {
     echo --new-cluster --add-machine --remove-machine --renew-certificates --out --zones \
         --preferred-zone --client-names --check --check-migration --migrate --migrate-back \
         --cut-over --replace --one-shard --pause --repair-journal --restore --until --list-changes \
-        --since --restore-keys --before --apply --branch --verify-backup --list-backups \
+        --since --restore-keys --before --db --apply --branch --verify-backup --list-backups \
         --retire-branch --force-new-cluster --version --help --bind --port --admin-port \
         --admin-bind --admin-tls-only --admin-token --metrics-token --tcp-backlog --tcp-keepalive \
         --timeout --unixsocket --unixsocketperm --protected-mode --worker-threads \
