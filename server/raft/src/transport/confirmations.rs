@@ -106,6 +106,8 @@ impl Confirmations {
         state.rounds.retain(|round| !round.confirmed.is_closed());
         let sole = state.nearest.filter(|nearest| {
             state.rounds.is_empty()
+                // A new voter gets its task from its first question, and may have to stand in.
+                && voters.ids().all(|id| id == network.id || state.voters.contains_key(&id))
                 && state.is_connected(*nearest)
                 && voters.are_majority(|id| id == network.id || id == *nearest)
         });
