@@ -103,6 +103,11 @@ impl Settings {
         self.0.raft_lease_reads()
     }
 
+    /// Whether clients may read a follower's data without asking the leader.
+    pub(crate) fn stale_reads(&self) -> bool {
+        self.0.raft_stale_reads()
+    }
+
     /// The least time from one comparison of all data to the next; 0 for none.
     pub(crate) fn compare_interval(&self) -> Duration {
         Duration::from_secs(self.0.raft_compare_interval_s())

@@ -20,10 +20,12 @@ impl<'a> Interest<'a> {
     }
 
     /// What this follower asks of its leader. With several groups it wants commits, because their heartbeats may rest.
+    /// With stale reads it does too, because a client's first read would come before the withheld commit.
     pub(super) fn wish(&self) -> Commits {
         let has_one_group =
             self.replica.running().is_some_and(|of| of.confirmation.has_fast_reads());
         let is_wanted = !has_one_group
+            || self.replica.env().settings.stale_reads()
             || *self.wanted_below.borrow() > self.replica.applied().next_index()
             || *self.clients.borrow() > 0;
         if is_wanted { Commits::Wanted } else { Commits::Declined }
