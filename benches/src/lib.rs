@@ -171,7 +171,7 @@ impl Local {
             assert!(matches!(flow, Flow::Done), "no bench waits");
         }
         self.room.take_back(commands);
-        self.scratch.tally.flush(&self.node);
+        self.scratch.tally.flush(&self.node, &self.session.client);
         self.sent()
     }
 
