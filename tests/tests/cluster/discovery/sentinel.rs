@@ -85,7 +85,7 @@ fn in_a_planned_hand_over_no_unanswered_write_runs() {
         // Never the last master, which still holds back writes.
         let (old, next) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
         let mut subscriber = next.client();
-        subscriber.line("PSUBSCRIBE *");
+        subscriber.line("PSUBSCRIBE +switch-*");
         let count = || next.client().line("INCRBY n 0").int();
         let is_switched = AtomicBool::new(false);
         std::thread::scope(|scope| {
