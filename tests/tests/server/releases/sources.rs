@@ -272,7 +272,7 @@ fn a_migration_erases_nothing_unless_it_is_told_to() {
     }
     let (source, target) = (start(&Kind::Oracle.binary().unwrap()), Server::start(Kind::Ours, &[]));
     let (mut theirs, mut ours) = (source.client(), target.client());
-    lines(&mut theirs, &["SET k old", "ACL SETUSER worker on nopass"]);
+    lines(&mut theirs, &["SET k old", "ACL SETUSER worker on >sesame"]);
     let (is_done, text) = migrate(&source, &target, &[]);
     assert!(is_done && text.contains("now has these ACL users"), "{text}");
     assert_eq!(ours.line("ACL USERS").texts(), ["default", "worker"]);
