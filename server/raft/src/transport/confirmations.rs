@@ -65,7 +65,7 @@ struct Voter {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct Asking {
     last_round: u64,
     rounds: Vec<Round>,
     voters: BTreeMap<NodeId, Voter>,
@@ -73,7 +73,7 @@ struct State {
     nearest: Option<NodeId>,
 }
 
-impl State {
+impl Asking {
     fn is_connected(&self, id: NodeId) -> bool {
         self.voters.get(&id).is_some_and(|voter| voter.is_connected)
     }
@@ -81,10 +81,10 @@ impl State {
 
 /// The rounds of one replica. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct Confirmations(Arc<Mutex<State>>);
+pub struct Confirmations(Arc<Mutex<Asking>>);
 
 impl Confirmations {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, Asking> {
         self.0.lock()
     }
 
@@ -139,7 +139,7 @@ impl Confirmations {
     }
 
     fn note_answer(&self, peer: &Peer, answered: Question) {
-        let State { rounds, voters, nearest, .. } = &mut *self.state();
+        let Asking { rounds, voters, nearest, .. } = &mut *self.state();
         let Some(voter) = voters.get_mut(&peer.target) else { return };
         (voter.answered, voter.is_connected) = (Some(answered), true);
         let is_confirmed = |Round { question, voters: needed, .. }: &mut Round| {
